@@ -36,6 +36,12 @@ IN_RELEASE = $(IN_VENV) RUSTFLAGS=-Cprofile-use=$(abspath $(PROFILE))
 RUN_NOTEBOOKS = $(IN_VENV) $(BIN)/python -m pytest -o timeout=900 -o filterwarnings=default \
 	--numprocesses 4 --nbmake --nbmake-timeout=600 examples/notebooks
 
+# Rust's tests have no time limit of their own. All together take about three minutes; one that hangs is named.
+RUST_TESTS_S ?= 1200
+WITH_TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(RUST_TESTS_S)"'
+NAME_UNFINISHED = { print; fflush() } / has been running for / { slow[$$2] } $$3 == "..." { delete slow[$$2] } \
+	END { for (name in slow) print "test " name " ... FAILED: no end within RUST_TESTS_S=$(RUST_TESTS_S) seconds" }
+
 .PHONY: help demo test wheels test-versions test-upgrade test-exits test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours notebooks soak netns fuzz clean
 
 help:  ## this list
@@ -54,8 +60,8 @@ test: $(VENV)/.installed  ## all tests: the Rust core, the order of the house, t
 	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder || failed=1; \
 	$(RUN_NOTEBOOKS) || failed=1; \
 	wait $$compiler || failed=1; \
-	$(CARGO) test --profile quick --locked --no-fail-fast -- \
-	--test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) || failed=1; \
+	$(CARGO) test --profile quick --locked --no-fail-fast $(WITH_TIME_LIMIT) -- \
+	--test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) | awk '$(NAME_UNFINISHED)' || failed=1; \
 	$(CARGO) test --locked --quiet --manifest-path patches/base2histogram/Cargo.toml \
 	--target-dir target || failed=1; \
 	exit $$failed

@@ -114,10 +114,19 @@ async fn try_time_of_notice(break_it: impl Fn(&Relay)) -> Option<Duration> {
     .await;
     let clock = hustings::node::clock::Clock::start();
     let began = clock.now();
-    break_it(&relay);
-    // The end of a tether is only a hint. The port decides, and it still accepts connections.
+    // A connection may reach the relay only now, so the fault is repeated until it has met all of them.
+    let break_until = async |what, is_over: &dyn Fn() -> bool| {
+        let broken = async || {
+            break_it(&relay);
+            is_over().then_some(())
+        };
+        for_condition(what, broken).await;
+    };
+    break_until("the tether to end", &|| tether.is_finished()).await;
     tether.await.unwrap().ok()?;
     let noticed = clock.now().since(began);
+    break_until("the appends to end", &|| appends.is_finished()).await;
+    // The end of a tether is only a hint. The port decides, and it still accepts connections.
     assert_eq!(peers.dial(&target, Duration::from_millis(500)).await, Dialled::Accepted);
     let appended = appends.await.unwrap();
     assert!(appended.is_err(), "a stream that cannot be answered ends");
