@@ -63,6 +63,7 @@ pub(super) async fn run(shared: Arc<Shared>, first: Found) {
             backoff.reset();
         }
         *lock(&shared.connected) = None;
+        lock(&shared.table).has_old_stream = true;
         match end {
             End::Closed => break,
             End::Moved(found) => target = *found,

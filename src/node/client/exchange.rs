@@ -92,7 +92,7 @@ impl Table {
             if let Some(task) = &entry.task {
                 let task_id = wire::id_bytes(id);
                 message.tasks.push(proto::TaskSpec { task_id, ..(**task).clone() });
-                entry.stage = Stage::Sent;
+                (entry.stage, entry.sent_early) = (Stage::Sent, self.has_old_stream);
             }
         }
         self.unanswered += message.tasks.len();
@@ -130,7 +130,7 @@ impl Table {
         answered.requeued = !self.queue.is_empty();
         for id in wire::parse_ids(&answer.accepted) {
             let Some(entry) = self.entries.get(&id) else { continue };
-            if entry.resent {
+            if entry.resent || entry.sent_early {
                 self.follow.push(id);
                 answered.follow = true;
             }
@@ -213,6 +213,7 @@ impl Table {
     pub fn on_outcomes(&mut self, message: proto::OutcomesResponse) -> (Settlements, Vec<Fetch>) {
         let mut settlements = Vec::with_capacity(message.outcomes.len());
         let mut fetches = Vec::new();
+        self.has_old_stream = false;
         for outcome in message.outcomes {
             let Some(id) = TaskId::from_bytes(&outcome.task_id) else { continue };
             let (attempts, node) = (outcome.attempts, NodeId(outcome.node));

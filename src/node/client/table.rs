@@ -63,6 +63,8 @@ pub(super) struct Entry {
     pub stage: Stage,
     /// The task was sent more than once, so its outcome may have gone to an earlier connection.
     pub resent: bool,
+    /// The task was sent while [`Table::has_old_stream`] was true.
+    pub sent_early: bool,
     /// The cluster once did not know the function although it was sent.
     pub body_resent: bool,
     /// The task that this one joined by its key.
@@ -77,6 +79,8 @@ pub(super) struct Table {
     pub queue: VecDeque<TaskId>,
     /// Number of unanswered tasks on the present connection.
     pub unanswered: usize,
+    /// The leader may still send outcomes to the stream of an earlier connection: nothing has come on the new one yet.
+    pub has_old_stream: bool,
     pub deferred: Vec<TaskId>,
     /// Tasks that others joined by their key, with the ids of the others.
     joined: HashMap<TaskId, Vec<TaskId>>,
@@ -267,9 +271,10 @@ impl Table {
         self.next_order += 1;
         let stage = if task.is_some() { Stage::Queued } else { Stage::Accepted };
         self.answers.expect(usize::from(task.is_some()));
-        let (resent, body_resent) = (false, false);
+        let (resent, sent_early, body_resent) = (false, false, false);
         let joined = None;
-        let entry = Entry { handle, task, order, stage, resent, body_resent, joined, digest };
+        let entry =
+            Entry { handle, task, order, stage, resent, sent_early, body_resent, joined, digest };
         self.entries.insert(id, entry);
     }
 

@@ -14,6 +14,7 @@ use crate::node::task_loop::Input;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 use tonic::Status;
 
 /// Maximum number of answers that wait for one client. Beyond it, the stream is closed and the client reconnects.
@@ -63,7 +64,8 @@ impl Sessions {
     /// Opens a client's Submit stream; `stream` is its number.
     pub fn open_submit(&mut self, id: SessionId, stream: u64, outbox: SubmitOutbox) {
         let session = self.open.entry(id).or_default();
-        session.submit = Some((stream, outbox));
+        let before = session.submit.replace((stream, outbox));
+        end(before.filter(|(old, _)| *old != stream && !session.half_closed), replaced());
         (session.owed, session.half_closed) = (0, false);
     }
 
@@ -91,7 +93,9 @@ impl Sessions {
         outbox: Outbox<pb::OutcomesResponse>,
     ) {
         let session = self.open.entry(id).or_default();
-        (session.outcomes, session.awaited) = (Some((stream, outbox)), false);
+        let before = session.outcomes.replace((stream, outbox));
+        end(before.filter(|(old, _)| *old != stream), replaced());
+        session.awaited = false;
     }
 
     /// Closes a stream. Returns true if it was the client's last.
@@ -114,12 +118,8 @@ impl Sessions {
     /// given.
     pub fn cut_all(&mut self, to: Option<&Whereabouts>) {
         for (_, session) in std::mem::take(&mut self.open) {
-            if let Some((_, outbox)) = session.submit {
-                let _ = outbox.try_send(Err(moved(to)));
-            }
-            if let Some((_, outbox)) = session.outcomes {
-                let _ = outbox.try_send(Err(moved(to)));
-            }
+            end(session.submit, moved(to));
+            end(session.outcomes, moved(to));
         }
     }
 
@@ -194,6 +194,25 @@ impl Sessions {
     }
 }
 
+/// Ends a stream after the messages that wait in it. Dropping it would not: the reader of the requests can send too,
+/// and the client would wait for ever instead of connecting again.
+fn end<T: Send + 'static>(stream: Option<(u64, Outbox<T>)>, why: Status) {
+    let Some((_, outbox)) = stream else { return };
+    if let Err(TrySendError::Full(why)) = outbox.try_send(Err(why)) {
+        // The send fails only if the client is gone.
+        tokio::spawn(async move { drop(outbox.send(why).await) });
+    }
+}
+
+/// The stream that came last may be of an older connection, which a slow node passed on late.
+fn replaced() -> Status {
+    Status::unavailable("another stream of this session took the place of this one; connect again")
+}
+
+fn unread(limit: usize, what: &str) -> Status {
+    Status::unavailable(format!("more than {limit} {what} were not read; connect again"))
+}
+
 impl Session {
     fn flush_submit(&mut self) {
         if self.accepted.is_empty() && self.rejected.is_empty() && self.joined.is_empty() {
@@ -207,7 +226,7 @@ impl Session {
         if let Some((_, outbox)) = &self.submit
             && outbox.try_send(Ok(response)).is_err()
         {
-            self.submit = None;
+            end(self.submit.take(), unread(OUTBOX, "answers"));
         }
         self.end_submit();
     }
@@ -230,8 +249,7 @@ impl Session {
         }
         let gone = self.outcomes.as_ref().is_some_and(|(_, outbox)| outbox.is_closed());
         if gone || self.finished.len() > MAX_WAITING {
-            self.outcomes = None;
-            return;
+            return end(self.outcomes.take(), unread(MAX_WAITING, "outcomes"));
         }
         let has_room = |session: &Session| {
             session.outcomes.as_ref().is_some_and(|(_, outbox)| outbox.capacity() > 0)
@@ -289,5 +307,52 @@ impl Session {
             drop(outbox.reserve().await);
             let _ = inputs.send(Input::OutcomesDrained(id, stream));
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    const ID: SessionId = SessionId(1);
+
+    /// Reads a stream up to its error. The test keeps a sender, as the reader of the requests does.
+    async fn last_word<T>(mut stream: mpsc::Receiver<Result<T, Status>>) -> String {
+        loop {
+            let next = tokio::time::timeout(Duration::from_secs(1), stream.recv()).await;
+            if let Err(status) = next.expect("the stream stays open and silent").unwrap() {
+                assert_eq!(status.code(), tonic::Code::Unavailable);
+                return status.message().to_owned();
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn streams_that_others_replace_end() {
+        let mut sessions = Sessions::default();
+        let ((submit, answers), (outbox, outcomes)) = (mpsc::channel(1), mpsc::channel(1));
+        sessions.open_submit(ID, 1, submit.clone());
+        sessions.open_outcomes(ID, 2, outbox.clone());
+        sessions.open_submit(ID, 3, mpsc::channel(1).0);
+        sessions.open_outcomes(ID, 4, mpsc::channel(1).0);
+        assert!(last_word(answers).await.contains("another stream"));
+        assert!(last_word(outcomes).await.contains("another stream"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_streams_end_once_the_client_reads_again() {
+        let (mut sessions, (inputs, _heard)) = (Sessions::default(), mpsc::unbounded_channel());
+        let ((submit, answers), (outbox, outcomes)) = (mpsc::channel(1), mpsc::channel(1));
+        sessions.open_submit(ID, 1, submit.clone());
+        sessions.open_outcomes(ID, 2, outbox.clone());
+        for task in [TaskId(1), TaskId(2)] {
+            sessions.accept(ID, [task].into());
+            sessions.deny(ID, vec![task]);
+            sessions.flush(&inputs);
+        }
+        assert!(last_word(answers).await.contains("were not read"));
+        sessions.cut_all(None);
+        assert_eq!(last_word(outcomes).await, moved(None).message());
     }
 }

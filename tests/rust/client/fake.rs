@@ -34,6 +34,8 @@ pub struct State {
     pub refuse_resent: Vec<(Refusal, u32)>,
     /// Accept tasks, but hold back their outcomes.
     pub hold: bool,
+    /// Lose this many outcomes, as if they went to a stream that the client has left.
+    pub lose_outcomes: u32,
     pub tasks: BTreeMap<Bytes, TaskSpec>,
     pub order: Vec<Bytes>,
     pub duplicates: u32,
@@ -56,6 +58,9 @@ impl State {
         let outcome =
             Outcome { task_id: id.clone(), attempts: 1, node: 1, result, ..Default::default() };
         self.finished.insert(id.clone(), outcome.clone());
+        if self.lose_outcomes > 0 {
+            return self.lose_outcomes -= 1;
+        }
         self.deliver(session, outcome);
     }
 

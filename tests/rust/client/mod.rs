@@ -251,6 +251,19 @@ fn an_unpinned_client_moves_to_the_leader_and_a_pinned_one_stays() {
 }
 
 #[test]
+fn an_outcome_that_went_to_the_last_connection_is_asked_for_again() {
+    let world = World::new(2);
+    let client = world.connect_to(0, false);
+    check_values(&submit_all(&client, 1));
+    world.cluster.state().leader = Some(1);
+    eventually("moved", || client.connected_to() == Some(world.cluster.address(1)));
+    world.cluster.state().lose_outcomes = 1;
+    check_values(&submit_all(&client, 1));
+    check_values(&submit_all(&client, 10));
+    assert_eq!(world.cluster.state().followed.len(), 1, "only until the new stream has spoken");
+}
+
+#[test]
 fn a_frozen_node_is_left() {
     for pinned in [false, true] {
         let world = World::new(2);
