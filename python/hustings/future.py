@@ -397,7 +397,7 @@ class Results(Generic[R]):
     """What ``map`` returns: an iterator over results, for ``for`` or for ``async for``.
 
     Left early, by ``close()``, a ``break`` that drops it, an error or a cancelled coroutine, it
-    cancels what has not finished. Use it one way only.
+    cancels what has not begun. Use it one way only.
     """
 
     def __init__(
@@ -443,7 +443,7 @@ class Results(Generic[R]):
         return await self._stream.__anext__()
 
     def close(self) -> None:
-        """Ends the iteration and cancels what has not finished. Blocks for one question to the
+        """Ends the iteration and cancels what has not begun. Blocks for one question to the
         leader."""
         if self._iterator is not None:
             self._iterator.close()
@@ -451,7 +451,7 @@ class Results(Generic[R]):
         self._first = []
 
     def _abandon(self, futures: Collection[Future[Any]]) -> None:
-        """Cancels what has not finished. Nobody waits for these tasks any more, so it does not
+        """Cancels what has not begun. Nobody waits for these tasks any more, so it does not
         matter that some were refused."""
         self._cancel(futures)
         mark_refusals_seen(futures)

@@ -75,6 +75,8 @@ pub enum Event {
     },
     /// A client cancels tasks.
     CancelAsked {
+        /// A number that no other open request has; [`Effect::AnswerCancel`] repeats it.
+        request: u64,
         tasks: Vec<TaskId>,
         /// Also kill tasks that already run.
         kill: bool,
@@ -219,6 +221,12 @@ pub enum Effect {
     DenyKnowledge {
         session: SessionId,
         tasks: Vec<TaskId>,
+    },
+    /// Answer [`Event::CancelAsked`]. There is no answer if this node stops leading first.
+    AnswerCancel {
+        request: u64,
+        /// The tasks whose cancellation is committed.
+        cancelled: Vec<TaskId>,
     },
     /// Open or replace the leader's session with a member.
     OpenSession {

@@ -330,8 +330,14 @@ impl Client {
                 }
             }
             let kill = self.chance.below(2) == 0;
+            let world = self.world.clone();
             let look = Input::Look(Box::new(move |task_loop| {
-                task_loop.cancel(&[task], kill);
+                let answer = task_loop.cancel(vec![task], kill);
+                tokio::spawn(async move {
+                    if answer.await.is_ok_and(|cancelled| cancelled == [task]) {
+                        world.note(Fact::Task(TaskFact::CancelConfirmed { task, kill }));
+                    }
+                });
             }));
             let _ = connection.says.send(look);
         }

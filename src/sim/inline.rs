@@ -170,7 +170,7 @@ impl InlineCluster {
         if let Some(first) = tasks.first().filter(|_| !tasks.iter().any(|t| self.state.knows(*t))) {
             return Err(Error::TaskNotFound { task: first.to_string() });
         }
-        self.tell(Event::CancelAsked { tasks: tasks.to_vec(), kill });
+        self.tell(Event::CancelAsked { request: 0, tasks: tasks.to_vec(), kill });
         let is_cancelled = |task: &&TaskId| {
             let finished = self.state.outcome(**task);
             finished.is_some_and(|finished| finished.outcome == Outcome::Cancelled)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -55,20 +56,29 @@ def test_a_failure_is_raised_where_it_stands(cluster: hs.Cluster) -> None:
         next(results)
 
 
-def test_a_loop_that_is_left_cancels_the_rest(cluster: hs.Cluster, gate: Any) -> None:
+def test_a_loop_that_is_left_cancels_the_rest(
+    cluster: hs.Cluster, gate: Any, tmp_path: Path
+) -> None:
     def wait_unless_first(i: int) -> int:
+        (tmp_path / f"begun-{i}").touch()
         return i if i == 0 else sample_tasks.pass_gate(gate.path)
 
-    before = cluster.metrics()["cancelled"]
+    cluster.wait_idle(30)
+    before = cluster.metrics()
+    slots = sum(member.slots for member in cluster.members())
     # Nobody may have to wait for a garbage collection.
     gc.disable()
     try:
-        for result in cluster.map(wait_unless_first, range(4)):
+        for result in cluster.map(wait_unless_first, range(1 + slots + 3)):
             assert result == 0
+            cluster.flush(30)
+            eventually(lambda: len(list(tmp_path.glob("begun-*"))) == 1 + slots)
             break
-        eventually(lambda: cluster.metrics()["cancelled"] == before + 3)
+        eventually(lambda: cluster.metrics()["cancelled"] == before["cancelled"] + 3)
     finally:
         gc.enable()
+    gate.open()
+    eventually(lambda: cluster.metrics()["succeeded"] == before["succeeded"] + 1 + slots)
 
 
 def test_a_timeout_counts_from_the_call(cluster: hs.Cluster, gate: Any) -> None:

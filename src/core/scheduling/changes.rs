@@ -204,6 +204,11 @@ impl Leader {
         let charge = self.charge_of(&spec);
         let Some(worker) = self.workers.get_mut(&to) else { return };
         worker.holds.hold(now, task, token, charge);
+        if self.cancellations.is_proposed(task) {
+            // The node never hears of this attempt, not even after its next inventory.
+            worker.holds.leave(task);
+            return;
+        }
         if worker.holds.slots() <= worker.slots() {
             // A slot is free for the task on that node.
             worker.holds.begin(now, task);

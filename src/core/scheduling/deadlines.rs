@@ -118,7 +118,7 @@ impl Leader {
                 self.leave_queue(task);
                 commands.push(Command::Expire { task, cause: ExpireCause::NeverStarted });
             } else if starts && !self.is_running(task, live) {
-                self.ask_back(task, live, out);
+                self.ask_back(state, task);
                 self.deadlines.watch(task, now.after(LOOK_AGAIN));
             } else if let Some(by_ms) = live.end_by_ms() {
                 self.deadlines.watch(task, self.log_clock.moment(now, by_ms));
@@ -136,17 +136,5 @@ impl Leader {
     fn is_running(&self, task: TaskId, live: &Live) -> bool {
         let worker = live.holder.and_then(|holder| self.workers.get(&holder.node));
         worker.is_some_and(|worker| worker.status.running.contains(&task))
-    }
-
-    /// Asks the node to give back the task. Only the node knows whether it has started.
-    fn ask_back(&mut self, task: TaskId, live: &Live, out: &mut Vec<Effect>) {
-        let Some(holder) = live.holder else { return };
-        let Some(worker) = self.workers.get_mut(&holder.node).filter(|worker| worker.open) else {
-            return;
-        };
-        if worker.holds.token(task) == Some(holder.token) && !worker.revoking.contains_key(&task) {
-            worker.revoking.insert(task, None);
-            out.push(Effect::Revoke { node: holder.node, tasks: vec![task] });
-        }
     }
 }

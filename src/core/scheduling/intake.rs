@@ -1,4 +1,4 @@
-//! Requests of clients to the leader (submit, follow, cancel) and the answers to them.
+//! Requests of clients to the leader (submit, follow) and the answers to them.
 
 use super::leader::Leader;
 use crate::config::did_you_mean;
@@ -295,6 +295,7 @@ impl Leader {
         self.leave_queue(task);
         self.deadlines.forget(task);
         self.thefts.end(task, None);
+        self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);
         if let Some(node) = from {
             self.take_from(node, task, Some(token));
             let cut_short = matches!(
@@ -345,38 +346,4 @@ impl Leader {
             !sessions.is_empty()
         });
     }
-
-    pub(super) fn on_cancel(
-        &mut self,
-        state: &ClusterState,
-        tasks: &[TaskId],
-        kill: bool,
-        out: &mut Vec<Effect>,
-    ) {
-        let cancellable = cancellable(self, state, tasks, kill);
-        if !cancellable.is_empty() {
-            let commands = cancellable.into_iter().map(|task| Command::Cancel { task });
-            out.push(Effect::Propose(commands.collect()));
-        }
-    }
-}
-
-/// The tasks without an outcome. Without `kill`, running tasks are left out.
-pub fn cancellable(
-    leader: &Leader,
-    state: &ClusterState,
-    tasks: &[TaskId],
-    kill: bool,
-) -> Vec<TaskId> {
-    let runs = |task: &TaskId| {
-        let holder = state.live().get(task).and_then(|live| live.holder);
-        holder
-            .and_then(|holder| leader.workers().get(&holder.node))
-            .is_some_and(|worker| worker.status.running.contains(task))
-    };
-    tasks
-        .iter()
-        .filter(|task| state.live().contains_key(task) && (kill || !runs(task)))
-        .copied()
-        .collect()
 }

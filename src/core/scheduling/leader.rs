@@ -1,6 +1,7 @@
 //! The leader half of the task loop: it turns events into effects. A new leader rebuilds its state from the log.
 
 use super::bids::Bids;
+use super::cancellation::Cancellations;
 use super::durations::{Durations, Kind};
 use super::functions::Idle;
 use super::leases::Leases;
@@ -66,6 +67,7 @@ pub struct Leader {
     pub(super) delayed: BTreeSet<(Moment, TaskId)>,
     pub(super) log_clock: LogClock,
     pub(super) deadlines: Deadlines,
+    pub(super) cancellations: Cancellations,
     /// Client sessions, besides the submitter, that also want the outcome of a task.
     pub(super) followers: BTreeMap<TaskId, Vec<SessionId>>,
     pub(super) in_flight: u64,
@@ -131,6 +133,7 @@ impl Leader {
             delayed: BTreeSet::new(),
             log_clock: LogClock::default(),
             deadlines: Deadlines::default(),
+            cancellations: Cancellations::default(),
             followers: BTreeMap::new(),
             in_flight: 0,
             in_flight_bytes: 0,
@@ -249,7 +252,9 @@ impl Leader {
                 out.push(Effect::Propose(vec![Command::Acknowledge { session, tasks }]));
             }
             Event::SessionClosed { session } => self.on_session_closed(session),
-            Event::CancelAsked { tasks, kill } => self.on_cancel(state, &tasks, kill, out),
+            Event::CancelAsked { request, tasks, kill } => {
+                self.on_cancel(now, state, request, tasks, kill, out);
+            }
             Event::JoinAsked { member } => self.on_join(state, member, out),
             Event::RegistryArrived { node, registry } => {
                 self.on_registry(state, node, registry, out);
@@ -284,6 +289,7 @@ impl Leader {
             let rules = self.rules(level);
             out.push(Effect::Propose(vec![Command::Raise { level }, Command::Adopt(rules)]));
         }
+        self.decide_cancellations(now, state, out);
         self.place_waiting(now, state, out);
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
@@ -311,7 +317,8 @@ impl Leader {
         let (bids, unable) = (self.bids.next(), self.unable.next());
         let always =
             [Some(self.next_load_record), delayed, leases, timing, again, copies, bids, unable];
-        always.into_iter().chain([self.schedules.next, self.limited.next()]).flatten().min()
+        let others = [self.schedules.next, self.limited.next(), self.cancellations.next()];
+        always.into_iter().chain(others).flatten().min()
     }
 
     /// The next time at which a task becomes ready or reaches a time limit, or a schedule is due.

@@ -2,6 +2,7 @@
 //! each election.
 
 mod bids;
+mod cancellation;
 mod changes;
 mod deadlines;
 pub mod durations;
@@ -27,7 +28,6 @@ pub mod thefts;
 pub mod unable;
 pub mod workers;
 
-pub use intake::cancellable;
 pub use leader::Leader;
 
 #[cfg(test)]

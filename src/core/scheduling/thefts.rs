@@ -178,6 +178,19 @@ impl Leader {
         self.asked_back.entry(steal.victim).or_default().extend(steal.tasks);
     }
 
+    /// Asks its node to give back the task, for no thief. Only the node knows whether the task has started.
+    pub(super) fn ask_back(&mut self, state: &ClusterState, task: TaskId) {
+        let Some(holder) = state.live().get(&task).and_then(|live| live.holder) else { return };
+        let Some(worker) = self.workers.get_mut(&holder.node).filter(|worker| worker.open) else {
+            return;
+        };
+        let is_there = worker.holds.get(task).is_some_and(|held| held.token == holder.token);
+        if is_there && !worker.revoking.contains_key(&task) {
+            worker.revoking.insert(task, None);
+            self.asked_back.entry(holder.node).or_default().push(task);
+        }
+    }
+
     pub(super) fn on_released(
         &mut self,
         now: Moment,
@@ -203,9 +216,15 @@ impl Leader {
         }
         let mut commands = Vec::with_capacity(returned.len());
         for (task, replaces, charge, thief) in returned {
-            let live = state.live().contains_key(&task);
+            let live = state.live().get(&task);
+            if live.is_some_and(|live| live.copy.is_none())
+                && let Some(cancel) = self.cancellations.decide(task)
+            {
+                commands.push(cancel);
+                continue;
+            }
             let ready = thief.filter(|thief| {
-                live && self.workers.get(thief).is_some_and(|worker| worker.eligible())
+                live.is_some() && self.workers.get(thief).is_some_and(|worker| worker.eligible())
             });
             commands.push(match ready {
                 Some(to) => {

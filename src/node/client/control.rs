@@ -1,7 +1,6 @@
-//! Single requests of a client: status, lists of tasks, cancel, drain, transfer of leadership, and others.
+//! Single requests of a client: status, lists of tasks, drain, transfer of leadership, and others.
 
 use super::address;
-use super::exchange::settle_all;
 use super::peers::{STATUS_TIMEOUT, describe};
 use super::refused::{
     Again, Attempt, NOT_ADMITTED, change_refused, from_status, no_quorum, schedule_refused,
@@ -20,10 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
 
-/// Maximum number of ids in one call of `cancel`.
-const MAX_CANCELLED: usize = 100_000;
-/// Maximum number of ids in one Cancel message.
-const BATCH: usize = 4_096;
 /// Maximum number of rows in one list.
 pub const MAX_LISTED: u32 = 100_000;
 /// Number of tasks on one page of a list.
@@ -31,7 +26,7 @@ const PAGE: u32 = 10_000;
 /// Maximum number of failed tasks that one message names.
 const RETRIED: usize = 500;
 /// Pause between two attempts of one request.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// While a request waits, the node's status is checked at least this often within the timeout.
 const LOOKS: u32 = 4;
 
@@ -231,76 +226,6 @@ impl Client {
                 Err(Error::WaitTimeout { what, waited: timeout })
             }
         }
-    }
-
-    /// Cancels tasks, with `kill` also running ones. Returns the ids that were cancelled. Fails if the cluster knows
-    /// none of the ids.
-    pub async fn cancel(
-        &self,
-        ids: &[TaskId],
-        kill: bool,
-        timeout: Duration,
-    ) -> Result<Vec<TaskId>> {
-        if ids.len() > MAX_CANCELLED {
-            let problem = format!("{} given, at most {MAX_CANCELLED} at once", ids.len());
-            return Err(Error::config("task_ids", problem));
-        }
-        let (settlements, mut rest) = lock(&self.shared.table).cancel_queued(ids);
-        let mut done: Vec<TaskId> = settlements.iter().map(|(handle, _)| handle.id()).collect();
-        settle_all(settlements);
-        let clock = Clock::start();
-        let began = clock.now();
-        while !rest.is_empty() {
-            let left = timeout.saturating_sub(clock.now().since(began));
-            let (cancelled, unknown) = self.ask_cancel(&rest, kill, left).await?;
-            let settlements = lock(&self.shared.table).on_cancelled(&cancelled);
-            settle_all(settlements);
-            self.shared.ids_ready.notify_one();
-            // The cluster may not have received these tasks yet, so ask again.
-            rest = self.on_their_way(&rest, &cancelled);
-            done.extend(cancelled);
-            if let Some(first) = unknown.first().filter(|_| rest.is_empty() && done.is_empty())
-                && unknown.len() == ids.len()
-            {
-                return Err(Error::TaskNotFound { task: first.to_string() });
-            }
-            if rest.is_empty() || clock.now().since(began) >= timeout {
-                break;
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-        Ok(done)
-    }
-
-    /// Returns the cancelled and the unknown ids.
-    async fn ask_cancel(
-        &self,
-        ids: &[TaskId],
-        kill: bool,
-        left: Duration,
-    ) -> Result<(Vec<TaskId>, Vec<TaskId>)> {
-        let (mut cancelled, mut unknown) = (Vec::new(), Vec::new());
-        for batch in ids.chunks(BATCH) {
-            let task_ids = wire::ids_bytes(batch);
-            let response = self
-                .ask(left, "the cancellation", |mut grpc| {
-                    let request = proto::CancelRequest { task_ids: task_ids.clone(), kill };
-                    async move { grpc.cancel(request).await }
-                })
-                .await?;
-            cancelled.extend(wire::parse_ids(&response.cancelled));
-            unknown.extend(wire::parse_ids(&response.unknown));
-        }
-        Ok((cancelled, unknown))
-    }
-
-    fn on_their_way(&self, ids: &[TaskId], cancelled: &[TaskId]) -> Vec<TaskId> {
-        let table = lock(&self.shared.table);
-        let on_its_way = |id: &&TaskId| {
-            let entry = table.entries.get(*id);
-            entry.is_some_and(|e| e.task.is_some()) && !cancelled.contains(id)
-        };
-        ids.iter().filter(on_its_way).copied().collect()
     }
 
     /// Explains the present state of a task and its history. Without a quorum, describes the state of the quorum.
@@ -510,7 +435,7 @@ impl Client {
     }
 
     /// Asks the connected node or the probable leader, until it answers or `timeout` passes.
-    async fn ask<T, F, A>(&self, timeout: Duration, what: &str, call: F) -> Result<T>
+    pub(super) async fn ask<T, F, A>(&self, timeout: Duration, what: &str, call: F) -> Result<T>
     where
         F: Fn(Grpc) -> A,
         A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,

@@ -12,6 +12,7 @@
 pub mod address;
 pub mod answers;
 mod blobs;
+mod cancel;
 mod completion;
 mod connection;
 mod control;

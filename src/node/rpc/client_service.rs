@@ -5,13 +5,16 @@ use super::client_streams::{read_submissions, read_wishes};
 use super::forward::{self, Route};
 use super::sessions::{OUTBOX, OUTCOMES_OUTBOX};
 use super::{failed, fault_service, schedules, status, steps, stream_service, wire};
-use crate::core::ids::NodeId;
+use crate::core::ids::{NodeId, TaskId};
 use crate::core::load::Position;
+use crate::core::tasks::command::Outcome;
+use crate::core::tasks::state::ClusterState;
 use crate::node::membership::{relocation, removal};
 use crate::node::proto as pb;
 use crate::node::proto::client_service_client::ClientServiceClient;
 use crate::node::proto::client_service_server::ClientService;
 use crate::node::shared::Shared;
+use crate::node::task_loop::TaskLoop;
 use futures::Stream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -163,9 +166,14 @@ impl ClientService for Client {
         let from = forward::origin(request.metadata());
         let request = request.into_inner();
         let tasks = wire::task_ids(&request.task_ids)?;
-        let asked = ask(&self.shared, move |l| l.cancel(&tasks, request.kill)).await?;
-        let (cancelled, unknown) = (wire::task_ids_out(&asked.0), wire::task_ids_out(&asked.1));
-        self.answer(from, pb::CancelResponse { cancelled, unknown }).await
+        let asked = move |l: &mut TaskLoop| {
+            let found = find_uncancellable(&l.state.lock(), &tasks);
+            (found, l.cancel(tasks, request.kill))
+        };
+        let (found, cancelled) = ask(&self.shared, asked).await?;
+        let deposed = |_| Status::unavailable("this node leads no longer; ask the next leader");
+        let cancelled = wire::task_ids_out(&cancelled.await.map_err(deposed)?);
+        self.answer(from, pb::CancelResponse { cancelled, ..found }).await
     }
 
     async fn status(
@@ -410,9 +418,22 @@ impl ClientService for Client {
     }
 }
 
+/// The tasks that are unknown, and those that are cancelled already.
+fn find_uncancellable(state: &ClusterState, tasks: &[TaskId]) -> pb::CancelResponse {
+    let mut found = pb::CancelResponse::default();
+    for task in tasks {
+        if !state.knows(*task) {
+            found.unknown.push(wire::id_bytes(task.to_bytes()));
+        } else if state.outcome(*task).is_some_and(|done| done.outcome == Outcome::Cancelled) {
+            found.cancelled_before.push(wire::id_bytes(task.to_bytes()));
+        }
+    }
+    found
+}
+
 pub(super) async fn ask<T: Send + 'static>(
     shared: &Shared,
-    look: impl FnOnce(&mut crate::node::task_loop::TaskLoop) -> T + Send + 'static,
+    look: impl FnOnce(&mut TaskLoop) -> T + Send + 'static,
 ) -> Result<T, Status> {
     shared.ask(look).await.map_err(|e| Status::unavailable(e.to_string()))
 }

@@ -4,7 +4,6 @@
 use crate::core::Moment;
 use crate::core::boundary::{Assignment, Ended, Event};
 use crate::core::ids::{FunctionHash, NodeId, TaskId, Token};
-use crate::core::scheduling::cancellable;
 use crate::core::scheduling::explanation::{self, Explanation};
 use crate::core::scheduling::schedules::{ScheduleChange, ScheduleRow};
 use crate::core::tasks::command::{Codec, Failure, Member, Report};
@@ -16,7 +15,7 @@ use crate::node::task_loop::{Input, LEAD_EVERY, TaskLoop};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of members that a node is told of. In larger clusters, non-voters know all voters and some others.
 const MEMBERS_TOLD: usize = 64;
@@ -29,18 +28,18 @@ const LOADING_LOGGED: Duration = Duration::from_secs(60);
 const MAX_LOGGED: usize = 64;
 
 impl TaskLoop {
-    /// Cancels tasks. Returns the ids that can be cancelled and the ids that are unknown. Outcomes arrive as usual.
-    pub fn cancel(&mut self, tasks: &[TaskId], kill: bool) -> (Vec<TaskId>, Vec<TaskId>) {
-        let (cancelled, unknown) = {
-            let state = self.state.lock();
-            let unknown = tasks.iter().filter(|task| !state.knows(**task)).copied().collect();
-            (cancellable(&self.leader, &state, tasks, kill), unknown)
-        };
-        if !cancelled.is_empty() {
-            let asked = Event::CancelAsked { tasks: cancelled.clone(), kill };
-            let _ = self.inputs.send(Input::Core(asked));
+    /// Cancels tasks. The answer has the ids whose cancellation is committed; it is dropped if this node does not lead
+    /// until then. Outcomes arrive as usual.
+    pub fn cancel(&mut self, tasks: Vec<TaskId>, kill: bool) -> oneshot::Receiver<Vec<TaskId>> {
+        let (answer, answered) = oneshot::channel();
+        if self.leader.leads() {
+            let request = self.cancel_answers.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.cancel_answers.insert(request, answer);
+            let mut effects = Vec::new();
+            self.feed(Event::CancelAsked { request, tasks, kill }, &mut effects);
+            self.perform(&mut effects);
         }
-        (cancelled, unknown)
+        answered
     }
 
     /// Explains the present state of a task.

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of inputs in one step.
 const STEP: usize = 512;
@@ -142,6 +142,8 @@ pub struct TaskLoop {
     pub(super) clock: Clock,
     pub(super) history: Arc<History>,
     proposals: Proposals,
+    /// Callers that wait for [`Effect::AnswerCancel`], by request.
+    cancel_answers: BTreeMap<u64, oneshot::Sender<Vec<TaskId>>>,
     pub(super) executor: Arc<dyn TaskExecutor>,
     /// Attempts that this step passes to the executor.
     pub(super) runs: Vec<(Assignment, Arc<Function>)>,
@@ -204,6 +206,7 @@ impl TaskLoop {
             heard_leader: clock.now(),
             followed: false,
             proposals: Proposals::new(commit, inputs.clone()),
+            cancel_answers: BTreeMap::new(),
             clock,
             history,
             executor,
@@ -308,6 +311,7 @@ impl TaskLoop {
             Input::LeadLost(to) => {
                 self.feed(Event::LeadershipLost, effects);
                 self.proposals.clear();
+                self.cancel_answers.clear();
                 self.sessions.cut_all(to.map(|to| self.as_clients_know(to)).as_ref());
             }
             Input::SubmitOpened(session, stream, outbox) => {
@@ -398,6 +402,12 @@ impl TaskLoop {
                     self.proposals.confirm(Event::ReadConfirmed { session, tasks });
                 }
                 Effect::DenyKnowledge { session, tasks } => self.sessions.deny(session, tasks),
+                Effect::AnswerCancel { request, cancelled } => {
+                    if let Some(answer) = self.cancel_answers.remove(&request) {
+                        // The send fails only if the caller waits no longer.
+                        let _ = answer.send(cancelled);
+                    }
+                }
                 Effect::OpenSession { member } => self.open_link(member),
                 Effect::CloseSession { node } => {
                     self.links.remove(&node);

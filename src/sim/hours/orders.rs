@@ -200,7 +200,7 @@ impl HoursSim {
 
     pub(super) fn cancel(&mut self, task: TaskId) {
         let kill = self.once_in(2);
-        self.ask(Event::CancelAsked { tasks: vec![task], kill });
+        self.ask(Event::CancelAsked { request: self.now.0, tasks: vec![task], kill });
     }
 
     /// An operator sees to it that all schedules are there, and now and then changes one.

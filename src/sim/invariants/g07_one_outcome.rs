@@ -48,6 +48,12 @@ impl Promise for OneOutcome {
                         .then(|| format!("a client was told {outcome} of {task}, not {committed}")),
                 }
             }
+            TaskFact::CancelConfirmed { task, .. } => {
+                let committed = self.committed.get(task).map(|(_, outcome)| &**outcome);
+                (committed != Some("cancelled")).then(|| {
+                    format!("a leader says that {task} is cancelled; the log says {committed:?}")
+                })
+            }
             TaskFact::Denied { task } => (!self.told.contains_key(task)).then(|| {
                 format!(
                     "the cluster knows nothing of {task}, accepted, whose outcome none was told"

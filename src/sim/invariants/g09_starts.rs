@@ -1,5 +1,6 @@
 //! G9: without a fault, a task starts only if no attempt of it runs and none has finished it; copies of slow attempts
-//! are allowed. Even with faults, no attempt starts twice.
+//! are allowed. Even with faults, no attempt starts twice. Without a fault, a task that is cancelled without `kill`
+//! neither runs then nor starts later.
 
 use super::{Fact, Promise, TaskFact};
 use crate::core::ids::{NodeId, TaskId, Token};
@@ -62,6 +63,11 @@ impl Promise for Starts {
                 if done {
                     self.done.insert(task);
                 }
+            }
+            TaskFact::CancelConfirmed { task, kill: false } => {
+                let ran = !self.done.insert(task) || self.running.contains_key(&task);
+                return (ran && at >= self.excused_until)
+                    .then(|| format!("{task} is cancelled without kill, and had started"));
             }
             _ => {}
         }

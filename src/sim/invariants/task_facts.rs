@@ -22,6 +22,12 @@ pub enum TaskFact {
     Waits { task: TaskId, inputs: Arc<[TaskId]> },
     /// A client asked to cancel the task, or one that it waits for.
     CancelAsked { task: TaskId },
+    /// A leader answered that the task is cancelled.
+    CancelConfirmed {
+        task: TaskId,
+        /// True if the client allowed to kill a running attempt.
+        kill: bool,
+    },
     /// A client waits for an accepted task and was told that the cluster does not know it.
     Denied { task: TaskId },
     /// A client received the outcome.

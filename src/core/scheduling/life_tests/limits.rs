@@ -37,7 +37,7 @@ fn a_full_key_waits_says_so_and_holds_up_nobody() {
     bench.report(1, value());
     bench.report(2, failure());
     assert_eq!(held(&bench), [3, 4, 6, 7], "a retry waits without a place");
-    bench.tell(Event::CancelAsked { tasks: vec![TaskId(3)], kill: true });
+    bench.tell(Event::CancelAsked { request: 1, tasks: vec![TaskId(3)], kill: true });
     assert_eq!(held(&bench), [4, 5, 6, 7]);
     for id in [4, 5] {
         bench.report(id, value());

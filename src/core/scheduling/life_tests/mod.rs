@@ -1,6 +1,7 @@
 //! Tests of the leader with a log that commits at once and nodes played by the test.
 
 mod attempts;
+mod cancellations;
 mod copies;
 mod identity;
 mod limits;
@@ -114,6 +115,20 @@ impl Bench {
                 other => self.effects.push(other),
             }
         }
+    }
+
+    /// Passes one event to the leader and returns its proposals, which are not committed.
+    fn propose(&mut self, event: Event) -> Vec<Command> {
+        let (mut effects, mut proposed) = (Vec::new(), Vec::new());
+        self.leader.on_event(self.now, &self.state, event, &mut effects);
+        self.leader.flush(self.now, &self.state, &mut effects);
+        for effect in effects {
+            match effect {
+                Effect::Propose(commands) => proposed.extend(commands),
+                other => self.effects.push(other),
+            }
+        }
+        proposed
     }
 
     fn commit(&mut self, commands: Vec<Command>) {
