@@ -10,6 +10,7 @@ pub mod record;
 pub mod registry;
 pub mod round_trips;
 pub mod scheduling;
+mod sorted;
 pub mod task;
 pub mod tasks;
 pub mod trace;

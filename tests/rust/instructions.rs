@@ -2,7 +2,7 @@
 //! load of the machine.
 //!
 //! Every workload runs twice, the second time with more tasks, and the difference is counted. So the cost of starting
-//! does not matter. `cargo test --test rust instructions -- --nocapture` prints the counts. If you make a task cheaper,
+//! does not matter. `cargo test instructions -- --nocapture` prints the counts. If you make a task cheaper,
 //! lower its limit. If you must make it more expensive, say why.
 
 use hustings::core::ids::{FunctionHash, NodeId, SessionId, TaskId, Token};

@@ -41,13 +41,12 @@ impl Leader {
             }
             Change::Requeued { spec, from, token, attempt, delay, reason } => {
                 self.on_requeued(now, state, &spec, from, token, delay, reason);
-                self.watch_terms(now, state, spec.id);
                 out.push(Effect::Record(requeue_record(&spec, from, attempt, reason)));
             }
             Change::Unblocked { task } => {
                 self.leave_queue(task);
                 if let Some(live) = state.live().get(&task) {
-                    self.watch_terms(now, state, task);
+                    self.watch_terms(now, live);
                     self.enqueue_when_ready(now, task, live);
                 }
             }
@@ -124,8 +123,11 @@ impl Leader {
         self.land(session, spec_bytes(spec));
         self.leave_queue(task);
         if let Some(live) = state.live().get(&task) {
-            self.watch_terms(now, state, task);
-            self.enqueue_when_ready(now, task, live);
+            self.watch_terms(now, live);
+            // If the task has a node, the change that says so follows.
+            if live.holder.is_none() {
+                self.enqueue_when_ready(now, task, live);
+            }
         }
         out.push(match spec.asked_as() {
             asked if asked == task => Effect::Accept { session, tasks: vec![task] },
@@ -213,13 +215,13 @@ impl Leader {
             // A slot is free for the task on that node.
             worker.holds.begin(now, task);
         }
-        if let Some(live) = state.live().get(&task).filter(|live| live.token() == token) {
+        let (is_open, live) = (worker.open, state.live().get(&task).map(|live| &**live));
+        if let Some(live) = live.filter(|live| live.token() == token) {
             self.watch_attempt(now, live);
         }
-        let Some(worker) = self.workers.get(&to) else { return };
         // If the session is not open, the node's inventory will lack the task, and it is sent then.
-        if worker.open {
-            let end_by_ms = self.end_by(state.live().get(&task).map(|live| &**live));
+        if is_open {
+            let end_by_ms = self.end_by(live);
             let assignment = Assignment { spec, token, attempt, end_by_ms };
             self.dispatch.entry(to).or_default().push(assignment);
         }
@@ -291,6 +293,7 @@ impl Leader {
         self.leave_queue(spec.id);
         self.copies.forget(spec.id);
         let Some(live) = state.live().get(&spec.id) else { return };
+        self.watch_terms(now, live);
         if delay.is_zero() {
             self.enqueue(spec.id, live);
         } else {

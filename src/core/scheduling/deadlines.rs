@@ -98,11 +98,10 @@ impl Deadlines {
 
 impl Leader {
     /// Schedules a check for the first time limit of a task.
-    pub(super) fn watch_terms(&mut self, now: Moment, state: &ClusterState, task: TaskId) {
-        let Some(live) = state.live().get(&task) else { return };
+    pub(super) fn watch_terms(&mut self, now: Moment, live: &Live) {
         let by = [live.start_by_ms(), live.end_by_ms()].into_iter().flatten().min();
         if let Some(by_ms) = by {
-            self.deadlines.watch(task, self.log_clock.moment(now, by_ms));
+            self.deadlines.watch(live.spec.id, self.log_clock.moment(now, by_ms));
         }
     }
 

@@ -309,11 +309,9 @@ impl Leader {
                 self.settle.entry(node).or_default().push(task);
             }
         }
-        let mut sessions = self.followers.remove(&task).unwrap_or_default();
-        if !sessions.contains(&session) {
-            sessions.push(session);
-        }
-        for session in sessions {
+        let followers = self.followers.remove(&task).unwrap_or_default();
+        let submitter = (!followers.contains(&session)).then_some(session);
+        for session in followers.into_iter().chain(submitter) {
             out.push(Effect::Deliver { session, outcomes: vec![finished.clone()] });
         }
     }

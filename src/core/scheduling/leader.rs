@@ -293,14 +293,14 @@ impl Leader {
         self.place_waiting(now, state, out);
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
-        for (node, assignments) in std::mem::take(&mut self.dispatch) {
+        while let Some((node, assignments)) = self.dispatch.pop_first() {
             out.push(Effect::Assign { node, assignments });
         }
         // After the assignments, because a task may be assigned and asked back in the same step.
-        for (node, tasks) in std::mem::take(&mut self.asked_back) {
+        while let Some((node, tasks)) = self.asked_back.pop_first() {
             out.push(Effect::Revoke { node, tasks });
         }
-        for (node, tasks) in std::mem::take(&mut self.settle) {
+        while let Some((node, tasks)) = self.settle.pop_first() {
             out.push(Effect::Settle { node, tasks });
         }
     }
@@ -310,22 +310,24 @@ impl Leader {
         if !self.leading {
             return None;
         }
-        let delayed = self.delayed.first().map(|(due, _)| *due);
-        let (leases, timing) = (self.next_lease(), self.deadlines.next());
-        let again = [self.retry_at, self.place_at].into_iter().flatten().min();
-        let copies = self.copies.next();
-        let (bids, unable) = (self.bids.next(), self.unable.next());
-        let always =
-            [Some(self.next_load_record), delayed, leases, timing, again, copies, bids, unable];
-        let others = [self.schedules.next, self.limited.next(), self.cancellations.next()];
-        always.into_iter().chain(others).flatten().min()
+        let timers = [
+            self.next_due(),
+            self.next_lease(),
+            self.copies.next(),
+            self.bids.next(),
+            self.unable.next(),
+            self.cancellations.next(),
+        ];
+        Some(timers.iter().flatten().fold(self.next_load_record, |first, at| first.min(*at)))
     }
 
     /// The next time at which a task becomes ready or reaches a time limit, or a schedule is due.
     pub fn next_due(&self) -> Option<Moment> {
         let delayed = self.delayed.first().map(|(due, _)| *due);
-        let again = [self.retry_at, self.place_at, self.schedules.next, self.limited.next()];
-        again.into_iter().chain([delayed, self.deadlines.next()]).flatten().min()
+        let (schedules, limited) = (self.schedules.next, self.limited.next());
+        let timers =
+            [delayed, self.deadlines.next(), self.retry_at, self.place_at, schedules, limited];
+        timers.iter().flatten().min().copied()
     }
 
     fn on_gained(&mut self, now: Moment, term: Term, state: &ClusterState, out: &mut Vec<Effect>) {
@@ -339,7 +341,7 @@ impl Leader {
             out.push(Effect::OpenSession { member: member.clone() });
         }
         for (task, live) in state.live().iter() {
-            self.watch_terms(now, state, *task);
+            self.watch_terms(now, live);
             if live.holder.is_none() {
                 self.enqueue_when_ready(now, *task, live);
             }

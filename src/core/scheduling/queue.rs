@@ -234,6 +234,9 @@ impl Queue {
 
     /// Stops skipping lines: `all` of them, or only those without a free place.
     pub fn unpark(&mut self, all: bool) {
+        if self.parked.is_empty() {
+            return;
+        }
         let waiting = |line: &u32| {
             all || self.lines.get(line).is_some_and(|l| l.parked == Some(Parked::NoPlace))
         };
@@ -269,14 +272,16 @@ impl Queue {
     /// Changes a line and updates the entries of its first task.
     fn change<T>(&mut self, at: u32, change: impl FnOnce(&mut Line) -> T) -> Option<T> {
         let line = self.lines.get_mut(&at)?;
-        if let Some((key, due)) = head(line) {
-            self.by_age.remove(&(key, at));
-            self.by_length.remove(&(urgency(key.0), due, key.1, at));
-        }
+        let before = head(line);
         self.hopeless -= usize::from(line.parked == Some(Parked::NoOffer));
         let changed = change(line);
         self.hopeless += usize::from(line.parked == Some(Parked::NoOffer));
-        if let Some((key, due)) = head(line) {
+        let after = head(line);
+        if let Some((key, due)) = before.filter(|_| before != after) {
+            self.by_age.remove(&(key, at));
+            self.by_length.remove(&(urgency(key.0), due, key.1, at));
+        }
+        if let Some((key, due)) = after.filter(|_| before != after) {
             self.by_age.insert((key, at));
             self.by_length.insert((urgency(key.0), due, key.1, at));
         }

@@ -4,6 +4,7 @@
 //! grows. Inserting and removing is cheap at both ends, where most tasks are. In the middle it moves the entries up to
 //! the nearer end.
 
+use crate::core::sorted::search;
 use std::collections::VecDeque;
 
 /// Capacity that is kept when the map becomes empty.
@@ -22,7 +23,7 @@ impl<K, V> Default for Row<K, V> {
 
 impl<K: Copy + Ord, V> Row<K, V> {
     fn find(&self, key: K) -> Result<usize, usize> {
-        self.entries.binary_search_by_key(&key, |(key, _)| *key)
+        search(&self.entries, &key, |(key, _)| key)
     }
 
     pub fn get(&self, key: K) -> Option<&V> {

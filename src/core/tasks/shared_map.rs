@@ -7,7 +7,8 @@
 //! A snapshot is encoded from a clone of the state while the log is applied further. Copying all tasks at once would
 //! stop the node for tenths of a second.
 
-use std::collections::{BTreeMap, VecDeque};
+use crate::core::sorted::search;
+use std::collections::VecDeque;
 use std::ops::{Index, RangeFrom};
 use std::sync::Arc;
 
@@ -24,18 +25,22 @@ struct Block<K, V> {
 /// Has the methods of `BTreeMap` that are needed. Blocks move their values, so large ones belong into an `Arc`.
 #[derive(Clone, Debug)]
 pub struct SharedMap<K, V> {
-    /// Each block by a lower bound of its keys. This bound is greater than all keys in the blocks before.
-    blocks: BTreeMap<K, Arc<Block<K, V>>>,
+    /// Each block with a lower bound of its keys. This bound is greater than all keys in the blocks before.
+    blocks: Vec<(K, Arc<Block<K, V>>)>,
     len: usize,
 }
 
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
-        SharedMap { blocks: BTreeMap::new(), len: 0 }
+        SharedMap { blocks: Vec::new(), len: 0 }
     }
 }
 
 impl<K: Copy + Ord, V> Block<K, V> {
+    fn find(&self, key: &K) -> Result<usize, usize> {
+        search(&self.keys, key, |key| key)
+    }
+
     fn insert(&mut self, at: usize, key: K, value: V) {
         self.keys.insert(at, key);
         self.values.insert(at, value);
@@ -60,9 +65,17 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         self.len == 0
     }
 
+    /// The position of the block to which `key` belongs; `None`: it is less than all keys.
+    fn block_of(&self, key: &K) -> Option<usize> {
+        match self.blocks.last()? {
+            (least, _) if least <= key => Some(self.blocks.len() - 1),
+            _ => self.blocks.partition_point(|(least, _)| least <= key).checked_sub(1),
+        }
+    }
+
     pub fn get(&self, key: &K) -> Option<&V> {
-        let (_, block) = self.blocks.range(..=key).next_back()?;
-        block.values.get(block.keys.binary_search(key).ok()?)
+        let (_, block) = &self.blocks[self.block_of(key)?];
+        block.values.get(block.find(key).ok()?)
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
@@ -70,38 +83,40 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
     }
 
     pub fn first_key_value(&self) -> Option<(&K, &V)> {
-        self.iter().next()
+        let (_, block) = self.blocks.first()?;
+        block.keys.front().zip(block.values.front())
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.blocks.values().flat_map(|block| block.keys.iter().zip(&block.values))
+        self.blocks.iter().flat_map(|(_, block)| block.keys.iter().zip(&block.values))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &K> {
-        self.blocks.values().flat_map(|block| &block.keys)
+        self.blocks.iter().flat_map(|(_, block)| &block.keys)
     }
 
     pub fn values(&self) -> impl Iterator<Item = &V> {
-        self.blocks.values().flat_map(|block| &block.values)
+        self.blocks.iter().flat_map(|(_, block)| &block.values)
     }
 
     pub fn range(&self, keys: RangeFrom<K>) -> impl Iterator<Item = (&K, &V)> {
         let from = keys.start;
-        let least = self.blocks.range(..=from).next_back().map_or(from, |(least, _)| *least);
-        self.blocks.range(least..).flat_map(move |(_, block)| block.range(from))
+        let first = self.block_of(&from).unwrap_or(0);
+        self.blocks[first..].iter().flat_map(move |(_, block)| block.range(from))
     }
 
     /// Replaces the value of a key that is already there.
     pub(super) fn insert(&mut self, key: K, value: V) {
-        let least = self.blocks.range(..=key).next_back().map(|(least, _)| *least);
-        let Some(least) = least.or_else(|| self.take_lower(key)) else {
-            return self.begin(key, value);
+        let place = self.block_of(&key).unwrap_or(0);
+        let is_last = place + 1 == self.blocks.len();
+        let Some((least, block)) = self.blocks.get_mut(place) else {
+            return self.push_block(key, value);
         };
-        let Some(block) = self.blocks.get_mut(&least) else { return };
-        let at = match block.keys.binary_search(&key) {
+        *least = key.min(*least);
+        let at = match block.find(&key) {
             Ok(at) => return Arc::make_mut(block).values[at] = value,
             // Most keys arrive in order. Starting a new block at the end leaves the old ones full.
-            Err(BLOCK) => return self.begin(key, value),
+            Err(BLOCK) if is_last => return self.push_block(key, value),
             Err(at) => at,
         };
         let block = Arc::make_mut(block);
@@ -109,34 +124,28 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         self.len += 1;
         if block.keys.len() > BLOCK {
             let upper = block.split_off(BLOCK / 2);
-            if let Some(least) = upper.keys.front().copied() {
-                self.blocks.insert(least, Arc::new(upper));
-            }
+            block.keys.shrink_to_fit();
+            block.values.shrink_to_fit();
+            self.blocks.insert(place + 1, (upper.keys[0], Arc::new(upper)));
         }
     }
 
-    /// Lowers the bound of the first block to `key`, which is smaller than all known keys.
-    fn take_lower(&mut self, key: K) -> Option<K> {
-        let (_, block) = self.blocks.pop_first()?;
-        self.blocks.insert(key, block);
-        Some(key)
-    }
-
-    fn begin(&mut self, key: K, value: V) {
+    fn push_block(&mut self, key: K, value: V) {
         let block = Block { keys: VecDeque::from([key]), values: VecDeque::from([value]) };
-        self.blocks.insert(key, Arc::new(block));
+        self.blocks.push((key, Arc::new(block)));
         self.len += 1;
     }
 
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        let (&least, block) = self.blocks.range_mut(..=key).next_back()?;
-        let at = block.keys.binary_search(key).ok()?;
+        let place = self.block_of(key)?;
+        let (_, block) = &mut self.blocks[place];
+        let at = block.find(key).ok()?;
         let block = Arc::make_mut(block);
         block.keys.remove(at);
         let value = block.values.remove(at);
         self.len -= 1;
         if block.keys.is_empty() {
-            self.blocks.remove(&least);
+            self.blocks.remove(place);
         }
         value
     }
@@ -145,8 +154,9 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
 impl<K: Copy + Ord, V: Clone> SharedMap<K, Arc<V>> {
     /// The value for a change. It is copied first if a clone of the map has it too.
     pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let (_, block) = self.blocks.range_mut(..=key).next_back()?;
-        let at = block.keys.binary_search(key).ok()?;
+        let place = self.block_of(key)?;
+        let (_, block) = &mut self.blocks[place];
+        let at = block.find(key).ok()?;
         Arc::make_mut(block).values.get_mut(at).map(Arc::make_mut)
     }
 }
@@ -174,6 +184,7 @@ impl<K: Copy + Ord, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
 mod tests {
     use super::*;
     use crate::core::chance::Chance;
+    use std::collections::BTreeMap;
 
     type Numbers = SharedMap<u128, Arc<u64>>;
 
@@ -185,7 +196,7 @@ mod tests {
         for from in [0, 77_777, 300_000, u128::MAX] {
             assert!(shared.range(from..).eq(expected.range(from..)), "from {from}");
         }
-        let full = shared.blocks.values().all(|b| (1..=BLOCK).contains(&b.keys.len()));
+        let full = shared.blocks.iter().all(|(_, b)| (1..=BLOCK).contains(&b.keys.len()));
         assert!(full, "a block is empty or too long");
     }
 
@@ -242,8 +253,8 @@ mod tests {
         shared.insert(usize::MAX, Arc::new(2));
         assert_eq!((before.len(), *before[&0], *before[&1]), (10 * BLOCK, 1, 1));
         assert_eq!((shared.len(), *shared[&1]), (10 * BLOCK, 2));
-        let same = before.blocks.values().zip(shared.blocks.values());
-        assert_eq!(same.filter(|(a, b)| Arc::ptr_eq(a, b)).count(), 9);
+        let same = before.blocks.iter().zip(&shared.blocks);
+        assert_eq!(same.filter(|(a, b)| Arc::ptr_eq(&a.1, &b.1)).count(), 9);
     }
 
     #[test]

@@ -87,7 +87,8 @@ pub enum Happening {
 struct Item {
     at: Moment,
     number: u64,
-    what: Happening,
+    /// Boxed, because the heap moves its items about.
+    what: Box<Happening>,
 }
 
 // `BinaryHeap` returns the greatest item first, so the order is reversed.
@@ -120,10 +121,10 @@ pub struct Agenda {
 impl Agenda {
     pub fn add(&mut self, at: Moment, what: Happening) {
         self.number += 1;
-        self.items.push(Item { at, number: self.number, what });
+        self.items.push(Item { at, number: self.number, what: Box::new(what) });
     }
 
     pub fn next(&mut self) -> Option<(Moment, Happening)> {
-        self.items.pop().map(|item| (item.at, item.what))
+        self.items.pop().map(|item| (item.at, *item.what))
     }
 }
