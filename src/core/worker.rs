@@ -146,6 +146,25 @@ impl Worker {
         self.staged.retain(|staged| (staged.task, staged.token) != (task, token));
     }
 
+    /// The runners work on these attempts. Several runners need not start staged attempts in their order; those that
+    /// were passed over are staged again.
+    pub fn on_begun(&mut self, begun: &[(TaskId, Token)]) {
+        for attempt in begun {
+            if self.running.contains_key(attempt) {
+                continue;
+            }
+            let mut plain = self.running.iter().filter(|(_, r)| r.needs.is_none() && !r.paused);
+            let passed = plain.rfind(|(other, _)| !begun.contains(other));
+            let Some((&(task, token), &Running { killed, .. })) = passed else { return };
+            if let Some(staged) = self.unstage(*attempt) {
+                self.running.remove(&(task, token));
+                self.staged.push_front(Staged { task, token, killed });
+                let running = Running { needs: None, killed: staged.killed, paused: false };
+                self.running.insert(*attempt, running);
+            }
+        }
+    }
+
     pub fn on_event(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::LeaderConnected { term, leader: _ } => self.on_connected(term, out),

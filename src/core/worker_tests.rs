@@ -228,6 +228,18 @@ fn the_runners_are_handed_more_than_they_can_run_and_go_on_by_themselves() {
 }
 
 #[test]
+fn an_attempt_that_the_runners_passed_over_can_be_taken_back() {
+    let mut worker = staged();
+    worker.on_begun(&[(TaskId(1), Token(1))]);
+    assert_eq!(worker.running(), [TaskId(1)]);
+    worker.on_begun(&[(TaskId(3), Token(3))]);
+    assert_eq!((worker.running(), worker.queued()), (vec![TaskId(3)], 3));
+    let (staged, kept) = (vec![(TaskId(1), Token(1))], vec![TaskId(3)]);
+    let revoked = Event::TasksRevoked { term: 1, tasks: vec![TaskId(1), TaskId(3)] };
+    check(&mut worker, 1, revoked, &[Effect::TakeBack { staged, released: Vec::new(), kept }]);
+}
+
+#[test]
 fn what_is_staged_is_taken_back_unless_it_began() {
     let mut worker = staged();
     let tasks = vec![TaskId(1), TaskId(2), TaskId(3), TaskId(4)];

@@ -18,7 +18,7 @@ use crate::proto::{StepsRequest, StepsResponse};
 use crate::sim::inline;
 use bytes::Bytes;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyTuple};
+use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -173,7 +173,7 @@ pub(super) struct InlineCluster {
 /// or its pickled body.
 type Begun<'py> = (
     u64,
-    &'static str,
+    Bound<'py, PyString>,
     Bound<'py, PyBytes>,
     Bound<'py, PyDict>,
     String,

@@ -99,7 +99,13 @@ fn on_fork_child() {
 /// True if `body` contains `word`. In a megabyte seven to ten times as fast as the search of `bytes`.
 #[pyfunction]
 fn mentions(body: &[u8], word: &[u8]) -> bool {
-    memchr::memmem::find(body, word).is_some()
+    // Preparing that search takes longer than looking through a few bytes.
+    match word.first() {
+        Some(first) if body.len() <= 256 => {
+            memchr::memchr_iter(*first, body).any(|at| body[at..].starts_with(word))
+        }
+        _ => memchr::memmem::find(body, word).is_some(),
+    }
 }
 
 /// Number of cores that this process may use: those of its CPU affinity, or fewer if a CPU quota is tighter.

@@ -150,7 +150,7 @@ pub(super) fn failed_dict<'py>(
         "retried_as": task_text(&failed.retried_as),
         "retry_of": task_text(renews),
         "has_arguments": failed.has_arguments,
-        "codec": Codec::from_proto(task.codec).ok().map(codec_name),
+        "codec": Codec::from_proto(task.codec).ok().map(|codec| codec_name(py, codec)),
         "payload": PyBytes::new(py, &task.payload),
         "blob_bytes": task.blob.as_ref().map_or(0, |blob| blob.size),
     }))

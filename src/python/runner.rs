@@ -13,18 +13,21 @@ use crate::core::task::{Assignment, Codec, Retry, TaskSpec};
 use crate::node::blobs::name;
 use crate::node::blobs::region::{LEAST, OpenRegion, Region};
 use crate::node::client::lock;
-use crate::node::runners::frame::{self, Frame, Kept, Load, PROTOCOL, RunResult, Source};
+use crate::node::runners::batch::RunnerEnd;
+use crate::node::runners::frame::{self, Frame, Kept, Load, PROTOCOL, Run, RunResult, Source};
 use crate::node::runners::programs::{self, Program};
 use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyString, PyTuple};
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// Time between the watchdog's checks of the parent process, in milliseconds. A closed socket wakes it at once.
 const WATCH_MS: i32 = 100;
@@ -46,6 +49,8 @@ pub fn run_runner(
     let socket = take_stdin()?;
     start_watchdog(socket.as_raw_fd())?;
     super::pauses::begin_runner();
+    // Without this memory, attempts come one by one.
+    let batch = RunnerEnd::new([&io::stdout(), &io::stderr()]).ok();
     // An error here appears again when a function is loaded, and is reported then.
     drop(set_up.call0());
     let payload_limit = payload_limit();
@@ -57,6 +62,8 @@ pub fn run_runner(
         functions: HashMap::new(),
         kept: Kept::default(),
         placed: None,
+        batch,
+        next: None,
         slots: 1,
         home: Home::here(),
     };
@@ -95,7 +102,15 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
     if can_map() {
         line.send(py, &Frame::CanMap)?;
     }
+    if let Some(batch) = &runner.batch {
+        line.send(py, &batch.announcement())?;
+    }
     loop {
+        while let Some(body) = runner.next.take()
+            && let Ok(Frame::Run(run)) = frame::decode(&body)
+        {
+            runner.run(py, run.seq, run.hash, &Attempt::of_run(py, &run)?)?;
+        }
         let (seq, hash, attempt) = {
             let mut frames = lock(&line.frames);
             let frames = &mut *frames;
@@ -105,15 +120,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                     runner.load(&load);
                     continue;
                 }
-                Frame::Run(run) => {
-                    let assignment = run.assignment().map_err(io::Error::from)?;
-                    let attempt = Attempt::new(py, &assignment, run.payload, run.gpus)?;
-                    if let Some(blob) = assignment.spec.blob.filter(|_| !run.place.is_empty()) {
-                        let mapped = (run.place, blob.size);
-                        attempt.info.set_item(intern!(py, "mapped"), mapped)?;
-                    }
-                    (run.seq, run.hash, attempt)
-                }
+                Frame::Run(run) => (run.seq, run.hash, Attempt::of_run(py, &run)?),
                 Frame::Fetched { seq, is_whole } => {
                     let placed = runner.placed.take();
                     if let Some((codec, region)) = placed.filter(|_| !is_whole) {
@@ -126,6 +133,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 Frame::Taken { .. } => continue,
                 Frame::Ready { .. }
                 | Frame::CanMap
+                | Frame::CanBatch { .. }
                 | Frame::Loading { .. }
                 | Frame::Done { .. }
                 | Frame::Placed { .. }
@@ -144,12 +152,21 @@ pub(super) struct Attempt<'py> {
     spec: Arc<TaskSpec>,
     slots: u32,
     has_gpus: bool,
-    pub(super) codec: &'static str,
+    pub(super) codec: Bound<'py, PyString>,
     pub(super) payload: Bound<'py, PyBytes>,
     pub(super) info: Bound<'py, PyDict>,
 }
 
 impl<'py> Attempt<'py> {
+    fn of_run(py: Python<'py>, run: &Run<'_>) -> PyResult<Self> {
+        let assignment = run.assignment().map_err(io::Error::from)?;
+        let attempt = Attempt::new(py, &assignment, run.payload, run.gpus)?;
+        if let Some(blob) = assignment.spec.blob.filter(|_| !run.place.is_empty()) {
+            attempt.info.set_item(intern!(py, "mapped"), (run.place, blob.size))?;
+        }
+        Ok(attempt)
+    }
+
     pub(super) fn new(
         py: Python<'py>,
         assignment: &Assignment,
@@ -157,23 +174,33 @@ impl<'py> Attempt<'py> {
         gpus: &str,
     ) -> PyResult<Self> {
         let Assignment { spec, token, attempt, end_by_ms } = assignment;
-        let seconds = |ms: u64| (ms > 0).then(|| ms as f64 / 1000.0);
-        let info = PyDict::new(py);
-        info.set_item(intern!(py, "task_id"), spec.id.to_string())?;
+        let codec = codec_name(py, spec.codec);
+        let info = usual_info(py)?.copy()?;
+        let mut text = Uuid::encode_buffer();
+        let task_id = Uuid::from_u128(spec.id.0).hyphenated().encode_lower(&mut text);
+        info.set_item(intern!(py, "task_id"), &*task_id)?;
         info.set_item(intern!(py, "attempt"), attempt)?;
         info.set_item(intern!(py, "fencing_token"), token.0)?;
-        info.set_item(intern!(py, "codec"), codec_name(spec.codec))?;
-        info.set_item(intern!(py, "timeout_s"), seconds(spec.timeout_ms))?;
-        info.set_item(intern!(py, "end_by"), seconds(*end_by_ms))?;
-        info.set_item(intern!(py, "key"), spec.dedup_key.as_ref().map(|claim| &claim.key))?;
-        let trace = spec.trace.as_ref().map(|trace| trace.to_string());
-        info.set_item(intern!(py, "traceparent"), trace)?;
+        info.set_item(intern!(py, "codec"), codec)?;
+        for (name, ms) in
+            [(intern!(py, "timeout_s"), spec.timeout_ms), (intern!(py, "end_by"), *end_by_ms)]
+        {
+            if ms > 0 {
+                info.set_item(name, ms as f64 / 1000.0)?;
+            }
+        }
+        if let Some(dedup_key) = &spec.dedup_key {
+            info.set_item(intern!(py, "key"), &dedup_key.key)?;
+        }
+        if let Some(trace) = &spec.trace {
+            info.set_item(intern!(py, "traceparent"), trace.to_string())?;
+        }
         if !spec.inputs.is_empty() {
             let values =
                 spec.inputs.iter().filter_map(|input| Some((input, input.value.as_ref()?)));
             let inputs = values.map(|(input, value)| {
                 let body = PyBytes::new(py, &value.body);
-                (input.position, input.name.as_str(), codec_name(value.codec), body)
+                (input.position, input.name.as_str(), codec_name(py, value.codec), body)
             });
             info.set_item(intern!(py, "inputs"), inputs.collect::<Vec<_>>())?;
         }
@@ -186,10 +213,28 @@ impl<'py> Attempt<'py> {
             let parts = spec.shared.iter().map(|part| (part.place.as_str(), part.blob.size));
             info.set_item(intern!(py, "shared"), parts.collect::<Vec<_>>())?;
         }
-        let (spec, codec) = (spec.clone(), codec_name(spec.codec));
+        let (spec, codec) = (spec.clone(), codec.clone());
         let payload = PyBytes::new(py, payload);
         Ok(Attempt { spec, slots, has_gpus, codec, payload, info })
     }
+}
+
+/// The entries that every attempt has, all `None`. A copy is made faster than a new dictionary.
+fn usual_info(py: Python<'_>) -> PyResult<&Bound<'_, PyDict>> {
+    static INFO: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
+    let names = [
+        "task_id",
+        "attempt",
+        "fencing_token",
+        "codec",
+        "timeout_s",
+        "end_by",
+        "key",
+        "traceparent",
+        "depth",
+    ];
+    let make = || names.map(|name| (PyString::intern(py, name), py.None())).into_py_dict(py);
+    Ok(INFO.get_or_try_init(py, || make().map(Bound::unbind))?.bind(py))
 }
 
 /// A function as it was received, or after it was loaded.
@@ -207,6 +252,9 @@ struct RunnerLoop<'py> {
     kept: Kept,
     /// The last result, if it is in shared memory and the node has not read it yet.
     placed: Option<(Codec, OpenRegion)>,
+    batch: Option<RunnerEnd>,
+    /// The frame of the next run, if it was taken from a batch.
+    next: Option<Vec<u8>>,
     /// The number of slots of the last attempt, which sets the number of threads for libraries.
     slots: u32,
     home: Home,
@@ -234,7 +282,7 @@ impl<'py> RunnerLoop<'py> {
         hash: FunctionHash,
         attempt: &Attempt<'py>,
     ) -> PyResult<()> {
-        let (codec, spec) = (attempt.codec, &attempt.spec);
+        let (codec, spec) = (&attempt.codec, &attempt.spec);
         if attempt.has_gpus || attempt.slots != self.slots {
             let given = (attempt.slots, attempt.info.get_item(intern!(py, "gpus"))?);
             py.import("hustings._runner.process")?.call_method1("provide", given)?;
@@ -276,7 +324,7 @@ impl<'py> RunnerLoop<'py> {
     ) -> PyResult<Bound<'py, PyTuple>> {
         let outlet = Py::new(py, Outlet::new(self.line.clone(), seq))?;
         let Attempt { codec, payload, info, .. } = attempt;
-        let answer = self.call.call1((function, *codec, payload, info, outlet));
+        let answer = self.call.call1((function, codec, payload, info, outlet));
         self.line.end_copy();
         self.home.restore();
         Ok(answer?.cast_into::<PyTuple>()?)
@@ -327,7 +375,11 @@ impl<'py> RunnerLoop<'py> {
                 self.placed = Some((codec, region));
                 return self.line.send(py, &Frame::Placed { seq, codec, blob, place: &place });
             }
-            self.line.send(py, &Frame::Done { seq, result })
+            self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, result));
+            match self.next {
+                Some(_) => Ok(()),
+                None => self.line.send(py, &Frame::Done { seq, result }),
+            }
         })?
     }
 }
@@ -352,8 +404,7 @@ pub(super) fn read_answer<R>(
     let body = answer.get_item(2)?.cast_into::<PyBytes>()?;
     let body = body.as_bytes();
     if ok {
-        let codec = text(&answer.get_item(1)?)?;
-        let codec = parse_codec(py, &codec)?;
+        let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
         if body.len() > payload_limit {
             let message = format!(
                 "the result is {} bytes, the limit is {payload_limit} (limits.blob_bytes)",
@@ -402,11 +453,11 @@ fn failure<'a>(type_name: &'a str, message: &'a str, loaded: bool, retry: Retry)
     }
 }
 
-pub(super) fn codec_name(codec: Codec) -> &'static str {
+pub(super) fn codec_name(py: Python<'_>, codec: Codec) -> &Bound<'_, PyString> {
     match codec {
-        Codec::Json => "json",
-        Codec::Pickle => "pickle",
-        Codec::Safe => "safe",
+        Codec::Json => intern!(py, "json"),
+        Codec::Pickle => intern!(py, "pickle"),
+        Codec::Safe => intern!(py, "safe"),
     }
 }
 

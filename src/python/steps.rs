@@ -12,7 +12,7 @@ use crate::node::client::INLINE;
 use crate::proto::{self as pb, StepsRequest};
 use bytes::Bytes;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
+use pyo3::types::{PyBytes, PyString};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,9 +51,10 @@ impl StepResult {
     }
 
     #[getter]
-    fn codec(&self, py: Python<'_>) -> PyResult<&'static str> {
+    fn codec<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         let codec = Codec::from_proto(self.value(py)?.codec);
-        codec.map(codec_name).map_err(|text| errors::raise(py, Error::config("step", text)))
+        let codec = codec.map_err(|text| errors::raise(py, Error::config("step", text)))?;
+        Ok(codec_name(py, codec).clone())
     }
 
     /// The encoded result; downloaded if it is large.

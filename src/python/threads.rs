@@ -13,7 +13,8 @@ use crate::node::runners::seat::{Interrupt, Seat, Threads, Work};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::ffi;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyTuple};
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
 use std::collections::HashMap;
 use std::fmt;
 use std::os::raw::c_long;
@@ -76,7 +77,7 @@ impl Threads for NodeThreads {
             let error = timeout_error(py)?;
             let mut control = seat.control();
             if control.seq == seq {
-                control.raised = raise_in(control.thread, &error);
+                control.raised = raise_in(control.thread, error);
             }
             Ok(())
         });
@@ -107,8 +108,9 @@ impl Shared {
     }
 }
 
-fn timeout_error(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-    py.import("hustings.errors")?.getattr("TaskTimeoutError")
+fn timeout_error(py: Python<'_>) -> PyResult<&Bound<'_, PyAny>> {
+    static CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    CLASS.import(py, "hustings.errors", "TaskTimeoutError")
 }
 
 /// Raises `error` in a thread as soon as the thread runs Python code. Replaces an earlier exception that has not
@@ -180,8 +182,9 @@ impl ThreadSeat {
     fn next<'py>(
         &self,
         py: Python<'py>,
-    ) -> PyResult<Option<(&'static str, Bound<'py, PyBytes>, Bound<'py, PyDict>)>> {
-        let Some(work) = py.detach(|| self.seat.next()) else { return Ok(None) };
+    ) -> PyResult<Option<(Bound<'py, PyString>, Bound<'py, PyBytes>, Bound<'py, PyDict>)>> {
+        let work = self.seat.try_next().or_else(|| py.detach(|| self.seat.next()));
+        let Some(work) = work else { return Ok(None) };
         let Attempt { codec, payload, info, .. } =
             Attempt::new(py, work.assignment(), &work.assignment().spec.payload, work.gpus())?;
         *lock(&self.work) = Some(work);
@@ -220,7 +223,7 @@ impl ThreadSeat {
         // An earlier exception may have arrived or not. It must not be withdrawn: CPython 3.11 would leave a flag set,
         // and a debugger that traces the thread would hang. So exactly one more exception is raised, and the thread
         // waits for it.
-        Ok(std::mem::take(&mut control.raised) && raise_in(control.thread, &error))
+        Ok(std::mem::take(&mut control.raised) && raise_in(control.thread, error))
     }
 
     /// Ends the attempt. `answer` is the result of `hustings._runner.call`.

@@ -7,6 +7,7 @@ use hustings::core::task::Codec;
 use hustings::core::tasks::command::{Function, FunctionSource, Report, TaskSpec};
 use hustings::node::blobs::name;
 use hustings::node::blobs::region::Region;
+use hustings::node::runners::batch::RunnerEnd;
 use hustings::node::runners::frame::{self, Frame, PROTOCOL, RunResult};
 use hustings::node::runners::seat::Threads;
 use hustings::node::runners::stream::FrameReader;
@@ -158,9 +159,11 @@ fn child() {
     if mode == "near" {
         send(Frame::CanMap);
     }
-    let mut loads = 0;
-    while let Ok(Some(body)) = frames.read_body() {
-        let run = match frame::decode(body).expect("a frame") {
+    let mut batch = RunnerEnd::new([&io::stdout(), &io::stderr()]).expect("shared memory");
+    send(batch.announcement());
+    let (mut loads, mut next) = (0, None);
+    while let Some(body) = next.take().or_else(|| Some(frames.read_body().ok()??.to_vec())) {
+        let run = match frame::decode(&body).expect("a frame") {
             Frame::Run(run) => run,
             _ => {
                 loads += 1;
@@ -214,7 +217,10 @@ fn child() {
             _ => {}
         }
         let result = RunResult::Value { codec: Codec::Json, body: answer.as_bytes() };
-        send(Frame::Done { seq, result });
+        next = batch.advance(seq, result);
+        if next.is_none() {
+            send(Frame::Done { seq, result });
+        }
     }
     std::process::exit(0);
 }

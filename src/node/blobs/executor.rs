@@ -18,7 +18,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::AbortHandle;
 
 /// How many attempts may wait in the pool, so that a runner with short tasks need not wait for the task loop.
-const STAGE: usize = 64;
+const STAGE: usize = 192;
 
 /// The pool of runners, and the attempts whose blobs are being fetched.
 pub struct BlobExecutor {
@@ -152,6 +152,10 @@ impl TaskExecutor for BlobExecutor {
 
     fn take_back(&self, task: TaskId, token: Token) -> bool {
         self.pool.take_back(task, token)
+    }
+
+    fn begun(&self) -> Vec<(TaskId, Token)> {
+        self.pool.begun()
     }
 
     fn runners(&self) -> usize {

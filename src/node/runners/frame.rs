@@ -4,6 +4,7 @@
 //!   u32 length of the rest | u8 kind | fixed fields | variable fields, each u32 length + bytes      (little endian)
 //!
 //!   runner ── Ready, CanMap ──▶ node    once, after its interpreter has started
+//!   runner ── CanBatch ──▶ node         once; Run and Done may then also lie in shared memory, see `batch.rs`
 //!   node ── Load, Run ──▶ runner        Load only if the runner does not have the function yet
 //!   runner ── Loading ──▶ node          before and after it loads a function, if the run has a timeout
 //!   runner ── Done ──▶ node             exactly one for each Run, in order
@@ -21,7 +22,7 @@ use crate::proto::{self as pb, Message};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 11;
+pub const PROTOCOL: u16 = 12;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub const CACHED_FUNCTIONS: usize = 1024;
@@ -44,6 +45,7 @@ const LOADING: u8 = 10;
 const PLACED: u8 = 11;
 const FETCHED: u8 = 12;
 const CAN_MAP: u8 = 13;
+const CAN_BATCH: u8 = 14;
 
 /// The size of a runner's function cache, counted by both ends.
 #[derive(Debug, Default)]
@@ -75,6 +77,11 @@ pub enum Frame<'a> {
     },
     /// The runner can map memory of the node. Sent after `Ready`, which versions with other protocols must understand.
     CanMap,
+    /// The runner has memory for batches.
+    CanBatch {
+        /// Its file descriptor in the runner.
+        descriptor: u64,
+    },
     /// A function that the next runs refer to.
     Load(Load<'a>),
     Run(Run<'a>),
@@ -272,6 +279,10 @@ pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), 
             w.raw(&protocol.to_le_bytes());
         }
         Frame::CanMap => w.u8(CAN_MAP),
+        Frame::CanBatch { descriptor } => {
+            w.u8(CAN_BATCH);
+            w.u64(*descriptor);
+        }
         Frame::Load(load) => {
             w.u8(LOAD);
             w.raw(&load.hash.0.to_le_bytes());
@@ -332,6 +343,7 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
     let frame = match r.u8("kind")? {
         READY => Frame::Ready { protocol: u16::from_le_bytes(r.array("protocol")?) },
         CAN_MAP => Frame::CanMap,
+        CAN_BATCH => Frame::CanBatch { descriptor: r.u64("descriptor")? },
         LOAD => Frame::Load(Load {
             hash: r.hash()?,
             name: r.text("name")?,

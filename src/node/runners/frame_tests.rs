@@ -12,6 +12,7 @@ fn samples() -> Vec<Frame<'static>> {
     vec![
         Frame::Ready { protocol: PROTOCOL },
         Frame::CanMap,
+        Frame::CanBatch { descriptor: 7 },
         Frame::Load(Load {
             hash: FunctionHash(u128::MAX - 7),
             name: "app.résumé",

@@ -10,9 +10,10 @@
 //! ```
 //!
 //! The reader thread sends the next waiting attempt to its runner before it reports the last one. So no other thread
-//! must be woken in between.
+//! must be woken in between. If attempts are short, it lets more of them follow in a [`batch`].
 
 mod backoff;
+pub mod batch;
 pub mod frame;
 mod gpus;
 mod output;
@@ -205,12 +206,12 @@ impl Pool {
 
     /// Kills all attempts, which end as [`crate::core::task::Report::Stopped`], and accepts no more.
     pub fn hand_back(&self) {
-        self.inner.update(|roster, _, acts| roster.hand_back(acts));
+        self.inner.update(|roster, now, acts| roster.hand_back(now, acts));
     }
 
     /// Takes back an attempt that waits for a runner; it causes no message. Returns false if the attempt has begun.
     pub fn take_back(&self, task: TaskId, token: Token) -> bool {
-        self.inner.lock().take_back(task, token)
+        self.inner.update(|roster, now, acts| roster.take_back(now, task, token, acts))
     }
 
     /// The attempt in this runner process waits for tasks that it submitted. Its slot becomes free. The error is the
@@ -233,6 +234,11 @@ impl Pool {
     /// Tasks that are in a runner now.
     pub fn running(&self) -> Vec<TaskId> {
         self.inner.lock().running()
+    }
+
+    /// Like [`Pool::running`], with the tokens.
+    pub fn begun(&self) -> Vec<(TaskId, Token)> {
+        self.inner.lock().begun()
     }
 
     /// Progress that attempts reported since the last call.
@@ -267,7 +273,7 @@ impl Pool {
         let drained = self.inner.wait_until(|roster| !roster.has_work());
         // Attempts that are not finished after `grace` are interrupted.
         let _ = tokio::time::timeout(grace, drained).await;
-        let cut = self.inner.update(|roster, _, acts| roster.close(false, acts));
+        let cut = self.inner.update(|roster, now, acts| roster.close(now, false, acts));
         let gone = self.inner.wait_until(|roster| !roster.has_runners());
         if tokio::time::timeout(CLOSE_LIMIT, gone).await.is_err() {
             self.abort();
@@ -281,7 +287,7 @@ impl Pool {
     /// Kills all runners at once and reports nothing, like the death of the node.
     pub fn abort(&self) {
         if self.inner.owner == std::process::id() {
-            self.inner.update(|roster, _, acts| roster.close(true, acts));
+            self.inner.update(|roster, now, acts| roster.close(now, true, acts));
         }
     }
 }

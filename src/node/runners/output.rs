@@ -42,6 +42,8 @@ pub(super) struct AtWork {
 
 /// Knows which attempt a runner works on.
 pub(super) trait Whereabouts {
+    /// Output is about to be read. From then on the runner must not go on to another attempt by itself.
+    fn before_output(&self) {}
     /// The present attempt, if there is one.
     fn at_work(&self) -> Option<AtWork>;
     /// Stores the attempt's progress.
@@ -126,6 +128,7 @@ impl<'a, W: Whereabouts> Hearing<'a, W> {
 
     /// Reads what is in a pipe, up to [`TURN`] bytes. Never blocks.
     fn drain(&mut self, stream: usize) {
+        self.whereabouts.before_output();
         let mut piece = [0; PIECE];
         let mut taken = 0;
         while taken < TURN {

@@ -1,5 +1,6 @@
 //! Reads from one runner on a separate thread: results of attempts, yielded items, output.
 
+use super::batch::NodeEnd;
 use super::frame::{self, Frame, RunResult};
 use super::output::{AtWork, Hearing, Pipes, Whereabouts};
 use super::roster::RunnerId;
@@ -17,6 +18,8 @@ use std::sync::Arc;
 const HELD: usize = 32;
 /// How long an ended attempt waits for others then, in milliseconds.
 const HELD_MS: u16 = 1;
+/// After so many milliseconds a batch is closed, so that a long attempt in it holds up neither results nor attempts.
+const BATCH_MS: u16 = 4;
 
 impl Inner {
     /// Reads from a runner until its stream ends or breaks. Returns the output since its last result.
@@ -38,15 +41,19 @@ impl Inner {
     }
 
     /// Handles the end of an attempt. If the runner continues with another attempt, the report waits a moment for
-    /// others, so that the task loop wakes once for all of them.
+    /// others, so that the task loop wakes once for all of them. Returns how long the reader may wait for the runner.
     fn finish(
         self: &Arc<Self>,
         (id, seq): (RunnerId, u64),
         heard: (Report, Bytes),
         held: &mut Vec<Ended>,
-    ) {
+    ) -> Option<u16> {
         let mut acts = Vec::new();
-        self.lock().on_done(self.clock.now(), id, seq, heard, &mut acts);
+        let has_batch = {
+            let mut roster = self.lock();
+            roster.on_done(self.clock.now(), id, seq, heard, &mut acts);
+            roster.open_batch(id)
+        };
         let mut goes_on = false;
         for act in acts {
             goes_on |= matches!(act, Act::Send(..));
@@ -55,9 +62,14 @@ impl Inner {
                 act => self.perform(act),
             }
         }
-        if !goes_on || held.len() >= HELD {
+        if !goes_on || has_batch || held.len() >= HELD {
             self.tell(held);
         }
+        if has_batch { Some(BATCH_MS) } else { (!held.is_empty()).then_some(HELD_MS) }
+    }
+
+    fn end_batch(self: &Arc<Self>, id: RunnerId) {
+        self.update(|roster, now, acts| roster.end_batch(now, id, acts));
     }
 
     fn hear(
@@ -79,6 +91,7 @@ impl Inner {
                 Ok(None) => return frames.into_source().finish(),
                 Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
                     self.tell(held);
+                    self.end_batch(id);
                     frames.source_mut().set_patience(None);
                     continue;
                 }
@@ -88,7 +101,11 @@ impl Inner {
                 }
                 Err(error) => break error.to_string(),
             };
-            let ended = match frame::decode(body) {
+            let frame = frame::decode(body);
+            if !matches!(frame, Ok(Frame::Done { .. })) {
+                self.end_batch(id);
+            }
+            let ended = match frame {
                 Ok(Frame::Done { seq, result }) => Some((seq, report(&result))),
                 Ok(Frame::Placed { seq, codec, blob, place }) => {
                     let (size, most) = (blob.size, self.options.payload_limit);
@@ -110,6 +127,11 @@ impl Inner {
                 }
                 Ok(Frame::CanMap) => {
                     self.lock().on_can_map(id);
+                    None
+                }
+                Ok(Frame::CanBatch { descriptor }) => {
+                    let memory = NodeEnd::map(runner.process(), descriptor);
+                    self.lock().on_can_batch(id, memory);
                     None
                 }
                 Ok(Frame::Loading { seq, is_over }) => {
@@ -141,8 +163,8 @@ impl Inner {
             if let Some((seq, report)) = ended {
                 outflow.close();
                 let heard = (report, frames.source_mut().take_output());
-                self.finish((id, seq), heard, held);
-                frames.source_mut().set_patience((!held.is_empty()).then_some(HELD_MS));
+                let patience = self.finish((id, seq), heard, held);
+                frames.source_mut().set_patience(patience);
             }
         };
         let words = format!("runner broke its protocol: {problem}");
@@ -158,6 +180,10 @@ struct Ear {
 }
 
 impl Whereabouts for Ear {
+    fn before_output(&self) {
+        self.inner.end_batch(self.id);
+    }
+
     fn at_work(&self) -> Option<AtWork> {
         self.inner.lock().at_work(self.id)
     }

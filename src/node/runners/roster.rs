@@ -4,6 +4,7 @@
 //! A slot is first marked as *doomed* and then killed, so that a late kill never hits the next attempt in the same
 //! runner.
 
+mod batches;
 mod pauses;
 mod renewal;
 mod starts;
@@ -203,11 +204,12 @@ impl Roster {
         (report, output): (Report, Bytes),
         acts: &mut Vec<Act>,
     ) {
+        self.close_batch(now, id, acts);
         let Some(slot) = self.runners.get_mut(&id) else { return };
         let Some(busy) = slot.busy.take_if(|busy| busy.seq == seq) else {
             return self.on_broken(id, "runner answered what it was not asked".into(), acts);
         };
-        slot.served = true;
+        (slot.served, slot.took) = (true, now.since(busy.started));
         let is_thread = slot.is_thread();
         let is_spent = !is_thread && (slot.is_old || self.renewal.is_spent(slot.begun));
         match (&slot.doom, &slot.host) {
@@ -241,6 +243,7 @@ impl Roster {
         (words, output): (String, Bytes),
         acts: &mut Vec<Act>,
     ) {
+        self.close_batch(now, id, acts);
         let Some(slot) = self.runners.remove(&id) else { return };
         self.idle.retain(|other| *other != id);
         let is_thread = slot.is_thread();
@@ -274,12 +277,13 @@ impl Roster {
 
     /// Kills an attempt, waiting or running.
     pub(super) fn kill(&mut self, now: Moment, task: TaskId, token: Token, acts: &mut Vec<Act>) {
+        let was_in_batch = self.close_batch_of(now, (task, token), acts);
         let is_meant = |job: &Job| job.is(task, token);
         if let Some(at) = self.waiting.iter().position(is_meant) {
             if let Some(job) = self.waiting.remove(at) {
                 acts.push(job.end_unbegun(Report::Crashed("cancelled".into())));
             }
-            return self.announce_idle(acts);
+            self.announce_idle(acts);
         }
         let found = self
             .runners
@@ -288,12 +292,26 @@ impl Roster {
         if let Some((&id, _)) = found {
             self.ask_to_end(now, id, acts);
         }
+        if was_in_batch {
+            self.dispatch(now, acts);
+        }
     }
 
     /// Takes back an attempt that has not begun.
-    pub(super) fn take_back(&mut self, task: TaskId, token: Token) -> bool {
+    pub(super) fn take_back(
+        &mut self,
+        now: Moment,
+        task: TaskId,
+        token: Token,
+        acts: &mut Vec<Act>,
+    ) -> bool {
+        let was_in_batch = self.close_batch_of(now, (task, token), acts);
         let at = self.waiting.iter().position(|job| job.is(task, token));
-        at.and_then(|at| self.waiting.remove(at)).is_some()
+        let is_back = at.and_then(|at| self.waiting.remove(at)).is_some();
+        if was_in_batch {
+            self.dispatch(now, acts);
+        }
+        is_back
     }
 
     /// Fires all timers that are due.
@@ -309,6 +327,7 @@ impl Roster {
                 }
                 Timer::Interrupt { id, seq } => self.on_timeout(id, seq, acts),
                 Timer::Attempt { id, seq } => {
+                    self.end_batch(now, id, acts);
                     let busy = self.runners.get(&id).and_then(|slot| slot.busy.as_ref());
                     if let Some(busy) = busy.filter(|busy| busy.seq == seq) {
                         let ms = busy.job.assignment.spec.timeout_ms;
@@ -337,8 +356,9 @@ impl Roster {
     }
 
     /// Accepts no more attempts and kills the present ones, which end as [`Report::Stopped`].
-    pub(super) fn hand_back(&mut self, acts: &mut Vec<Act>) {
+    pub(super) fn hand_back(&mut self, now: Moment, acts: &mut Vec<Act>) {
         self.drain();
+        self.close_batches(now, acts);
         let waiting = self.waiting.drain(..);
         acts.extend(waiting.map(|job| job.end_unbegun(Report::Stopped)));
         let at_work = self.runners.iter().filter(|(_, slot)| slot.busy.is_some());
@@ -349,9 +369,10 @@ impl Roster {
         self.announce_idle(acts);
     }
 
-    /// Ends all runners: idle ones exit by themselves unless `abort` is set, busy ones are killed. Reports nothing
-    /// more; returns the interrupted attempts.
-    pub(super) fn close(&mut self, abort: bool, acts: &mut Vec<Act>) -> Vec<TaskId> {
+    /// Ends all runners: idle ones exit by themselves unless `abort` is set, busy ones are killed. Returns the
+    /// interrupted attempts, which are not reported.
+    pub(super) fn close(&mut self, now: Moment, abort: bool, acts: &mut Vec<Act>) -> Vec<TaskId> {
+        self.close_batches(now, acts);
         self.phase = Phase::Closed;
         let waiting = self.waiting.drain(..).map(|job| job.assignment.spec.id);
         let mut cut: Vec<TaskId> = waiting.collect();

@@ -55,6 +55,8 @@ pub struct Seat {
 struct Mailbox {
     next: Option<Work>,
     is_closed: bool,
+    /// True while the thread waits. Otherwise it needs no wake-up, which is a system call.
+    is_awaited: bool,
 }
 
 /// Data that an interrupt reads and writes.
@@ -121,8 +123,16 @@ impl Seat {
             if let Some(work) = mailbox.next.take() {
                 return Some(work);
             }
+            mailbox.is_awaited = true;
             mailbox = self.wake.wait(mailbox).unwrap_or_else(PoisonError::into_inner);
+            mailbox.is_awaited = false;
         }
+    }
+
+    /// The next attempt, if there is one now.
+    pub fn try_next(&self) -> Option<Work> {
+        let mut mailbox = lock(&self.mailbox);
+        if mailbox.is_closed { None } else { mailbox.next.take() }
     }
 
     /// Reports the end of attempt `seq`. Never blocks.
@@ -189,8 +199,12 @@ impl Seat {
     }
 
     pub(super) fn hand(&self, work: Work) {
-        lock(&self.mailbox).next = Some(work);
-        self.wake.notify_one();
+        let mut mailbox = lock(&self.mailbox);
+        mailbox.next = Some(work);
+        if mailbox.is_awaited {
+            drop(mailbox);
+            self.wake.notify_one();
+        }
     }
 
     pub(super) fn close(&self) {

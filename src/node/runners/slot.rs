@@ -2,6 +2,7 @@
 //! frames.
 
 use super::Act;
+use super::batch::NodeEnd;
 use super::frame::{self, Frame, Kept, Load, Run};
 use super::gpus::{self, Given};
 use super::runner::Runner;
@@ -15,7 +16,7 @@ use crate::core::tasks::command::{Failure, Function, Report};
 use crate::node::blobs::region::{OpenRegion, Region};
 use crate::proto::Message;
 use bytes::Bytes;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,6 +85,12 @@ pub(super) struct Slot {
     /// The permit to start; held until the runner is ready.
     pub(super) turn: Option<Turn>,
     pub(super) busy: Option<Busy>,
+    /// `None` if the runner takes no batches.
+    pub(super) batch_memory: Option<NodeEnd>,
+    /// The attempts that follow `busy` in an open batch, with the numbers of their runs.
+    pub(super) following: VecDeque<(u64, Job)>,
+    /// How long the last attempt took.
+    pub(super) took: Duration,
     pub(super) doom: Option<Doom>,
     /// True after its first attempt has ended, which shows that it started properly.
     pub(super) served: bool,
@@ -93,7 +100,7 @@ pub(super) struct Slot {
     pub(super) is_old: bool,
     /// The GPUs in the environment of the process. They cannot change after its first attempt.
     pub(super) gpus: String,
-    loaded: HashSet<FunctionHash>,
+    pub(super) loaded: BTreeSet<FunctionHash>,
     kept: Kept,
 }
 
@@ -104,7 +111,12 @@ impl Job {
     }
 
     /// Appends the Run frame of the attempt to `out`.
-    fn encode(&self, seq: u64, limit: usize, out: &mut Vec<u8>) -> Result<(), frame::FrameError> {
+    pub(super) fn encode(
+        &self,
+        seq: u64,
+        limit: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), frame::FrameError> {
         let place = self.arguments.as_ref().map(|region| region.place());
         let mut told = self.assignment.to_proto();
         // The arguments have their own field, to avoid a second copy.

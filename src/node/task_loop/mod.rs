@@ -83,6 +83,10 @@ pub trait TaskExecutor: Send + Sync {
     fn take_back(&self, _task: TaskId, _token: Token) -> bool {
         false
     }
+    /// The attempts that runners work on, if that may differ from the order in which they were passed.
+    fn begun(&self) -> Vec<(TaskId, Token)> {
+        Vec::new()
+    }
     /// Kills all attempts because the node stops; each ends as [`Report::Stopped`].
     fn hand_back(&self) {}
     /// Number of started runners, busy or idle.
@@ -269,6 +273,7 @@ impl TaskLoop {
             self.take(input, &mut effects);
             self.perform(&mut effects);
         }
+        self.start_attempts();
         let now = self.clock.now();
         if self.may_dispatch() {
             if self.leader.wants_wall(now) {
@@ -345,6 +350,9 @@ impl TaskLoop {
         let now = self.clock.now();
         if let Event::AttemptEnded(Ended { report: Report::NotLoaded(failure), .. }) = &event {
             self.log_not_loaded(now, failure);
+        }
+        if matches!(event, Event::TasksRevoked { .. } | Event::DrainStarted) {
+            self.worker.on_begun(&self.executor.begun());
         }
         match &event {
             Event::LeaderConnected { .. }
@@ -446,7 +454,6 @@ impl TaskLoop {
                 Effect::RefuseStaleLeader { .. } => {}
             }
         }
-        self.start_attempts();
     }
 
     /// Sends the node's status several times within a lease. If the node is awake anyway, it sends a little early. An
@@ -463,6 +470,7 @@ impl TaskLoop {
             return;
         }
         self.next_status = now.after(period);
+        self.worker.on_begun(&self.executor.begun());
         let mut status = self.status();
         if let Some(upstream) = &mut self.upstream {
             status.progress = self.executor.take_progress();

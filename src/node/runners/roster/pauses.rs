@@ -56,6 +56,7 @@ impl Roster {
         id: RunnerId,
         acts: &mut Vec<Act>,
     ) -> Result<(), usize> {
+        self.end_batch(now, id, acts);
         let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
         let Some(busy) = busy.filter(|busy| !busy.paused) else { return Ok(()) };
         if self.pauses.count >= self.pauses.most {

@@ -66,6 +66,7 @@ impl Roster {
 
     /// Replaces all present runners, each after its attempt. Returns how many there are.
     pub(in crate::node::runners) fn renew(&mut self, now: Moment, acts: &mut Vec<Act>) -> usize {
+        self.close_batches(now, acts);
         let mut count = 0;
         for slot in self.runners.values_mut() {
             if slot.doom.is_none() && !slot.is_thread() {

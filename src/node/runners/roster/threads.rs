@@ -57,7 +57,7 @@ impl Roster {
         let Some(pool) = self.threads.pool.clone().filter(|_| self.phase != Phase::Closed) else {
             return;
         };
-        let waiting = self.waiting.iter().filter(|job| job.in_thread).count();
+        let waiting = self.waiting.iter().filter(|job| job.in_thread).take(self.slots).count();
         let wanted = (self.threads.busy + waiting).min(self.slots);
         let mut live = self.threads.busy + self.threads.idle.len();
         while live < wanted {

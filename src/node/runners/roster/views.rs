@@ -26,8 +26,13 @@ impl Roster {
     }
 
     pub(in crate::node::runners) fn running(&self) -> Vec<TaskId> {
+        self.begun().into_iter().map(|(task, _)| task).collect()
+    }
+
+    /// The attempts that runners work on. Of an open batch, that is the first one.
+    pub(in crate::node::runners) fn begun(&self) -> Vec<(TaskId, Token)> {
         let busy = self.runners.values().filter_map(|slot| slot.busy.as_ref());
-        busy.map(|busy| busy.job.assignment.spec.id).collect()
+        busy.map(|busy| (busy.job.assignment.spec.id, busy.job.assignment.token)).collect()
     }
 
     /// Stores the progress of an attempt.
