@@ -33,6 +33,8 @@ def work(cluster: hs.Cluster) -> None:
         OpenLoop(rate, 3).run(submit, PATIENCE_S)
     for _ in range(5):
         hs.gather(*[submit(i) for i in range(15_000)], timeout=PATIENCE_S)
+    in_thread = hs.task(run_in="thread")(nothing)
+    hs.gather(*[cluster.submit(in_thread, i) for i in range(30_000)], timeout=PATIENCE_S)
     for size, count in ((5_000, 3_000), (300_000, 100)):
         data = bytes(size)
         hs.gather(*[cluster.submit(echo, data) for _ in range(count)], timeout=PATIENCE_S)

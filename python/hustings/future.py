@@ -53,7 +53,10 @@ class Deadline:
 
     def left(self) -> float | None:
         """Seconds left, never negative."""
-        return None if self._end is None else max(0.0, self._end - time.monotonic())
+        if self._end is None:
+            return None
+        left = self._end - time.monotonic()
+        return left if left > 0.0 else 0.0
 
     def passed(self) -> bool:
         """Whether it is over."""
@@ -253,7 +256,10 @@ def gather(
     """
     flat: list[Future[Any]] = []
     for f in fs:
-        flat.extend([f] if isinstance(f, Future) else _checked_futures(f))
+        if isinstance(f, Future):
+            flat.append(f)
+        else:
+            flat.extend(_checked_futures(f))
     deadline = Deadline(timeout)
     bar = start_bar(len(flat), progress)
     results = []

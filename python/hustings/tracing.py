@@ -31,6 +31,8 @@ def current() -> str | None:
     """The trace context of this place in the script, as OpenTelemetry knows it; ``None`` where the
     script does not use it, or where no span is open."""
     api = sys.modules.get("opentelemetry.trace")
+    if api is None:
+        return None
     # Another thread may be in the middle of importing it.
     get_current_span = getattr(api, "get_current_span", None)
     if get_current_span is None:

@@ -161,14 +161,14 @@ def call(
                 args, kwargs = put_inputs(args, kwargs, inputs)
             info, started_at = attempt, time.time()
             token, timeout = attempt.get("fencing_token", 0), attempt.get("timeout_s")
-            run: Callable[[], Any] = functools.partial(_run, fn, args, kwargs, codec, outlet, token)
-            run = tracing.within(attempt.get("traceparent"), run)
+            traceparent = attempt.get("traceparent")
             alarm.begin(token)
             messages.begin_attempt()
-            if timeout and threading.current_thread() is threading.main_thread():
-                value = alarm.call_within(timeout, run)
+            if timeout or traceparent:
+                run = functools.partial(_run, fn, args, kwargs, codec, outlet, token)
+                value = _run_within(timeout, tracing.within(traceparent, run))
             else:
-                value = run()
+                value = _run(fn, args, kwargs, codec, outlet, token)
             finish_children(attempt)
             return answer_of(codec, value)
         finally:
@@ -203,6 +203,12 @@ def finish_children(attempt: dict[str, Any]) -> None:
         from .nested import finish_attempt
 
         finish_attempt(attempt)
+
+
+def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:
+    if timeout and threading.current_thread() is threading.main_thread():
+        return alarm.call_within(timeout, run)
+    return run()
 
 
 def _run(fn: Any, args: Any, kwargs: Any, codec: str, outlet: Any, token: int) -> Any:

@@ -54,12 +54,14 @@ here = _Here()
 
 def payload_limit() -> int:
     """Most bytes of a result, as the node set it."""
-    return int((here.seat or of_process()).payload_limit)
+    terms: Terms = here.seat or of_process()
+    return terms.payload_limit
 
 
 def pickle_allowed() -> bool:
     """Whether this node unpickles, as the node set it."""
-    return bool((here.seat or of_process()).allow_pickle)
+    terms: Terms = here.seat or of_process()
+    return terms.allow_pickle
 
 
 class PayloadTooLargeError(ValueError):

@@ -44,8 +44,6 @@ def _set_up_logging() -> None:
     """Sends records to the node. ``logging.config`` and ``basicConfig(force=True)`` remove the
     handler, and may add others that print."""
     root = logging.getLogger()
-    if _records in root.handlers:
-        return
     for handler in list(root.handlers):
         printed = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
         if printed and type(handler) is logging.StreamHandler:
@@ -74,7 +72,7 @@ def begin_attempt() -> None:
     """Prepares logging, and has the first progress of the attempt passed on at once."""
     global _progress_at
     _progress_at = 0.0
-    if is_runner():
+    if _records not in logging.root.handlers and is_runner():
         _set_up_logging()
 
 

@@ -7,7 +7,6 @@ it next runs Python code, and what does not end by that is given up.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import threading
 import time
@@ -15,7 +14,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
 from .. import tracing
-from .._portable import entered
+from .._portable import PortableFunction, entered
 from ..errors import TaskTimeoutError
 from ..imports import asyncio
 from . import alarm, coroutine, execution
@@ -79,15 +78,11 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
                 raise TaskTimeoutError
             if seat.is_cancelled(attempt["fencing_token"]):
                 raise asyncio.CancelledError("the task was cancelled before it began")
-            with entered(seat.function()) as fn:
-                args, kwargs = execution.decode_arguments(codec, payload, attempt.get("shared"))
-                if inputs := attempt.get("inputs"):
-                    args, kwargs = execution.put_inputs(args, kwargs, inputs)
-                here.begin(attempt)
-                run = functools.partial(_run, fn, args, kwargs, seat.seq)
-                value = tracing.within(attempt.get("traceparent"), run)()
-                execution.finish_children(attempt)
-                return execution.answer_of(codec, value)
+            fn = seat.function()
+            if not isinstance(fn, PortableFunction):
+                return _answer(seat, fn, codec, payload, attempt)
+            with entered(fn) as fn:
+                return _answer(seat, fn, codec, payload, attempt)
         finally:
             _shield(seat)
             here.end()
@@ -98,18 +93,35 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
         return execution.describe_failure(_told(seat, attempt, error), codec)
 
 
+def _answer(
+    seat: Seat, fn: Any, codec: str, payload: bytes, attempt: dict[str, Any]
+) -> execution.Answer:
+    args, kwargs = execution.decode_arguments(codec, payload, attempt.get("shared"))
+    if inputs := attempt.get("inputs"):
+        args, kwargs = execution.put_inputs(args, kwargs, inputs)
+    here.begin(attempt)
+    if traceparent := attempt.get("traceparent"):
+        value = tracing.within(traceparent, functools.partial(_run, fn, args, kwargs, seat))()
+    else:
+        value = _run(fn, args, kwargs, seat)
+    execution.finish_children(attempt)
+    return execution.answer_of(codec, value)
+
+
 def _shield(seat: Seat) -> None:
     """From here on nothing interrupts the attempt."""
-    with contextlib.suppress(TaskTimeoutError):
+    try:
         if seat.shield():
             while True:
                 time.sleep(0)
+    except TaskTimeoutError:
+        return
 
 
-def _run(fn: Any, args: Any, kwargs: Any, seq: int) -> Any:
+def _run(fn: Any, args: Any, kwargs: Any, seat: Seat) -> Any:
     value = fn(*args, **kwargs)
     if isinstance(value, CoroutineType):
-        return coroutine.run(value, seq)
+        return coroutine.run(value, seat.seq)
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
         raise TypeError(
             f"{value.__qualname__} yields, which needs a process; use run_in='process', or return "
