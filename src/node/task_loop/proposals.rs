@@ -18,6 +18,9 @@ pub const PER_ENTRY: usize = 256;
 const ENTRY_BYTES: usize = 1 << 20;
 /// Maximum number of entries in flight. At the limit, the queue grows and the next entry is larger.
 pub const ENTRIES_IN_FLIGHT: usize = 8;
+/// So many acknowledgements wait for the next entry instead of causing one. They only say which outcomes to drop first,
+/// and only an entry drops any.
+const WAITING_ACKNOWLEDGEMENTS: usize = 16;
 
 // Maximum number of attempts to confirm leadership with a quorum, and the pause between them.
 const CONFIRMATIONS: u32 = 20;
@@ -120,7 +123,8 @@ impl Proposals {
     }
 
     fn may_leave(&self) -> bool {
-        !self.queue.is_empty()
+        let can_wait = |command: &Command| matches!(command, Command::Acknowledge { .. });
+        (self.queue.len() > WAITING_ACKNOWLEDGEMENTS || !self.queue.iter().all(can_wait))
             && self.in_flight.load(Ordering::Acquire) < ENTRIES_IN_FLIGHT
             && is_enough(self.queue.len(), self.outstanding.load(Ordering::Acquire))
     }
@@ -136,5 +140,32 @@ impl Proposals {
             commands.extend(self.queue.pop_front());
         }
         commands
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::ids::{SessionId, TaskId};
+
+    #[test]
+    fn a_few_acknowledgements_wait_for_the_next_entry() {
+        // Without a log, each entry comes back as failed.
+        let (inputs, mut entries) = mpsc::unbounded_channel();
+        let mut proposals = Proposals::new(None, inputs);
+        let mut propose = |commands| {
+            proposals.push(commands);
+            proposals.flush(1, 0);
+            match entries.try_recv() {
+                Ok(Input::Core(Event::ProposalFailed { commands })) => commands,
+                _ => Vec::new(),
+            }
+        };
+        let read = Command::Acknowledge { session: SessionId(1), tasks: vec![TaskId(1)] };
+        let other = Command::Cancel { task: TaskId(2) };
+        assert_eq!(propose(vec![read.clone()]), []);
+        assert_eq!(propose(vec![other.clone()]), [read.clone(), other]);
+        let many = vec![read; WAITING_ACKNOWLEDGEMENTS + 1];
+        assert_eq!(propose(many.clone()), many);
     }
 }
