@@ -284,7 +284,7 @@ impl Pool {
         cut
     }
 
-    /// Kills all runners at once and reports nothing, like the death of the node.
+    /// Kills all runners at once and reports none of their running attempts, like the death of the node.
     pub fn abort(&self) {
         if self.inner.owner == std::process::id() {
             self.inner.update(|roster, now, acts| roster.close(now, true, acts));
