@@ -19,8 +19,8 @@ pub(super) struct Cancellations {
     requests: BTreeMap<u64, Request>,
     /// The requests that wait for each task.
     tasks: BTreeMap<TaskId, Vec<u64>>,
-    /// Those of the tasks that may have started, and until when the leader tries to find out. The cancellation of the
-    /// others is proposed.
+    /// Tasks that may have started, each with the time until which the leader waits for its node. For every other task
+    /// in `tasks`, the cancellation is proposed.
     undecided: BTreeMap<TaskId, Moment>,
 }
 
@@ -31,7 +31,6 @@ struct Request {
     cancelled: Vec<TaskId>,
 }
 
-/// What the leader knows about the start of a task.
 enum Start {
     NotStarted,
     Started,

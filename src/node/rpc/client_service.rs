@@ -171,7 +171,7 @@ impl ClientService for Client {
             (found, l.cancel(tasks, request.kill))
         };
         let (found, cancelled) = ask(&self.shared, asked).await?;
-        let deposed = |_| Status::unavailable("this node leads no longer; ask the next leader");
+        let deposed = |_| Status::unavailable("this node is not the leader; ask the leader");
         let cancelled = wire::task_ids_out(&cancelled.await.map_err(deposed)?);
         self.answer(from, pb::CancelResponse { cancelled, ..found }).await
     }

@@ -412,7 +412,7 @@ impl TaskLoop {
                 Effect::DenyKnowledge { session, tasks } => self.sessions.deny(session, tasks),
                 Effect::AnswerCancel { request, cancelled } => {
                     if let Some(answer) = self.cancel_answers.remove(&request) {
-                        // The send fails only if the caller waits no longer.
+                        // The send fails only if the caller is gone.
                         let _ = answer.send(cancelled);
                     }
                 }
