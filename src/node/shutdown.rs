@@ -112,7 +112,7 @@ async fn hand_over(shared: &Arc<Shared>) {
     let alone = consensus.voters().len() < 2;
     let handed = async {
         while shared.leads() && !alone {
-            // Retried: a new leader knows no other live voter until the voters have answered.
+            // Retried, because the chosen voter may fail to take over.
             let _ = consensus.transfer_leader(None, "drain").await;
             tokio::time::sleep(ROUND).await;
         }

@@ -30,6 +30,11 @@ def test_a_script_kills_the_leader_and_the_best_survivor_takes_over():
     assert run.healed_s is not None
 
 
+def test_a_leader_that_was_just_elected_can_hand_over() -> None:
+    run = hs.Simulation(3, script=[(0.01, "handover")]).run(seconds=4)
+    assert [change.cause for change in run.changes] == ["founding", "handover"]
+
+
 def test_a_heartbeat_is_sent_and_answered_once():
     seconds, followers = 10, 2
     run = hs.Simulation(1 + followers, seed=1, writes_per_s=0).run(seconds=seconds)

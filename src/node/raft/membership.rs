@@ -20,6 +20,9 @@ const SILENCE: Duration = Duration::from_secs(2);
 const SILENCE_LOOKS: u32 = 10;
 /// Longest wait until a new configuration is committed. Afterwards it is unknown whether it will be.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for a voter that can take over, and the time between checks.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
+const SUCCESSOR_CHECK: Duration = Duration::from_millis(5);
 
 impl Consensus {
     /// Founds the group. Every founder may call this with the same `members`; an existing group does not change.
@@ -50,6 +53,9 @@ impl Consensus {
     /// `why` is for the history.
     pub async fn transfer_leader(&self, to: Option<NodeId>, why: &str) -> Result<NodeId> {
         let no = |detail: &str| Err(Error::NoQuorum { detail: detail.into() });
+        if to.is_none() {
+            self.wait_for_successor().await;
+        }
         let mut news = self.subscribe();
         let view = self.view();
         if view.role != RaftRole::Leader {
@@ -88,6 +94,20 @@ impl Consensus {
                 no("nobody took over, so this node leads on; look whether the other voters live")
             }
             None => no("the new leader is not known yet"),
+        }
+    }
+
+    /// Waits until a voter can take over, for at most [`SUCCESSOR_TIMEOUT`]. The table of a new leader shows nobody as
+    /// caught up, and that of a busy one may do so for a moment.
+    async fn wait_for_successor(&self) {
+        let end = self.clock.now().after(SUCCESSOR_TIMEOUT);
+        loop {
+            let (now, view) = (self.clock.now(), self.view());
+            let may_come = view.role == RaftRole::Leader && view.voters.len() > 1 && now < end;
+            if !may_come || self.elector().plan_handover(now).is_some() {
+                return;
+            }
+            self.clock.sleep(SUCCESSOR_CHECK).await;
         }
     }
 
