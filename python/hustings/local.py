@@ -285,6 +285,9 @@ class ProcessNode(LocalNode):
 
     def _halt(self) -> None:
         os.kill(self._process.pid, signal.SIGSTOP)
+        # All threads go on until the one that gets the signal has had its turn on a core.
+        with contextlib.suppress(ChildProcessError):  # it has ended
+            os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def _go_on(self) -> None:
         os.kill(self._process.pid, signal.SIGCONT)

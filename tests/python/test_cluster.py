@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -260,6 +261,14 @@ def test_handover_moves_leadership_to_whom_it_is_given(isolated: hs.Cluster) -> 
     eventually(lambda: isolated.leader is not None and isolated.leader.name == heir.name, 60)
     assert not isolated.events.failovers()
     assert isolated.events.elections()[-1].cause == "handover"
+
+
+def test_no_thread_of_a_node_runs_once_freeze_has_returned(isolated: hs.Cluster) -> None:
+    for _ in range(50):
+        threads = Path(f"/proc/{isolated.freeze('n2').pid}/task")
+        states = {path.read_text().rpartition(") ")[2][0] for path in threads.glob("*/stat")}
+        isolated.resume("n2")
+        assert states == {"T"}
 
 
 def test_a_killed_node_leaves_no_runner_behind(isolated: hs.Cluster) -> None:
