@@ -1,6 +1,7 @@
 //! State that all async tasks of a node share: its identity, its cluster, the leader.
 
 use super::blobs::BlobStore;
+use super::blobs::voters::Voters;
 use super::clock::Clock;
 use super::registry::OwnFunctions;
 use super::storage::Storage;
@@ -153,6 +154,7 @@ pub struct Shared {
     pub storage: Option<Arc<Storage>>,
     /// Large arguments and results that this node stores as a voter.
     pub blobs: Arc<BlobStore>,
+    pub blob_voters: Voters,
     /// Items that generators on this node yield.
     pub streams_of_items: Arc<Streams>,
     pub runners: OnceLock<Weak<Pool>>,
@@ -189,6 +191,7 @@ impl Shared {
         Shared {
             storage,
             blobs,
+            blob_voters: Voters::default(),
             streams_of_items,
             runners: OnceLock::new(),
             spans: OnceLock::new(),

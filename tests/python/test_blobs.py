@@ -157,3 +157,12 @@ def test_many_large_results_do_not_use_up_the_files_of_a_node() -> None:
         results = hs.gather(futures, timeout=60)
         assert results == [i.to_bytes(2, "big") * 40_000 for i in range(300)]
         assert eventually(lambda: 0 < shared_memories(node.pid) <= 256 // 8)
+
+
+def test_large_tasks_go_on_while_one_voter_of_three_is_frozen(isolated: hs.Cluster) -> None:
+    leader = isolated.wait_leader()
+    same = os.urandom(200_000)
+    assert isolated.submit(repeat, same, 1).result(60) == same
+    isolated.freeze(next(node for node in isolated.nodes if node.name != leader.name))
+    sent = [same, *(os.urandom(70_000) for _ in range(50)), same]
+    assert hs.gather([isolated.submit(repeat, data, 1) for data in sent], timeout=60) == sent

@@ -1,32 +1,33 @@
 //! Copies blobs to a majority of the voters, and fetches them from voters.
 
-use crate::core::ids::{BlobRef, LogIndex, NodeId};
+use super::voters::{Voter, copy_to_majority};
+use crate::core::ids::{BlobRef, LogIndex};
 use crate::error::{Error, Result};
 use crate::node::rpc::blob_calls;
 use crate::node::shared::Shared;
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::Duration;
+use tonic::Status;
 
 /// Maximum number of rounds over all voters for one blob, and the pause between rounds.
 const ROUNDS: u32 = 30;
 const ROUND: Duration = Duration::from_millis(200);
 
 /// The other voters that this node knows. The flag is true if this node is a voter too.
-async fn voters(shared: &Arc<Shared>) -> (bool, Vec<(NodeId, String)>) {
+async fn voters(shared: &Arc<Shared>) -> (bool, Vec<Arc<Voter>>) {
     let me = shared.me.id;
     if let Some(consensus) = &shared.consensus {
         let group = consensus.voters();
         if group.contains_key(&me) {
             let others = group.iter().filter(|(id, _)| **id != me);
-            return (true, others.map(|(id, voter)| (*id, voter.address.clone())).collect());
+            let others = others.map(|(id, voter)| (*id, voter.address.as_str()));
+            return (true, shared.blob_voters.in_order(others));
         }
     }
     let told = shared.ask(|task_loop| task_loop.told_members.clone()).await.unwrap_or_default();
-    let others = told.into_iter().filter(|member| member.voter && member.id != me);
-    (false, others.map(|member| (member.id, member.address)).collect())
+    let others = told.iter().filter(|member| member.voter && member.id != me);
+    (false, shared.blob_voters.in_order(others.map(|member| (member.id, member.address.as_str()))))
 }
 
 /// Stores `content` on this node; its hash was checked.
@@ -35,7 +36,7 @@ pub async fn keep(shared: &Shared, blob: BlobRef, content: Bytes, hold_s: u32) -
     shared.blobs.put(shared.clock.now(), applied(shared), blob, content, hold).await
 }
 
-/// Keeps an existing blob for longer, here and on the other voters. `None`: it is not here, or too few voters have it.
+/// Keeps an existing blob for longer, here and on a majority. `None`: it is not here, or too few voters take it.
 pub async fn renew(shared: &Arc<Shared>, blob: BlobRef, hold_s: u32, spread: bool) -> Option<u32> {
     let hold = Duration::from_secs(hold_s.into());
     if !shared.blobs.renew(shared.clock.now(), applied(shared), blob.id, hold) {
@@ -45,16 +46,26 @@ pub async fn renew(shared: &Arc<Shared>, blob: BlobRef, hold_s: u32, spread: boo
         return Some(1);
     }
     let (seated, others) = voters(shared).await;
-    let all = others.len() + 1;
-    let need = all / 2 + 1;
-    let cluster = shared.cluster_bytes();
-    let offers = others.iter().map(|(_, address)| {
-        let how = (false, hold_s);
-        blob_calls::offer(&shared.dialler, address, cluster.clone(), blob, how)
-    });
-    let renewed = futures::future::join_all(offers).await;
-    let holders = 1 + renewed.iter().filter(|renewed| matches!(renewed, Ok(Some(_)))).count();
-    (seated && holders >= need).then_some(holders as u32)
+    if !seated {
+        return None;
+    }
+    let renew = |voter| renew_at(shared.clone(), voter, blob, hold_s);
+    copy_to_majority(others, renew).await.ok()
+}
+
+/// Makes `voter` keep a blob for longer. The content is read and sent only if the voter lacks it.
+async fn renew_at(
+    shared: Arc<Shared>,
+    voter: Arc<Voter>,
+    blob: BlobRef,
+    hold_s: u32,
+) -> Result<u32> {
+    let (cluster, how) = (shared.cluster_bytes(), (false, hold_s));
+    let offer = blob_calls::offer(&shared.dialler, &voter.address, cluster, blob, how);
+    match call(&shared, &voter, offer).await? {
+        Some(holders) => Ok(holders),
+        None => put(&shared, &voter, blob, fetch_once(&shared, blob).await?, how).await,
+    }
 }
 
 fn applied(shared: &Shared) -> LogIndex {
@@ -75,8 +86,8 @@ pub async fn spread(
     if !seated {
         // This node is no voter, so it passes the blob to one. Tasks and some clients know only this node.
         let mut last = Error::NoQuorum { detail: "no voter is known".into() };
-        for (node, address) in others {
-            match put(shared, node, &address, blob, content.clone(), (true, hold_s)).await {
+        for voter in others {
+            match put(shared, &voter, blob, content.clone(), (true, hold_s)).await {
                 Ok(holders) => return Ok(holders),
                 Err(error) => last = error,
             }
@@ -84,54 +95,38 @@ pub async fn spread(
         return Err(last);
     }
     keep(shared, blob, content.clone(), hold_s).await?;
-    let voters = others.len() + 1;
-    let need = voters / 2 + 1;
-    let mut holders = 1;
-    // The voters beyond the majority get the blob too, but nothing waits for them.
-    let mut puts: FuturesUnordered<_> = others
-        .into_iter()
-        .map(|(node, address)| {
-            let (shared, content) = (shared.clone(), content.clone());
-            tokio::spawn(async move {
-                put(&shared, node, &address, blob, content, (false, hold_s)).await
-            })
-        })
-        .collect();
-    let (mut problem, mut full) = (String::new(), false);
-    while holders < need {
-        match puts.next().await {
-            Some(Ok(Ok(_))) => holders += 1,
-            Some(Ok(Err(error))) => {
-                problem = error.to_string();
-                full |= matches!(error, Error::QueueFull { .. });
-            }
-            Some(Err(error)) => problem = error.to_string(),
-            None => {
-                let detail = format!("{holders} voters hold the blob, {need} must; {problem}");
-                return Err(match full {
-                    true => Error::QueueFull { detail, retry_after: ROUND },
-                    false => Error::NoQuorum { detail },
-                });
-            }
-        }
-    }
-    Ok(holders as u32)
+    let copy = |voter: Arc<Voter>| {
+        let (shared, content) = (shared.clone(), content.clone());
+        async move { put(&shared, &voter, blob, content, (false, hold_s)).await }
+    };
+    copy_to_majority(others, copy).await
 }
 
 async fn put(
-    shared: &Arc<Shared>,
-    node: NodeId,
-    address: &str,
+    shared: &Shared,
+    voter: &Voter,
     blob: BlobRef,
     content: Bytes,
     how: (bool, u32),
 ) -> Result<u32> {
-    if !shared.injector.speak(node).await {
+    let cluster = shared.cluster_bytes();
+    let put = blob_calls::put(&shared.dialler, &voter.address, cluster, blob, content, how);
+    call(shared, voter, put).await
+}
+
+/// Makes a call to `voter`, unless an injected fault loses it.
+async fn call<T>(
+    shared: &Shared,
+    voter: &Voter,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T> {
+    let address = &voter.address;
+    if !shared.injector.speak(voter.id).await {
         return Err(Error::NoQuorum { detail: format!("{address} does not answer") });
     }
-    let cluster = shared.cluster_bytes();
-    let put = blob_calls::put(&shared.dialler, address, cluster, blob, content, how).await;
-    put.map_err(|status| {
+    let answer = call.await;
+    voter.note(&answer);
+    answer.map_err(|status| {
         let detail = format!("{address}: {}", status.message());
         match blob_calls::is_full(&status) {
             true => Error::QueueFull { detail, retry_after: ROUND },
@@ -160,8 +155,8 @@ pub async fn upload(shared: &Arc<Shared>, blob: BlobRef, content: Bytes) -> Resu
             round -= u32::from(matches!(last, Error::QueueFull { .. }));
             continue;
         }
-        for (node, address) in others {
-            match put(shared, node, &address, blob, content.clone(), (true, 0)).await {
+        for voter in others {
+            match put(shared, &voter, blob, content.clone(), (true, 0)).await {
                 Ok(_) => return Ok(()),
                 Err(error) => last = error,
             }
@@ -194,13 +189,12 @@ pub async fn fetch_once(shared: &Arc<Shared>, blob: BlobRef) -> Result<Bytes> {
         return Ok(content);
     }
     let mut problem = "no voter is known".to_owned();
-    for (node, address) in voters(shared).await.1 {
-        if !shared.injector.speak(node).await {
-            continue;
-        }
-        match blob_calls::get(&shared.dialler, &address, shared.cluster_bytes(), blob).await {
+    for voter in voters(shared).await.1 {
+        let get = blob_calls::get(&shared.dialler, &voter.address, shared.cluster_bytes(), blob);
+        match call(shared, &voter, get).await {
             Ok(content) => return Ok(content),
-            Err(status) => problem = format!("{address}: {}", status.message()),
+            Err(Error::NoQuorum { detail }) => problem = detail,
+            Err(error) => problem = error.to_string(),
         }
     }
     Err(Error::NoQuorum { detail: format!("blob {} was not found; {problem}", blob.id) })

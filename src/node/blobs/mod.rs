@@ -12,6 +12,7 @@ pub mod executor;
 mod parts;
 pub mod region;
 mod upkeep;
+pub mod voters;
 
 use crate::config::Limits;
 use crate::core::Moment;

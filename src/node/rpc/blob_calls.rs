@@ -120,15 +120,18 @@ pub async fn offer(
     let place = region.as_ref().map(|region| region.place()).unwrap_or_default();
     let head = pb::PutHead { spread, hold_s, offer: true, place, ..head_of(cluster, blob) };
     let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
-    let put = |mut service: BlobService| async move { service.put(stream::iter([offer])).await };
-    match transfer(dialler, address, blob, put).await {
-        Ok(answer) => Ok(Some(answer.into_inner().holders)),
-        // An older node reads an offer as a blob without content and refuses it.
-        Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::DataLoss) => {
-            Ok(None)
+    let put = |mut service: BlobService| async move {
+        match service.put(stream::iter([offer])).await {
+            Ok(answer) => Ok(Some(answer.into_inner().holders)),
+            // No error, so that the content takes the same connection. An older node reads an offer as a blob without
+            // content and refuses it.
+            Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::DataLoss) => {
+                Ok(None)
+            }
+            Err(status) => Err(status),
         }
-        Err(status) => Err(status),
-    }
+    };
+    transfer(dialler, address, blob, put).await
 }
 
 /// Fetches the content of `blob` from the node at `address`, or from its memory if that is on this machine.
