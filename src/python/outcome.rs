@@ -7,11 +7,16 @@ use crate::core::tasks::output;
 use crate::error::Error;
 use crate::node::client::words::node_text;
 use crate::node::client::{Refusal, Settled, lock};
+use bytes::Bytes;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
-use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
+use pyo3::{ffi, intern};
+use std::ffi::c_int;
 use std::sync::{Arc, Mutex};
+
+/// Pickled results of up to so many bytes are copied into `bytes` before they are decoded.
+const COPIED: usize = 4 << 10;
 
 struct Hooks {
     decode: Py<PyAny>,
@@ -103,7 +108,31 @@ pub(super) fn decode_value(
             return Err(errors::raise(py, error));
         }
     };
+    if value.codec == Codec::Pickle && value.body.len() > COPIED {
+        return hooks()?.decode.call1(py, (codec, Body(value.body.clone())));
+    }
     hooks()?.decode.call1(py, (codec, PyBytes::new(py, &value.body)))
+}
+
+/// An encoded value as a read-only buffer, which pickle reads without a copy.
+#[pyclass(frozen, module = "hustings._core")]
+struct Body(Bytes);
+
+#[pymethods]
+impl Body {
+    unsafe fn __getbuffer__(
+        this: Bound<'_, Self>,
+        view: *mut ffi::Py_buffer,
+        flags: c_int,
+    ) -> PyResult<()> {
+        let body = &this.get().0;
+        let (start, size) = (body.as_ptr().cast_mut().cast(), body.len() as isize);
+        // SAFETY: the view is read-only and keeps `this` alive, whose bytes never move.
+        match unsafe { ffi::PyBuffer_FillInfo(view, this.as_ptr(), start, size, 1, flags) } {
+            0 => Ok(()),
+            _ => Err(PyErr::fetch(this.py())),
+        }
+    }
 }
 
 fn blank<'py>(py: Python<'py>, kind: &str, message: &str) -> PyResult<Bound<'py, PyDict>> {
