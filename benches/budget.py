@@ -116,6 +116,7 @@ def main() -> None:
         build = ["cc", "-O2", "-fno-builtin", "-shared", "-fPIC", "-o", str(library), str(source)]
         subprocess.run(build, check=True)
         environment = {**os.environ, "LD_PRELOAD": str(library), COUNTS: folder}
+        environment["HUSTINGS_MALLOC"] = "system"  # the one that can be counted
         sys.exit(
             subprocess.run([sys.executable, *sys.argv], env=environment, check=False).returncode
         )

@@ -8,6 +8,7 @@
 //!            └───────────────────────────────────────────────────┘
 //! ```
 
+mod allocator;
 mod assembly;
 mod batching;
 pub mod blobs;

@@ -57,19 +57,15 @@ pub(super) fn let_go<T: Send + 'static>(large: T) {
     }
 }
 
-/// True if freed memory can be returned to the system: with glibc, and not in a simulation.
+/// True if freed memory can be returned to the system: not in a simulation.
 pub(super) fn can_give_back() -> bool {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
-    cfg!(target_env = "gnu") && matches!(flavor, Ok(RuntimeFlavor::MultiThread))
+    matches!(flavor, Ok(RuntimeFlavor::MultiThread))
 }
 
-/// Returns freed memory to the system. glibc would otherwise keep several hundred MiB after a log was purged.
+/// Returns freed memory to the system. The allocator would otherwise keep several hundred MiB after a log was purged.
 pub(super) fn give_back() {
-    #[cfg(target_env = "gnu")]
-    if let Ok(runtime) = Handle::try_current() {
-        // SAFETY: malloc_trim(3) may be called at any time from any thread.
-        runtime.spawn_blocking(|| unsafe { libc::malloc_trim(0) });
-    }
+    tokio::task::spawn_blocking(crate::node::allocator::trim);
 }
 
 #[cfg(test)]

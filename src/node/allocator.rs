@@ -1,0 +1,65 @@
+//! The allocator of this library: mimalloc, or with `HUSTINGS_MALLOC=system` that of the C library, which profilers of
+//! memory can watch. Python and other libraries in the process keep theirs.
+
+use mimalloc::{MiMalloc, sys};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::ffi::{CStr, c_long};
+use std::sync::LazyLock;
+
+/// Address space that is reserved at a time. mimalloc's default of 1 GiB would use up a limit such as `ulimit -v`.
+const RESERVED_KIB: c_long = 64 << 10;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
+/// Decided at the first allocation, so deciding must not allocate.
+static IS_SYSTEM: LazyLock<bool> = LazyLock::new(|| {
+    mimalloc::option_set(sys::mi_option_arena_reserve, RESERVED_KIB);
+    // Huge pages cost each idle process several MiB. The crate's feature `no_thp` would deny them to users' code too.
+    mimalloc::option_set_enabled(sys::mi_option_allow_thp, false);
+    // SAFETY: getenv(3) returns null or a C string, which is read at once.
+    unsafe {
+        let choice = libc::getenv(c"HUSTINGS_MALLOC".as_ptr());
+        !choice.is_null() && CStr::from_ptr(choice) == c"system"
+    }
+});
+
+struct Allocator;
+
+// SAFETY: every call is passed on unchanged, and to the same allocator as long as the process lives.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        unsafe { if *IS_SYSTEM { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        match *IS_SYSTEM {
+            true => unsafe { System.alloc_zeroed(layout) },
+            false => unsafe { MiMalloc.alloc_zeroed(layout) },
+        }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        match *IS_SYSTEM {
+            true => unsafe { System.dealloc(block, layout) },
+            false => unsafe { MiMalloc.dealloc(block, layout) },
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        match *IS_SYSTEM {
+            true => unsafe { System.realloc(block, layout, size) },
+            false => unsafe { MiMalloc.realloc(block, layout, size) },
+        }
+    }
+}
+
+/// Returns freed memory to the system. Blocks for as long as that takes.
+pub fn trim() {
+    mimalloc::collect(true);
+    // SAFETY: malloc_trim(3) may be called at any time from any thread.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
