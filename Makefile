@@ -140,7 +140,8 @@ bench-peers: $(VENV)/.fast  ## beside pools, Dask, Ray, Celery, TaskIQ, NATS, Hy
 	{ $(PYTHON) -m venv $$dir && $$dir/bin/pip install --quiet $${packages//,/ }; } || echo "$$peer: not installed"; done
 	$(BIN)/python benches/peers/peers.py kill --systems hustings,hustings-disk,pool,dask,ray,celery --out $(OUT)
 	$(BIN)/python benches/peers/peers.py pace --systems hustings,hustings-disk,pool,threads,dask,ray,celery,taskiq,nats --out $(OUT)
-	$(BIN)/python benches/peers/peers.py programs --systems hustings,pool,hyperqueue --out $(OUT)
+	$(BIN)/python benches/peers/peers.py programs --systems hustings,pool,hyperqueue,dask,ray,nats --out $(OUT)
+	$(BIN)/python benches/peers/peers.py payloads --systems hustings,pool,dask,ray,nats --out $(OUT)
 
 soak: $(VENV)/.installed  ## 25 minutes: real processes killed at random under load; is anything lost? SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out $(OUT) $(SOAK)

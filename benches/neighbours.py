@@ -123,6 +123,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=64)
     parser.add_argument("--seconds", type=float, default=10.0)
     parser.add_argument("--rate", type=float, default=200.0, help="tasks a second beside payloads")
+    parser.add_argument("--rounds", type=int, default=5, help="of latency; the middle one is shown")
     parser.add_argument("--crowd", nargs="+", metavar="ADDRESS", help=argparse.SUPPRESS)
     parser.add_argument("--large", nargs="+", metavar="ADDRESS", help=argparse.SUPPRESS)
     parser.add_argument("--out", type=Path, default=Path("target/bench"))
@@ -135,7 +136,10 @@ def main() -> None:
         return
     record = {"shares": shares(options.clients, options.seconds)}
     print(json.dumps(record["shares"]), flush=True)
-    record["latency"] = beside(options.rate, options.seconds)
+    rounds = [beside(options.rate, options.seconds) for _ in range(options.rounds)]
+    rounds.sort(key=lambda found: found["p99_over_alone"])
+    ratios = [found["p99_over_alone"] for found in rounds]
+    record["latency"] = {**rounds[len(rounds) // 2], "p99_over_alone_all": ratios}
     print(json.dumps(record["latency"]))
     options.out.mkdir(parents=True, exist_ok=True)
     (options.out / "neighbours.json").write_text(json.dumps(record, indent=1) + "\n")

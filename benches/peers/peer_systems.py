@@ -148,7 +148,7 @@ class Ray(System):
             logging_level="ERROR",
         )
         self.functions = {
-            name: ray.remote(getattr(peer_work, name)) for name in ("noop", "nap", "mark")
+            name: ray.remote(getattr(peer_work, name)) for name in ("noop", "nap", "mark", "launch")
         }
         self.whose = ray.remote(peer_work.whose)
         ray.get([self.whose.remote() for _ in range(20)])

@@ -3,12 +3,14 @@
     python benches/peers/peers.py kill --systems hustings,dask,ray,celery --venvs target/peers
     python benches/peers/peers.py pace --systems hustings,pool,dask
     python benches/peers/peers.py programs --systems hustings,hyperqueue
+    python benches/peers/peers.py payloads --systems hustings,pool,ray
 
 ``kill``: 1 500 tasks of 10 ms; once a third has run, SIGKILL to a worker, then (in another run) to
 the head: scheduler, control service, broker, leader. ``pace``: tasks that do nothing per second and
 what each costs of processor time in all processes, one round trip at a time, and the span of short
 and of uneven naps beside the ideal; all also as a multiple of the first system's. ``programs``:
-tasks a second that start ``/bin/true``. What is not installed is named as missing.
+tasks a second that start ``/bin/true``. ``payloads``: tasks a second that get and return a
+megabyte. What is not installed is named as missing.
 
 Each system runs in an environment of its own (``make bench-peers`` makes them); the table and
 ``peers_<section>.json`` name versions, and how busy the machine was.
@@ -41,6 +43,7 @@ from peer_system import System, free_port  # noqa: E402
 from peer_systems import SYSTEMS, missing, version  # noqa: E402
 from processes import descendants  # noqa: E402
 
+from hustings.cli.plain_copy import plain_copy  # noqa: E402
 from hustings.cli.usage import cpu_seconds  # noqa: E402
 
 TASKS = 1_500
@@ -48,6 +51,10 @@ RESTART_AFTER_S = 1.0
 ROUNDS = 5
 MOST_NOOPS = 100_000
 PROGRAMS = 2_000
+PAYLOADS = 50
+PAYLOAD_BYTES = 1_000_000
+"""As text, and less than 1 MiB, so that every system takes it with its defaults."""
+COMPARED = ("noop_per_s", "cpu_us_per_task", "trip_p50_ms", "programs_per_s", "payloads_per_s")
 UNEVEN_MS = [100.0] * 30 + [5.0] * 270
 
 
@@ -135,6 +142,7 @@ def pace(system: System) -> dict[str, Any]:
     result["noop_per_s"] = round(statistics.median(rates))
     result["noop_per_s_all"] = [round(rate) for rate in rates]
     result["cpu_us_per_task"] = round(statistics.median(spent), 1)
+    result["cpu_us_per_task_all"] = [round(us, 1) for us in spent]
     trips = []
     for i in range(300):
         began = time.perf_counter()
@@ -169,7 +177,25 @@ def programs(system: System) -> dict[str, Any]:
     }
 
 
-MEASURES = {"pace": pace, "programs": programs}
+def payloads(system: System) -> dict[str, Any]:
+    """How many tasks a second get a megabyte and return it, another one each time."""
+    system.gather(system.submit("noop", range(500)))
+    rates, ratios = [], []
+    for _ in range(ROUNDS):
+        sent = [os.urandom(PAYLOAD_BYTES // 2).hex() for _ in range(PAYLOADS)]
+        began = time.monotonic()
+        got = system.gather(system.submit("noop", sent))
+        rates.append(PAYLOADS / (time.monotonic() - began))
+        assert got == sent, "wrong results"
+        ratios.append(2 * PAYLOAD_BYTES * rates[-1] / plain_copy(bytes(PAYLOAD_BYTES)))
+    return {
+        "payloads_per_s": round(statistics.median(rates)),
+        "payloads_per_s_all": [round(rate) for rate in rates],
+        "over_a_plain_copy": round(statistics.median(ratios), 3),
+    }
+
+
+MEASURES = {"pace": pace, "programs": programs, "payloads": payloads}
 """The sections without a kill, and the functions that measure them."""
 
 
@@ -226,7 +252,7 @@ def compare(section: str, rows: list[dict[str, Any]]) -> None:
     for row in measured:
         row["of_the_first"] = {
             name: round(row[section][name] / first[name], 3)
-            for name in ("noop_per_s", "cpu_us_per_task", "trip_p50_ms", "programs_per_s")
+            for name in COMPARED
             if name in first
         }
         told = ", ".join(f"{name} x{ratio:g}" for name, ratio in row["of_the_first"].items())

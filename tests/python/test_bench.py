@@ -77,6 +77,8 @@ def test_a_short_bench_measures_every_section(tmp_path: Path) -> None:
     loads = record["result"]["latency"]["open_loop"]
     assert list(loads) == ["10%", "50%", "90%"]
     assert all(load["p50_ms"] <= load["p99.9_ms"] for load in loads.values())
+    light = record["result"]["latency"]["light_load_over_alone"]
+    assert 0 < light["p50"]["median"] <= light["p99"]["median"]
     assert set(record["result"]["fanout"]) == {"1", "10", "100", "1000", "10000"}
 
 

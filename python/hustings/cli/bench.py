@@ -108,14 +108,10 @@ class Bench:
 
     def latency(self) -> Figures:
         """One at a time; then at shares of the saturation rate, from the time each was due."""
-        trips = []
-        for i in range(min(self.tasks, 2_000)):
-            began = time.perf_counter()
-            self._submit(i).result(TIMEOUT_S)
-            trips.append((time.perf_counter() - began) * 1e3)
+        alone = {f"{name}_ms": round(ms, 3) for name, ms in self._one_at_a_time().items()}
         if not self.saturation:
             self.throughput()
-        alone = {f"{name}_ms": round(ms, 3) for name, ms in percentiles(trips).items()}
+        in_rounds = self._light_load()
         loads = {}
         for share in LOADS:
             loop = OpenLoop(self.saturation * share, self.seconds)
@@ -124,7 +120,24 @@ class Bench:
                 figures[f"{name}_over_alone"] = round(figures[f"{name}_ms"] / alone["p50_ms"], 2)
             loads[f"{share:.0%}"] = figures
             _settle()
-        return {"one_at_a_time": alone, "open_loop": loads}
+        return {"one_at_a_time": alone, "open_loop": loads, "light_load_over_alone": in_rounds}
+
+    def _one_at_a_time(self) -> dict[str, float]:
+        trips = []
+        for i in range(min(self.tasks, 2_000)):
+            began = time.perf_counter()
+            self._submit(i).result(TIMEOUT_S)
+            trips.append((time.perf_counter() - began) * 1e3)
+        return percentiles(trips)
+
+    def _light_load(self) -> Figures:
+        """Latency at the lowest load over the p50 of a lone task, turn by turn."""
+        alone, loaded = [], []
+        for _ in range(self.rounds):
+            alone.append(self._one_at_a_time()["p50"])
+            loop = OpenLoop(self.saturation * min(LOADS), self.seconds)
+            loaded.append(loop.run(self._submit, TIMEOUT_S))
+        return {p: _ratios([each[f"{p}_ms"] for each in loaded], alone) for p in ("p50", "p99")}
 
     def fanout(self) -> Figures:
         """From the first submit to the last result of so many calls."""
@@ -146,7 +159,7 @@ class Bench:
 
         for size in SIZES:
             count = max(20, min(self.tasks, PAYLOAD_BYTES // max(size, 1 << 10) // 2))
-            data, rates, trips = os.urandom(size), [], []
+            data, rates, trips, ratios = os.urandom(size), [], [], []
             for _ in range(self.rounds):
                 sent = [unlike(data) for _ in range(count)]
                 began = time.perf_counter()
@@ -155,6 +168,8 @@ class Bench:
                 rates.append(count / (time.perf_counter() - began))
                 if got != sent:
                     raise RuntimeError(f"{size} bytes came back as others")
+                if size == max(SIZES):
+                    ratios.append(2 * size * rates[-1] / plain_copy(data))
             for one in [unlike(data) for _ in range(20)]:
                 began = time.perf_counter()
                 self.cluster.submit(self.echo, one).result(TIMEOUT_S)
@@ -166,9 +181,9 @@ class Bench:
                 "mib_per_s": round(2 * size * rate / (1 << 20), 1),
                 "one_at_a_time_p50_ms": round(statistics.median(trips), 3),
             }
-            if size == max(SIZES):
-                ratio = 2 * size * rate / plain_copy(data)
-                found[str(size)]["over_a_plain_copy"] = round(ratio, 3)
+            if ratios:
+                found[str(size)]["over_a_plain_copy"] = round(statistics.median(ratios), 3)
+                found[str(size)]["over_a_plain_copy_in_rounds"] = _spread(ratios, 3)
         return found
 
     def pools(self) -> Figures:
