@@ -8,7 +8,6 @@ use crate::node::shared::Shared;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::Status;
 
 /// Maximum number of rounds over all voters for one blob, and the pause between rounds.
 const ROUNDS: u32 = 30;
@@ -118,14 +117,14 @@ async fn put(
 async fn call<T>(
     shared: &Shared,
     voter: &Voter,
-    call: impl Future<Output = Result<T, Status>>,
+    call: impl Future<Output = Result<T, blob_calls::CallError>>,
 ) -> Result<T> {
     let address = &voter.address;
     if !shared.injector.speak(voter.id).await {
         return Err(Error::NoQuorum { detail: format!("{address} does not answer") });
     }
     let answer = call.await;
-    voter.note(&answer);
+    voter.set_silent(answer.as_ref().is_err_and(blob_calls::is_silent));
     answer.map_err(|status| {
         let detail = format!("{address}: {}", status.message());
         match blob_calls::is_full(&status) {

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tonic::{Code, Status};
 
 /// Maximum number of copies on their way to one voter. Each has a connection of its own.
 const COPIES_AT_ONCE: usize = 16;
@@ -24,11 +23,8 @@ pub struct Voter {
 }
 
 impl Voter {
-    /// Notes how a call to this voter ended.
-    pub fn note<T>(&self, answer: &Result<T, Status>) {
-        let is_silence =
-            |status: &Status| matches!(status.code(), Code::DeadlineExceeded | Code::Unavailable);
-        self.is_silent.store(answer.as_ref().is_err_and(is_silence), Ordering::Relaxed);
+    pub fn set_silent(&self, is_silent: bool) {
+        self.is_silent.store(is_silent, Ordering::Relaxed);
     }
 }
 
@@ -115,9 +111,9 @@ mod tests {
     fn a_silent_voter_is_asked_last_until_it_answers() {
         let voters = Voters::default();
         let first = two(&voters).remove(0);
-        first.note::<()>(&Err(Status::deadline_exceeded("")));
+        first.set_silent(true);
         assert_eq!(two(&voters)[0].id, NodeId(2));
-        first.note::<()>(&Err(Status::not_found("")));
+        first.set_silent(false);
         assert_eq!(two(&voters)[0].id, NodeId(1));
     }
 

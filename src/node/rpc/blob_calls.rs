@@ -26,6 +26,9 @@ const LEAST: Duration = Duration::from_secs(5);
 const SLOWEST: u64 = 4 << 20;
 const WINDOW: u32 = 4 << 20;
 
+/// Why a call failed.
+pub type CallError = Status;
+
 type BlobService = BlobServiceClient<Channel>;
 
 /// The timeout for transferring `blob`.
@@ -76,6 +79,11 @@ pub async fn collect(
 /// True if the voter has no room for more blobs now.
 pub fn is_full(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted
+}
+
+/// True if the voter did not answer, or cannot serve now.
+pub fn is_silent(status: &Status) -> bool {
+    matches!(status.code(), Code::DeadlineExceeded | Code::Unavailable)
 }
 
 /// Stores `content` on the voter at `address` for at least `hold_s` seconds. With `spread`, a majority has it when this
