@@ -18,6 +18,10 @@ use crate::core::scheduling::workers::{WorkerState, Workers};
 const DRAWS: usize = 8;
 /// Nodes that are examined in each pool for a task with needs, or if some nodes are far.
 const LOOKS: usize = 64;
+/// A node may hold this much work in advance while the leader's queue is long, so that it can report many ends at once.
+const WIDE_WINDOW_US: u64 = 30_000;
+/// The queue is long if it has this many times as many tasks for each slot as the node.
+const LONG_QUEUE: u64 = 4;
 
 /// The nodes that a policy can choose from for one task.
 pub struct Candidates<'a> {
@@ -31,6 +35,8 @@ pub struct Candidates<'a> {
     node_queue: u64,
     /// Some nodes are far, so the first in order may have no place while a later one has.
     is_spread: bool,
+    /// Tasks in the leader's queue for each slot of the cluster.
+    queued_per_slot: u64,
 }
 
 /// A placement policy. It only sees nodes that are eligible, in reach, and meet the needs of the task.
@@ -133,9 +139,20 @@ impl<'a> Candidates<'a> {
         durations: &'a Durations,
         charge: &'a Charge,
         node_queue: u64,
+        queued: usize,
     ) -> Self {
+        let queued_per_slot = queued as u64 / pools.slots().max(1);
         let (is_spread, pools) = (pools.has_far(), pools.meeting(charge));
-        Candidates { workers, durations, charge, pools, failing: None, node_queue, is_spread }
+        Candidates {
+            workers,
+            durations,
+            charge,
+            pools,
+            failing: None,
+            node_queue,
+            is_spread,
+            queued_per_slot,
+        }
     }
 
     /// Excludes nodes that could not load the function.
@@ -206,19 +223,19 @@ impl<'a> Candidates<'a> {
         (worker.burden() as u64) < self.node_queue
     }
 
-    /// True if no task waits on the node yet, or if its work in advance stays below the bound for its distance.
+    /// True if no task waits on the node yet, or if its work in advance is below the bound for its distance. The
+    /// length of the new task does not count: otherwise short tasks would pass a long one for ever.
     fn has_place(&self, worker: &WorkerState) -> bool {
         let (busy, slots) = (worker.holds.slots(), worker.slots());
         if busy <= slots {
             return self.has_room(worker);
         }
-        let known_us = self.durations.known_us(self.charge.kind);
-        let streams = |own_us: u64| {
-            let after_us = worker.holds.work_us(self.durations).saturating_add(own_us);
-            // The next task comes after an entry, which takes a while on a slow disk.
-            worker.time_us(after_us / slots) <= worker.window_us() + self.durations.entry_us()
-        };
-        self.has_room(worker) && known_us.is_some_and(streams)
+        // The next task comes after an entry, which takes a while on a slow disk.
+        let mut window_us = worker.window_us() + self.durations.entry_us();
+        if self.queued_per_slot * slots >= LONG_QUEUE * busy {
+            window_us = window_us.max(WIDE_WINDOW_US);
+        }
+        self.has_room(worker) && worker.backlog_us(self.durations) < window_us
     }
 }
 

@@ -17,6 +17,8 @@ struct Field {
     workers: Workers,
     pools: Pools,
     durations: Durations,
+    /// Tasks in the leader's queue.
+    queued: usize,
 }
 
 impl Field {
@@ -27,6 +29,7 @@ impl Field {
             workers: Workers::default(),
             pools: Pools::default(),
             durations: Durations::default(),
+            queued: 0,
         };
         for (i, burden) in burdens.iter().enumerate() {
             let member = Member { id: NodeId(i as u64 + 1), slots: 2, ..Member::default() };
@@ -69,7 +72,8 @@ impl Field {
         self.pools.follow(&mut self.workers, &self.durations, &reach, cap);
         let kind = self.durations.kind_of(&spec(name, 0));
         let charge = Charge { kind, needs: needs.map(Arc::new), ..Charge::default() };
-        let from = Candidates::new(&self.workers, &self.pools, &self.durations, &charge, cap);
+        let from =
+            Candidates::new(&self.workers, &self.pools, &self.durations, &charge, cap, self.queued);
         let policy = policy(self.config.placement, self.pools.has_unreached());
         policy.choose(&from, chance).map(|node| node.0)
     }
@@ -111,9 +115,9 @@ fn a_window_is_counted_in_time_so_that_short_tasks_stream_and_long_ones_bind_lat
     let mut field = Field::new(Placement::Window, &[99, 100]);
     field.learn("f", 100);
     field.check("f", Some(1));
-    field.check("unknown", None);
     let mut field = Field::new(Placement::Window, &[100, 100]);
     field.learn("f", 100);
+    field.check("unknown", None);
     field.check("f", None);
     // A task that takes a second may be the one that waits. Otherwise shorter tasks would pass it for ever.
     let mut field = Field::new(Placement::Window, &[2]);
@@ -122,6 +126,30 @@ fn a_window_is_counted_in_time_so_that_short_tasks_stream_and_long_ones_bind_lat
     let mut field = Field::new(Placement::Window, &[3]);
     field.learn("long", 1_000_000);
     field.check("long", None);
+}
+
+#[test]
+fn a_place_that_a_short_task_could_take_is_open_to_a_long_or_unknown_one() {
+    for (burden, queued) in [(99, 0), (599, 10_000)] {
+        let mut field = Field { queued, ..Field::new(Placement::Window, &[burden]) };
+        field.learn("f", 100);
+        field.learn("long", 1_000_000);
+        for name in ["f", "long", "unknown"] {
+            field.check(name, Some(1));
+        }
+    }
+}
+
+#[test]
+fn a_window_is_wide_only_while_the_queue_is_long() {
+    // Two slots, and tasks of 1 ms.
+    for (burden, queued, expected) in
+        [(10, 38, None), (10, 40, Some(1)), (59, 1_000, Some(1)), (60, 1_000, None)]
+    {
+        let mut field = Field { queued, ..Field::new(Placement::Window, &[burden]) };
+        field.learn("f", 1_000);
+        field.check("f", expected);
+    }
 }
 
 #[test]

@@ -210,8 +210,9 @@ impl Leader {
         let policy = if is_limited { policy(Placement::Lpt, false) } else { self.policy() };
         let (pools, durations) = (&self.pools, &self.durations);
         let cap = self.config.limits.node_queue;
-        let candidates = Candidates::new(&self.workers, pools, durations, charge, cap)
-            .but(self.unable.of(function));
+        let candidates =
+            Candidates::new(&self.workers, pools, durations, charge, cap, self.queue.len())
+                .but(self.unable.of(function));
         match policy.choose(&candidates, &mut self.chance) {
             Some(node) => Ok(node),
             None if candidates.is_empty() => Err(Parked::NoOffer),

@@ -183,7 +183,7 @@ impl Leader {
         (holder, began): (&WorkerState, Moment),
     ) -> Option<NodeId> {
         let cap = self.config.limits.node_queue;
-        let from = Candidates::new(&self.workers, &self.pools, &self.durations, charge, cap)
+        let from = Candidates::new(&self.workers, &self.pools, &self.durations, charge, cap, 0)
             .but(self.unable.of(&live.spec.function));
         let expected_us = self.durations.expected_us(charge.kind);
         let age_us = now.since(began).as_micros() as u64;

@@ -42,7 +42,14 @@ impl Survey {
         let cap = leader.config.limits.node_queue;
         let policy = policy(leader.config.placement, leader.pools.has_unreached());
         let workers = &leader.workers;
-        let from = Candidates::new(workers, &leader.pools, &leader.durations, &charge, cap);
+        let from = Candidates::new(
+            workers,
+            &leader.pools,
+            &leader.durations,
+            &charge,
+            cap,
+            leader.queue.len(),
+        );
         let fails =
             |worker: &WorkerState| leader.unable.passes_over(&spec.function, worker.member.id);
         for worker in workers.values() {
