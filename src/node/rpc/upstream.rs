@@ -3,11 +3,12 @@
 use super::intake;
 use super::wire;
 use crate::config::Limits;
+use crate::core::Moment;
 use crate::core::boundary::{Assignment, Ended, Event, NodeStatus};
 use crate::core::ids::{NodeId, TaskId, Term, Token};
 use crate::core::registry::Registry;
 use crate::core::tasks::command::{Function, Member};
-use crate::node::batching::is_enough;
+use crate::node::batching::{HeldReports, is_enough};
 use crate::node::proto as pb;
 use crate::node::rpc::worker_transport::{LeaderTransport, WorkAsked};
 use crate::node::shared::{Shared, Whereabouts};
@@ -119,6 +120,9 @@ pub struct Upstream {
     outbox: mpsc::UnboundedSender<Result<pb::AssignTaskResponse, Status>>,
     pending: pb::AssignTaskResponse,
     pending_bytes: usize,
+    held: HeldReports,
+    /// When [`Upstream::flush_step`] must be called again.
+    pub due: Option<Moment>,
     /// Number of reports that were sent but are not committed.
     unsettled: usize,
     back: Arc<dyn LeaderTransport>,
@@ -144,6 +148,8 @@ impl Upstream {
             outbox,
             pending: pb::AssignTaskResponse::default(),
             pending_bytes: 0,
+            held: HeldReports::default(),
+            due: None,
             unsettled: 0,
             back,
         }
@@ -180,9 +186,10 @@ impl Upstream {
     }
 
     /// Adds ended attempts to the next message.
-    pub fn report(&mut self, reports: Vec<Ended>) {
+    pub fn report(&mut self, now: Moment, reports: Vec<Ended>) {
         for ended in reports {
             self.pending_bytes += ended.report.size() + ended.output.len() + 64;
+            self.held.add(now, ended.took);
             self.pending.reports.push(ended.to_proto());
             if self.pending_bytes > MESSAGE_BYTES {
                 self.flush();
@@ -206,12 +213,14 @@ impl Upstream {
     }
 
     /// Sends what was collected in a step. Reports wait for more of them while many are uncommitted, but no longer than
-    /// until the next status.
-    pub fn flush_step(&mut self) {
+    /// until the next status; see also [`HeldReports`]. `queued` attempts have not started here.
+    pub fn flush_step(&mut self, now: Moment, queued: usize) {
+        self.due = self.held.until(now, queued);
         let pending = &self.pending;
         let reports_only =
             pending.status.is_none() && pending.released.is_empty() && pending.kept.is_empty();
-        if !reports_only || is_enough(pending.reports.len(), self.unsettled) {
+        if !reports_only || (self.due.is_none() && is_enough(pending.reports.len(), self.unsettled))
+        {
             self.flush();
         }
     }
@@ -219,7 +228,7 @@ impl Upstream {
     fn flush(&mut self) {
         self.unsettled += self.pending.reports.len();
         let pending = std::mem::take(&mut self.pending);
-        self.pending_bytes = 0;
+        (self.pending_bytes, self.held, self.due) = Default::default();
         if pending != pb::AssignTaskResponse::default() {
             self.send(pb::AssignTaskResponse { term: self.term, ..pending });
         }

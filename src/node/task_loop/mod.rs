@@ -263,7 +263,8 @@ impl TaskLoop {
             false => self.leader.next_deadline(),
         };
         let members = (self.members_changed && self.leader.leads()).then_some(self.next_members);
-        let wanted = [leader, members, self.worker.next_deadline()];
+        let reports = self.upstream.as_ref().and_then(|upstream| upstream.due);
+        let wanted = [leader, members, reports, self.worker.next_deadline()];
         wanted.into_iter().flatten().chain([self.next_status]).min().unwrap_or(self.next_status)
     }
 
@@ -290,7 +291,7 @@ impl TaskLoop {
         self.proposals.flush(self.leader.term(), self.leader.log_ms(now));
         self.sessions.flush(&self.inputs);
         if let Some(upstream) = &mut self.upstream {
-            upstream.flush_step();
+            upstream.flush_step(now, self.worker.queued());
         }
     }
 
@@ -436,7 +437,7 @@ impl TaskLoop {
                 }
                 Effect::SendReports { reports } => {
                     if let Some(upstream) = &mut self.upstream {
-                        upstream.report(reports);
+                        upstream.report(self.clock.now(), reports);
                     }
                 }
                 Effect::SendRelease { released, kept } => self.take_back(&[], released, kept),
