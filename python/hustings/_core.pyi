@@ -4,6 +4,7 @@ import os
 from asyncio import Future as AsyncioFuture
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from concurrent.futures import Future as StdFuture
+from mmap import mmap
 from types import GenericAlias
 from typing import Any, Generic, TypeVar, final
 
@@ -188,7 +189,7 @@ def safe_dumps(value: Any, name: str, limit: int) -> bytes:
 def safe_dumps_call(args: tuple[Any, ...], kwargs: dict[str, Any], limit: int) -> bytes:
     """The arguments of a call, as ``safe_dumps``."""
 
-def safe_loads(body: bytes) -> Any:
+def safe_loads(body: bytes | mmap) -> Any:
     """The value in ``body``; executes nothing, whatever that is.
 
     Raises:

@@ -236,7 +236,7 @@ def _check_json(value: Any, path: str, depth: int) -> None:
 
 
 def decode(codec: str, body: bytes) -> Any:
-    """The value of an outcome. A large pickle comes as another kind of buffer."""
+    """The value of an outcome. A large body that is not JSON comes as another kind of buffer."""
     if codec == "pickle":
         return pickle.loads(body)
     if codec == "safe":

@@ -15,7 +15,7 @@ use pyo3::{ffi, intern};
 use std::ffi::c_int;
 use std::sync::{Arc, Mutex};
 
-/// Pickled results of up to so many bytes are copied into `bytes` before they are decoded.
+/// Results of up to so many bytes are copied into `bytes` before they are decoded.
 const COPIED: usize = 4 << 10;
 
 struct Hooks {
@@ -108,13 +108,13 @@ pub(super) fn decode_value(
             return Err(errors::raise(py, error));
         }
     };
-    if value.codec == Codec::Pickle && value.body.len() > COPIED {
+    if value.codec != Codec::Json && value.body.len() > COPIED {
         return hooks()?.decode.call1(py, (codec, Body(value.body.clone())));
     }
     hooks()?.decode.call1(py, (codec, PyBytes::new(py, &value.body)))
 }
 
-/// An encoded value as a read-only buffer, which pickle reads without a copy.
+/// An encoded value as a read-only buffer, which is decoded without a copy.
 #[pyclass(frozen, module = "hustings._core")]
 struct Body(Bytes);
 

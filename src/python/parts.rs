@@ -47,8 +47,9 @@ impl Part {
 
 /// The buffer's memory. Only its owner can change it. A change during the read would give mixed content, as it would
 /// for a copy in Python.
-fn memory(buffer: &PyBuffer<u8>) -> &[u8] {
-    // SAFETY: the buffer is contiguous, as `share` has checked, and is held as long as the slice lives.
+pub(super) fn memory(buffer: &PyBuffer<u8>) -> &[u8] {
+    assert!(buffer.is_c_contiguous() && buffer.len_bytes() > 0);
+    // SAFETY: the buffer is contiguous, and is held as long as the slice lives.
     unsafe { std::slice::from_raw_parts(buffer.buf_ptr().cast(), buffer.len_bytes()) }
 }
 

@@ -9,10 +9,12 @@ import doctest
 import enum
 import importlib
 import math
+import mmap
 import re
 import warnings
 import zoneinfo
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import numpy
@@ -240,6 +242,21 @@ def test_tables_and_batches_of_arrow_survive(columns: Any) -> None:
         assert back.equals(columns)
         assert back.schema.equals(columns.schema, check_metadata=True)
         assert after == 5
+
+
+def test_large_values_are_read_from_mapped_memory_and_do_not_hold_it(tmp_path: Path) -> None:
+    value = ("ä" * 5_000, [b"b" * 5_000, {"k" * 70_000: TABLE}], "end")
+    path = tmp_path / "body"
+    path.write_bytes(dumps(value))
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as body:
+        back = _core.safe_loads(body)
+    assert back == value
+
+
+@pytest.mark.parametrize("body", [b"\xa1\xff", b"\xa3\xed\xa0\x80"])
+def test_text_that_is_not_utf_8_is_refused(body: bytes) -> None:
+    with pytest.raises(ValueError, match="text is not UTF-8"):
+        _core.safe_loads(body)
 
 
 def test_the_examples_in_the_code_hold() -> None:

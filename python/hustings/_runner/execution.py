@@ -247,13 +247,12 @@ def decode_arguments(
             buffers = map_parts(shared)
         args, kwargs = load(payload, buffers)
         return args, kwargs
-    payload = bytes(payload)
     if codec == "safe":
         args, kwargs = _core.safe_loads(payload)
         return args, kwargs
     if codec != "json":
         raise ValueError(f"codec {codec!r} is not known; use 'safe', 'json' or 'pickle'")
-    decoded = _DECODER.decode(payload.decode())
+    decoded = _DECODER.decode(str(payload, "utf-8"))
     if (
         not isinstance(decoded, dict)
         or decoded.keys() - {"args", "kwargs"}

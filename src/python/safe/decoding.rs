@@ -12,15 +12,15 @@ use rmp::Marker;
 use rmp::decode as msgpack;
 
 struct Decoder<'py, 'a> {
-    body: &'a Bound<'py, PyBytes>,
+    body: &'a Bound<'py, PyAny>,
     rest: &'a [u8],
 }
 
 type Decoded<'py> = PyResult<Bound<'py, PyAny>>;
 
-/// Decodes the single value in `body`.
-pub(super) fn whole<'py>(body: &Bound<'py, PyBytes>) -> Decoded<'py> {
-    let mut decoder = Decoder { body, rest: body.as_bytes() };
+/// Decodes the single value in `content`, which is the memory of `body`.
+pub(super) fn whole<'py>(body: &Bound<'py, PyAny>, content: &[u8]) -> Decoded<'py> {
+    let mut decoder = Decoder { body, rest: content };
     let value = decoder.value(0)?;
     decoder.end()?;
     Ok(value)
@@ -70,8 +70,9 @@ impl<'py, 'a> Decoder<'py, 'a> {
             }
             Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
                 let length = msgpack::read_str_len(rest).map_err(ends)?;
-                let text = std::str::from_utf8(self.take(length as usize)?);
-                PyString::new(py, text.map_err(|_| bad("text is not UTF-8"))?).into_any()
+                let text = PyString::from_bytes(py, self.take(length as usize)?);
+                let is_bad = |error: &PyErr| error.is_instance_of::<PyValueError>(py);
+                text.map_err(|e| if is_bad(&e) { bad("text is not UTF-8") } else { e })?.into_any()
             }
             Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => {
                 let length = msgpack::read_bin_len(rest).map_err(ends)?;
@@ -195,13 +196,16 @@ impl<'py, 'a> Decoder<'py, 'a> {
         self.items(depth)?.try_into().map_err(|_| bad("an array without its shape"))
     }
 
-    /// Reads Arrow data without a copy. The data is read-only and keeps the payload alive.
+    /// Reads Arrow data, which is read-only and keeps its `bytes` alive. Other buffers may hold a file and are copied.
     fn columns(&mut self, of: i8) -> Decoded<'py> {
         let gap = self.take(1)?[0];
         self.take(gap.into())?;
         let content = self.take_rest();
-        let start = content.as_ptr().addr() - self.body.as_bytes().as_ptr().addr();
-        let arguments = (self.body, start, content.len(), of == kind::ARROW_TABLE);
+        let (body, start) = match self.body.cast::<PyBytes>() {
+            Ok(body) => (body.clone(), content.as_ptr().addr() - body.as_bytes().as_ptr().addr()),
+            Err(_) => (PyBytes::new(self.body.py(), content), 0),
+        };
+        let arguments = (body, start, content.len(), of == kind::ARROW_TABLE);
         self.body.py().import("hustings._arrow")?.call_method1("loads", arguments)
     }
 

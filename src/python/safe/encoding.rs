@@ -4,6 +4,7 @@ use super::{ALIGNMENT, MAX_DEPTH, kind};
 use pyo3::buffer::PyBuffer;
 use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{
     IntoPyDict, PyBool, PyByteArray, PyBytes, PyComplex, PyComplexMethods, PyDict, PyFloat,
     PyFrozenSet, PyInt, PyList, PySet, PyString, PyTuple,
@@ -54,6 +55,7 @@ type Done = Result<(), Refused>;
 /// Content that is copied only once, directly into the payload.
 enum Apart<'py> {
     Bytes(Bound<'py, PyBytes>),
+    Text(PyBackedStr),
     /// The object cannot be resized while this exists.
     Buffer(PyBuffer<u8>),
 }
@@ -62,6 +64,7 @@ impl Apart<'_> {
     fn length(&self) -> usize {
         match self {
             Apart::Bytes(bytes) => bytes.as_bytes().len(),
+            Apart::Text(text) => text.len(),
             Apart::Buffer(buffer) => buffer.len_bytes(),
         }
     }
@@ -69,6 +72,7 @@ impl Apart<'_> {
     fn copy_to(&self, py: Python<'_>, to: &mut [u8]) -> PyResult<()> {
         match self {
             Apart::Bytes(bytes) => to.copy_from_slice(bytes.as_bytes()),
+            Apart::Text(text) => to.copy_from_slice(text.as_bytes()),
             Apart::Buffer(buffer) => buffer.copy_to_slice(py, to)?,
         }
         Ok(())
@@ -134,7 +138,12 @@ impl<'py> Encoder<'py> {
         }
         if let Ok(text) = value.cast_exact::<PyString>() {
             let text = text.to_str().map_err(|_| Refused::value("holds a lone surrogate"))?;
-            return written(msgpack::write_str(&mut self.out, text));
+            if text.len() < APART {
+                return written(msgpack::write_str(&mut self.out, text));
+            }
+            let length = self.fits(text.len())?;
+            written(msgpack::write_str_len(&mut self.out, length).map(drop))?;
+            return self.content(Apart::Text(value.extract()?));
         }
         if let Ok(flag) = value.cast_exact::<PyBool>() {
             return written(msgpack::write_bool(&mut self.out, flag.is_true()));

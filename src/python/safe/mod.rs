@@ -22,6 +22,7 @@ mod encoding;
 use super::errors;
 use crate::error::Error;
 use encoding::{Encoder, Refused};
+use pyo3::buffer::PyBuffer;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyTuple};
 
@@ -77,8 +78,15 @@ pub(super) fn safe_dumps_call<'py>(
 
 /// Decodes the value in `body`. Raises `ValueError` if `body` was not created by `safe_dumps`.
 #[pyfunction]
-pub(super) fn safe_loads<'py>(body: &Bound<'py, PyBytes>) -> PyResult<Bound<'py, PyAny>> {
-    decoding::whole(body)
+pub(super) fn safe_loads<'py>(body: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    if let Ok(bytes) = body.cast::<PyBytes>() {
+        return decoding::whole(body, bytes.as_bytes());
+    }
+    let buffer = PyBuffer::<u8>::get(body)?;
+    if !buffer.readonly() || !buffer.is_c_contiguous() || buffer.len_bytes() == 0 {
+        return decoding::whole(body, &buffer.to_vec(body.py())?);
+    }
+    decoding::whole(body, super::parts::memory(&buffer))
 }
 
 fn finish<'py>(
