@@ -86,14 +86,16 @@ def test_the_few_tasks_of_one_customer_do_not_wait_for_the_many_of_another(
         customers = cluster.options(limit=hs.Limit(customer, concurrent=100))
         return [customers.submit(sample_tasks.pass_gate, gate.path, 9) for _ in range(count)]
 
+    def assigned_at(future: hs.Future[int]) -> float:
+        return min(step.at for step in future.history() if step.kind == "assigned")
+
     many, few = submit("large", 600), submit("small", 10)
-    ended: list[Any] = []
-    for future in many + few:
-        future.add_done_callback(ended.append)
+    cluster.flush()
     gate.open()
-    assert hs.gather(few, timeout=60) == [9] * 10
-    eventually(lambda: len(ended) == 610)
-    assert max(map(ended.index, few)) < 400
+    assert hs.gather(many + few, timeout=60) == [9] * 610
+    # The order of the ends would also tell which node's runners were slow to start.
+    last = max(map(assigned_at, few))
+    assert sum(assigned_at(future) < last for future in many) < 200
 
 
 def test_a_task_says_that_it_waits_for_its_limit(cluster: hs.Cluster, gate: Any) -> None:
