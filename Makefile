@@ -196,8 +196,8 @@ RELEASE = --release --locked --target $(HOST) \
 	$$($(BIN)/python -c 'import sys; print("--features abi3" if sys.version_info >= (3, 11) else "")')
 PROFDATA = $$(rustc --print sysroot)/lib/rustlib/$(HOST)/bin/llvm-profdata
 $(PROFILE): benches/training.py Cargo.lock | $(VENV)/.maturin
-	if command -v rustup >/dev/null; then rustup component add llvm-tools; fi
-	@test -x $(PROFDATA) || { echo "$(PROFDATA) is missing; install Rust from https://rustup.rs"; exit 1; }
+	if ! test -x $(PROFDATA) && command -v rustup >/dev/null; then rustup component add llvm-tools; fi
+	@test -x $(PROFDATA) || { echo "$(PROFDATA) is missing; use https://rustup.rs or give PROFDATA="; exit 1; }
 	rm -rf $(@D)
 	$(IN_VENV) RUSTFLAGS=-Cprofile-generate=$(CURDIR)/$(@D)/counts CARGO_TARGET_DIR=$(@D)/build \
 	$(BIN)/maturin build $(RELEASE) --out $(@D)/wheel

@@ -33,11 +33,11 @@ def work(cluster: hs.Cluster) -> None:
         OpenLoop(rate, 3).run(submit, PATIENCE_S)
     for _ in range(5):
         hs.gather(*[submit(i) for i in range(15_000)], timeout=PATIENCE_S)
-    in_thread = hs.task(run_in="thread")(nothing)
-    hs.gather(*[cluster.submit(in_thread, i) for i in range(30_000)], timeout=PATIENCE_S)
-    for size, count in ((5_000, 3_000), (300_000, 100)):
-        data = bytes(size)
-        hs.gather(*[cluster.submit(echo, data) for _ in range(count)], timeout=PATIENCE_S)
+    for task in (hs.task(run_in="thread")(nothing), hs.task(codec="safe")(nothing)):
+        hs.gather(*[cluster.submit(task, i) for i in range(30_000)], timeout=PATIENCE_S)
+    for size, count in ((5_000, 3_000), (100_000, 600)):
+        sent = [os.urandom(size) for _ in range(count)]
+        hs.gather(*[cluster.submit(echo, data) for data in sent], timeout=PATIENCE_S)
     assert len(list(cluster.map(nothing, range(100_000), chunksize=100))) == 100_000
 
 

@@ -251,9 +251,7 @@ def compare(section: str, rows: list[dict[str, Any]]) -> None:
     first = measured[0][section]
     for row in measured:
         row["of_the_first"] = {
-            name: round(row[section][name] / first[name], 3)
-            for name in COMPARED
-            if name in first
+            name: round(row[section][name] / first[name], 3) for name in COMPARED if name in first
         }
         told = ", ".join(f"{name} x{ratio:g}" for name, ratio in row["of_the_first"].items())
         print(f"{row['system']:<22} {told}")
