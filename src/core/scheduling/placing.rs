@@ -119,7 +119,7 @@ impl Leader {
         out: &mut Vec<Effect>,
     ) {
         let mut commands = Vec::new();
-        // If one task finds no place, others with the same needs and about the same length will not either.
+        // If one task finds no place, others with the same needs will not either.
         let mut failed = BTreeSet::new();
         self.follow_nodes();
         self.limited.follow(now, &self.log_clock, state);
@@ -132,12 +132,10 @@ impl Leader {
                 self.queue_of(is_limited).remove(spot);
                 continue;
             };
-            let known = self.durations.known_us(charge.kind).is_some();
             let function = &live.spec.function;
             let able = self.pools.who_runs(&charge.code);
             let failing = self.unable.of(function).map(|_| function.clone());
-            let length = self.durations.length(charge.kind);
-            let like = (charge.needs.clone(), able, failing, known, length, is_limited);
+            let like = (charge.needs.clone(), able, failing, is_limited);
             if failed.contains(&like) {
                 self.queue_of(is_limited).park(spot, Parked::NoPlace);
                 continue;
