@@ -318,6 +318,8 @@ def _overrides_from_environment() -> dict[str, float | bool | str]:
         word = variable[len(_PREFIX) :]
         if word == "PROFILE":
             overrides["profile"] = text
+        elif word == "MALLOC" and text not in ("", "mimalloc", "system"):
+            raise ConfigError(f"environment variable {variable}={text!r}: give mimalloc or system")
         elif variable in names:
             overrides[names[variable]] = _from_text(variable, names[variable], text)
         elif word not in _SETTINGS and word not in _INTERNAL:

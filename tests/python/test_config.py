@@ -92,6 +92,7 @@ def test_the_environment_is_below_arguments(monkeypatch: pytest.MonkeyPatch) -> 
         ("HUSTINGS_ELECTION__HEARTBEAT_S", "soon", "number"),
         ("HUSTINGS_ELECTION__HEARTBEAT_S", "nan", "heartbeat_s"),
         ("HUSTINGS_PROFILE", "moon", "moon"),
+        ("HUSTINGS_MALLOC", "glibc", "'glibc': give mimalloc or system"),
     ],
 )
 def test_a_bad_variable_is_refused(
