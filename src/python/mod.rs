@@ -116,7 +116,7 @@ fn usable_cores() -> f64 {
 
 /// For a process that is a node and nothing else: its threads share two arenas of glibc's malloc, unless
 /// `MALLOC_ARENA_MAX` is set. With an arena for each thread, memory that one thread frees is lost for the others, and a
-/// busy node grows to four times what it uses.
+/// busy node with `HUSTINGS_MALLOC=system` grows to four times what it uses.
 #[pyfunction]
 fn share_arenas() {
     #[cfg(target_env = "gnu")]
