@@ -126,11 +126,12 @@ impl Region {
         if !is_number(numbers.0) || !is_number(numbers.1) || !has_room() {
             return None;
         }
-        let told = std::fs::read_link(place).ok()?;
-        if told.to_str()? != format!("/memfd:{} (deleted)", name_of(blob.id)) {
+        // Nothing else is opened, such as a device.
+        let file = leads_to(place, blob.id).then(|| File::open(place).ok())??;
+        // The other process may have given the number to another region meanwhile.
+        if !leads_to(&format!("/proc/self/fd/{}", file.as_raw_fd()), blob.id) {
             return None;
         }
-        let file = File::open(place).ok()?;
         let found = file.metadata().ok()?;
         // SAFETY: plain system calls.
         let (seals, me) =
@@ -209,6 +210,12 @@ fn most_open() -> usize {
     (files.rlim_cur / SHARE_OF_FILES).min(MAX_OPEN) as usize
 }
 
+/// True if the descriptor at `place` is that of this blob's region now.
+fn leads_to(place: &str, id: BlobId) -> bool {
+    let wanted = format!("/memfd:{} (deleted)", name_of(id));
+    std::fs::read_link(place).is_ok_and(|target| target.as_os_str() == wanted.as_str())
+}
+
 fn name_of(id: BlobId) -> String {
     format!("hustings-{id}")
 }
@@ -243,6 +250,30 @@ mod tests {
         assert!(Region::open(&place, other).is_none());
         drop((region, opened));
         assert!(Region::find(blob.id).is_none() && Region::open(&place, blob).is_none());
+    }
+
+    #[test]
+    fn a_descriptor_that_is_reused_meanwhile_gives_no_other_content() -> io::Result<()> {
+        let wanted = Region::make(name(b"wanted"), b"wanted")?;
+        let other = Region::make(name(b"others"), b"others")?;
+        let reused = OpenRegion { file: Arc::new(wanted.file.try_clone()?), ..wanted.clone() };
+        forget(wanted.blob());
+        std::thread::scope(|scope| {
+            let reader = scope.spawn(|| {
+                let open = || Region::open(&reused.place(), wanted.blob());
+                for opened in std::iter::repeat_with(open).flatten().take(5_000) {
+                    assert_eq!(opened.content(), b"wanted".as_slice());
+                }
+            });
+            for next in [&other, &wanted].into_iter().cycle().take_while(|_| !reader.is_finished())
+            {
+                // SAFETY: a plain system call on owned descriptors.
+                unsafe {
+                    libc::dup3(next.file.as_raw_fd(), reused.file.as_raw_fd(), libc::O_CLOEXEC)
+                };
+            }
+        });
+        Ok(())
     }
 
     #[test]
