@@ -1,11 +1,12 @@
 //! The client side of blob transfers: in pieces, on a separate connection, with a checksum.
 
+use super::blob_connection::BlobConnection;
 use super::dialling::{Dialler, FRAME};
 use crate::core::ids::BlobRef;
 use crate::node::blobs::Naming;
 use crate::node::blobs::region::Region;
 use crate::node::proto as pb;
-use crate::node::proto::blob_service_client::BlobServiceClient;
+use crate::node::proto::share_request::Request;
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
 use std::time::Duration;
@@ -28,8 +29,6 @@ const WINDOW: u32 = 4 << 20;
 
 /// Why a call failed.
 pub type CallError = Status;
-
-type BlobService = BlobServiceClient<Channel>;
 
 /// The timeout for transferring `blob`.
 pub fn patience(blob: BlobRef) -> Duration {
@@ -108,7 +107,7 @@ pub async fn put(
     let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
     let rest = pieces(content).map(|piece| pb::PutRequest { head: None, piece });
     let messages = stream::iter(std::iter::once(first).chain(rest));
-    let put = |mut service: BlobService| async move { service.put(messages).await };
+    let put = async move |connection: &mut BlobConnection| connection.service.put(messages).await;
     transfer(dialler, address, blob, put).await.map(|answer| answer.into_inner().holders)
 }
 
@@ -127,9 +126,13 @@ pub async fn offer(
     let region = Region::find_open(blob.id);
     let place = region.as_ref().map(|region| region.place()).unwrap_or_default();
     let head = pb::PutHead { spread, hold_s, offer: true, place, ..head_of(cluster, blob) };
-    let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
-    let put = |mut service: BlobService| async move {
-        match service.put(stream::iter([offer])).await {
+    let near = dialler.is_near(address);
+    let put = async move |connection: &mut BlobConnection| {
+        if near && let Some(answer) = connection.share(Request::Offer(head.clone())).await {
+            return Ok((answer.holders > 0).then_some(answer.holders));
+        }
+        let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
+        match connection.service.put(stream::iter([offer])).await {
             Ok(answer) => Ok(Some(answer.into_inner().holders)),
             // No error, so that the content takes the same connection. An older node reads an offer as a blob without
             // content and refuses it.
@@ -151,7 +154,14 @@ pub async fn get(
 ) -> Result<Bytes, Status> {
     let near = dialler.is_near(address);
     let request = pb::GetRequest { cluster_id: cluster, blob: Some(blob.to_proto()), near };
-    let get = |mut service: BlobService| async move {
+    let get = async move |connection: &mut BlobConnection| {
+        if near
+            && let Some(answer) = connection.share(Request::Find(request.clone())).await
+            && let Some(region) = Region::open(&answer.place, blob)
+        {
+            return Ok(region.content());
+        }
+        let service = &mut connection.service;
         let mut answers = service.get(request.clone()).await?.into_inner();
         let mut first = answers.message().await?.unwrap_or_default();
         if let Some(region) = Region::open(&first.place, blob) {
@@ -170,26 +180,23 @@ pub async fn get(
 }
 
 /// Calls the node at `address`, over an idle connection if there is one.
-async fn transfer<T, F>(
+async fn transfer<T>(
     dialler: &Dialler,
     address: &str,
     blob: BlobRef,
-    call: impl FnOnce(BlobService) -> F,
-) -> Result<T, Status>
-where
-    F: Future<Output = Result<T, Status>>,
-{
-    let channel = match dialler.spare.take(address) {
-        Some(channel) => channel,
-        None => dial(dialler, address).await?,
+    call: impl AsyncFnOnce(&mut BlobConnection) -> Result<T, Status>,
+) -> Result<T, Status> {
+    let mut connection = match dialler.spare.take(address) {
+        Some(connection) => connection,
+        None => BlobConnection::new(dial(dialler, address).await?),
     };
     let most = patience(blob);
-    let answer = tokio::time::timeout(most, call(BlobService::new(channel.clone()))).await;
+    let answer = tokio::time::timeout(most, call(&mut connection)).await;
     let answer = answer.unwrap_or_else(|_| {
         let text = format!("a blob of {} bytes was not transferred within {most:?}", blob.size);
         Err(Status::deadline_exceeded(text))
     })?;
-    dialler.spare.keep(address, channel);
+    dialler.spare.keep(address, connection);
     Ok(answer)
 }
 

@@ -23,6 +23,7 @@ const KEPT_AT_ONCE: usize = 4;
 /// Concurrent downloads.
 const GIVEN_AT_ONCE: usize = 16;
 
+#[derive(Clone)]
 pub struct Blobs {
     shared: Arc<Shared>,
     spreading: Arc<Semaphore>,
@@ -52,6 +53,57 @@ impl Blobs {
         }
         Ok(blob)
     }
+
+    /// Checks an upload and waits for its turn.
+    async fn admit(&self, head: &pb::PutHead) -> Result<(BlobRef, OwnedSemaphorePermit), Status> {
+        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
+        if head.cluster_id.is_empty() {
+            self.shared.blobs.check_room(blob).map_err(|error| refusal(&error))?;
+        }
+        Ok((blob, take(if head.spread { &self.spreading } else { &self.keeping }).await?))
+    }
+
+    /// Returns the number of voters that hold the blob now.
+    async fn store(
+        &self,
+        head: &pb::PutHead,
+        blob: BlobRef,
+        content: Bytes,
+    ) -> Result<u32, Status> {
+        let holders = match head.spread {
+            true => carrier::spread(&self.shared, blob, content, head.hold_s).await,
+            false => carrier::keep(&self.shared, blob, content, head.hold_s).await.map(|()| 1),
+        };
+        holders.map_err(|error| refusal(&error))
+    }
+
+    /// Like [`Blobs::store`], for a blob that is here already or in shared memory. `None`: the content must be sent.
+    async fn take_offer(&self, head: &pb::PutHead) -> Result<Option<u32>, Status> {
+        let (blob, _room) = self.admit(head).await?;
+        if let Some(holders) = carrier::renew(&self.shared, blob, head.hold_s, head.spread).await {
+            return Ok(Some(holders));
+        }
+        let here = self.shared.blobs.get(blob.id).await.map_err(|error| refusal(&error))?;
+        match here.or_else(|| Some(Region::open(&head.place, blob)?.content())) {
+            Some(content) => self.store(head, blob, content).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn answer(&self, request: pb::ShareRequest) -> Result<pb::ShareResponse, Status> {
+        let mut response = pb::ShareResponse::default();
+        match request.request.ok_or_else(|| Status::invalid_argument("request: missing"))? {
+            pb::share_request::Request::Offer(head) => {
+                response.holders = self.take_offer(&head).await?.unwrap_or(0);
+            }
+            pb::share_request::Request::Find(find) => {
+                let id = self.check(&find.cluster_id, find.blob.as_ref())?.id;
+                let region = Region::find_open(id).filter(|_| self.shared.blobs.holds(id));
+                response.place = region.map(|region| region.place()).unwrap_or_default();
+            }
+        }
+        Ok(response)
+    }
 }
 
 async fn take(room: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
@@ -68,31 +120,30 @@ impl BlobService for Blobs {
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap_or_default();
         let head = first.head.ok_or_else(|| Status::invalid_argument("head: missing"))?;
-        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
-        if head.cluster_id.is_empty() {
-            self.shared.blobs.check_room(blob).map_err(|error| refusal(&error))?;
-        }
-        let _room = take(if head.spread { &self.spreading } else { &self.keeping }).await?;
-        let shared = &self.shared;
-        if head.offer
-            && let Some(holders) = carrier::renew(shared, blob, head.hold_s, head.spread).await
-        {
-            return Ok(Response::new(pb::PutResponse { holders }));
-        }
-        let content = if head.offer {
-            let here = shared.blobs.get(blob.id).await.map_err(|error| refusal(&error))?;
-            let here = here.or_else(|| Some(Region::open(&head.place, blob)?.content()));
-            here.ok_or_else(|| Status::failed_precondition("it is not here: send its content"))?
+        let holders = if head.offer {
+            let taken = self.take_offer(&head).await?;
+            taken.ok_or_else(|| Status::failed_precondition("it is not here: send its content"))?
         } else {
+            let (blob, _room) = self.admit(&head).await?;
             let rest = requests.map(|request| request.map(|request| request.piece));
             let all = stream::iter([Ok(first.piece)]).chain(rest);
-            collect(blob, Box::pin(all)).await?
+            self.store(&head, blob, collect(blob, Box::pin(all)).await?).await?
         };
-        let holders = match head.spread {
-            true => carrier::spread(shared, blob, content, head.hold_s).await,
-            false => carrier::keep(shared, blob, content, head.hold_s).await.map(|()| 1),
-        };
-        Ok(Response::new(pb::PutResponse { holders: holders.map_err(|error| refusal(&error))? }))
+        Ok(Response::new(pb::PutResponse { holders }))
+    }
+
+    type ShareStream = Pin<Box<dyn Stream<Item = Result<pb::ShareResponse, Status>> + Send>>;
+
+    async fn share(
+        &self,
+        request: Request<Streaming<pb::ShareRequest>>,
+    ) -> Result<Response<Self::ShareStream>, Status> {
+        let blobs = self.clone();
+        let responses = request.into_inner().then(move |request| {
+            let blobs = blobs.clone();
+            async move { blobs.answer(request?).await }
+        });
+        Ok(Response::new(Box::pin(responses)))
     }
 
     type GetStream = Pin<Box<dyn Stream<Item = Result<pb::GetResponse, Status>> + Send>>;

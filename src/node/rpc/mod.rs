@@ -5,6 +5,7 @@ pub mod access;
 pub mod admission;
 mod beats;
 pub mod blob_calls;
+pub mod blob_connection;
 pub mod blob_service;
 pub mod client_service;
 mod client_streams;

@@ -1,10 +1,10 @@
 //! Keeps the connections of ended blob transfers open for a moment, since a task with large data makes several. Two
 //! transfers never share a connection at the same time.
 
+use super::blob_connection::BlobConnection;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 /// Maximum number of idle connections.
 const MAX_IDLE: usize = 32;
@@ -25,7 +25,7 @@ struct Spares {
 #[derive(Debug)]
 struct Spare {
     address: String,
-    channel: Channel,
+    connection: BlobConnection,
     since: Instant,
 }
 
@@ -36,20 +36,20 @@ impl SpareChannels {
     }
 
     /// Takes an idle connection to `address`.
-    pub fn take(&self, address: &str) -> Option<Channel> {
+    pub fn take(&self, address: &str) -> Option<BlobConnection> {
         let idle = &mut self.lock().idle;
         let at = idle.iter().rposition(|spare| spare.address == address)?;
         let spare = idle.remove(at);
-        (spare.since.elapsed() < IDLE).then_some(spare.channel)
+        (spare.since.elapsed() < IDLE).then_some(spare.connection)
     }
 
     /// Keeps a connection that is not used any more.
-    pub fn keep(self: &Arc<Self>, address: &str, channel: Channel) {
+    pub fn keep(self: &Arc<Self>, address: &str, connection: BlobConnection) {
         let mut spares = self.lock();
         if spares.idle.len() >= MAX_IDLE {
             spares.idle.remove(0);
         }
-        spares.idle.push(Spare { address: address.to_owned(), channel, since: Instant::now() });
+        spares.idle.push(Spare { address: address.to_owned(), connection, since: Instant::now() });
         if !std::mem::replace(&mut spares.is_swept, true) {
             tokio::spawn(sweep(Arc::downgrade(self)));
         }
@@ -75,8 +75,8 @@ mod tests {
     use super::*;
     use tonic::transport::Endpoint;
 
-    fn channel() -> Channel {
-        Endpoint::from_static("http://there:1").connect_lazy()
+    fn channel() -> BlobConnection {
+        BlobConnection::new(Endpoint::from_static("http://there:1").connect_lazy())
     }
 
     #[tokio::test(start_paused = true)]

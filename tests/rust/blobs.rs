@@ -1,0 +1,50 @@
+//! Tests the stream on which callers offer and find blobs in shared memory.
+
+use super::cluster::Cluster;
+use futures::FutureExt;
+use hustings::core::ids::BlobRef;
+use hustings::node::blobs::name;
+use hustings::node::blobs::region::Region;
+use hustings::node::proto::share_request::Request;
+use hustings::node::proto::{GetRequest, PutHead};
+use hustings::node::rpc::blob_connection::BlobConnection;
+use tonic::transport::Endpoint;
+
+fn connect(cluster: &Cluster) -> BlobConnection {
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.nodes[0].address()));
+    BlobConnection::new(endpoint.unwrap().connect_lazy())
+}
+
+fn offer(blob: BlobRef, place: String) -> Request {
+    let blob = Some(blob.to_proto());
+    Request::Offer(PutHead { blob, place, spread: true, offer: true, ..PutHead::default() })
+}
+
+fn find(blob: BlobRef) -> Request {
+    Request::Find(GetRequest { blob: Some(blob.to_proto()), ..GetRequest::default() })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_offered_blob_reaches_a_majority_and_is_found() {
+    let cluster = Cluster::start(3).await;
+    let (mut connection, blob) = (connect(&cluster), name(b"for a majority"));
+    assert_eq!(connection.share(offer(blob, String::new())).await.unwrap().holders, 0);
+    let region = Region::make(blob, b"for a majority").unwrap();
+    assert_eq!(connection.share(find(blob)).await.unwrap().place, "", "the node does not hold it");
+    assert_eq!(connection.share(offer(blob, region.place())).await.unwrap().holders, 2);
+    // Other tests of this process make regions too, but `region` keeps this one open.
+    assert_eq!(connection.share(find(blob)).await.unwrap().place, region.place());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_refused_or_abandoned_request_the_next_gets_its_own_response() {
+    let cluster = Cluster::start(1).await;
+    let mut connection = connect(&cluster);
+    let region = Region::make(name(b"abandoned"), b"abandoned").unwrap();
+    let taken = || offer(region.blob(), region.place());
+    let too_large = BlobRef { size: u64::MAX, ..region.blob() };
+    assert_eq!(connection.share(offer(too_large, String::new())).await, None);
+    assert_eq!(connection.share(taken()).await.unwrap().holders, 1);
+    connection.share(taken()).now_or_never();
+    assert_eq!(connection.share(offer(name(b"nowhere"), String::new())).await.unwrap().holders, 0);
+}
