@@ -5,7 +5,7 @@ use crate::core::boundary::Event;
 use crate::core::ids::{TaskId, Term, Token};
 use crate::core::tasks::command::{Batch, Report};
 use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
 /// A future event. Machines are numbered from 0.
@@ -115,16 +115,26 @@ impl Eq for Item {}
 #[derive(Debug, Default)]
 pub struct Agenda {
     items: BinaryHeap<Item>,
+    /// Items that were added in the order of their times, such as all arrivals of a run. They would make the heap deep.
+    in_order: VecDeque<Item>,
     number: u64,
 }
 
 impl Agenda {
     pub fn add(&mut self, at: Moment, what: Happening) {
         self.number += 1;
-        self.items.push(Item { at, number: self.number, what: Box::new(what) });
+        let item = Item { at, number: self.number, what: Box::new(what) };
+        match self.in_order.back().is_none_or(|last| last.at <= at) {
+            true => self.in_order.push_back(item),
+            false => self.items.push(item),
+        }
     }
 
     pub fn next(&mut self) -> Option<(Moment, Happening)> {
-        self.items.pop().map(|item| (item.at, *item.what))
+        let item = match self.in_order.front() > self.items.peek() {
+            true => self.in_order.pop_front(),
+            false => self.items.pop(),
+        };
+        item.map(|item| (item.at, *item.what))
     }
 }
