@@ -41,6 +41,8 @@ pub struct Worker {
     taken: Taken,
     ended: BTreeMap<(TaskId, Token), Ended>,
     ask_at: Option<Moment>,
+    /// No attempt here has a greater token.
+    greatest_token: Token,
     ask_wait: Duration,
 }
 
@@ -77,6 +79,7 @@ impl Worker {
             stage: 0,
             ended: BTreeMap::new(),
             ask_at: None,
+            greatest_token: Token(0),
             ask_wait: MIN_ASK_WAIT,
         }
     }
@@ -228,8 +231,9 @@ impl Worker {
     fn on_assigned(&mut self, assignments: Vec<Assignment>) {
         for assignment in assignments {
             let (task, token) = (assignment.spec.id, assignment.token);
-            let newest = self.newest_token(task);
-            if newest.is_some_and(|newest| newest >= token) {
+            if token > self.greatest_token {
+                self.greatest_token = token;
+            } else if self.newest_token(task).is_some_and(|newest| newest >= token) {
                 continue; // Repeated, or older than the attempt held here.
             }
             self.queue.push(assignment);

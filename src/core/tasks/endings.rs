@@ -73,7 +73,9 @@ impl ClusterState {
         live.output = said;
         match report {
             Report::Value(payload) => {
-                self.decide(task, token);
+                if live.copy.is_some() {
+                    self.decide(task, token);
+                }
                 self.finish(task, Outcome::Value(payload.clone()), out);
             }
             Report::Failure(failure) | Report::NotLoaded(failure) => {

@@ -8,7 +8,7 @@ use crate::core::ids::{FunctionHash, TaskId};
 use crate::core::tasks::command::{Function, FunctionSource};
 use crate::error::{Error, Result};
 use crate::node::proto::TaskSpec;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Weak};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -73,9 +73,10 @@ pub(super) struct Entry {
     digest: Option<u128>,
 }
 
+/// The maps are sorted: tasks come and go nearly in the order of their ids, so the next one is in the CPU's cache.
 #[derive(Default)]
 pub(super) struct Table {
-    pub entries: HashMap<TaskId, Entry>,
+    pub entries: BTreeMap<TaskId, Entry>,
     pub queue: VecDeque<TaskId>,
     /// Number of unanswered tasks on the present connection.
     pub unanswered: usize,
@@ -83,19 +84,19 @@ pub(super) struct Table {
     pub has_old_stream: bool,
     pub deferred: Vec<TaskId>,
     /// Tasks that others joined by their key, with the ids of the others.
-    joined: HashMap<TaskId, Vec<TaskId>>,
+    joined: BTreeMap<TaskId, Vec<TaskId>>,
     /// Ids to follow on the present connection.
     pub follow: Vec<TaskId>,
     /// Ids whose outcomes this client has stored but not acknowledged.
     pub acknowledge: Vec<TaskId>,
     /// The last acknowledged ids. They are repeated after a reconnect, since messages may have been lost.
     pub acknowledged: VecDeque<TaskId>,
-    functions: HashMap<FunctionHash, Sendable>,
+    functions: BTreeMap<FunctionHash, Sendable>,
     /// The keys of `functions`, oldest first.
     functions_by_age: VecDeque<FunctionHash>,
     /// Functions that were sent on the present connection.
-    pub functions_sent: HashSet<FunctionHash>,
-    finished: HashMap<TaskId, (Weak<Handle>, Option<u128>)>,
+    pub functions_sent: BTreeSet<FunctionHash>,
+    finished: BTreeMap<TaskId, (Weak<Handle>, Option<u128>)>,
     finished_order: VecDeque<TaskId>,
     bytes: usize,
     next_order: u64,
@@ -286,7 +287,7 @@ impl Table {
         }
         entry.handle.accept();
         // The content is no longer needed for sending the task again.
-        if let Some(task) = self.entries.get_mut(&id).and_then(|entry| entry.task.take()) {
+        if let Some(task) = entry.task.take() {
             self.count_use(&task, -1);
             self.bytes = self.bytes.saturating_sub(cost(&task));
         }
@@ -353,7 +354,7 @@ impl Table {
         self.joined.clear();
         self.answers.end();
         self.bytes = 0;
-        self.entries.drain().map(|(_, entry)| entry.handle).collect()
+        std::mem::take(&mut self.entries).into_values().map(|entry| entry.handle).collect()
     }
 }
 
