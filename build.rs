@@ -36,6 +36,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let messages = described.iter().fold(messages, |messages, name| {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
     });
+    // Few tasks have these, and each task is moved many times.
+    let messages = ["blob", "needs", "parent", "limit"]
+        .iter()
+        .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
+    let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
     messages.bytes(".").compile_fds(descriptors.clone())?;
     let services = out.join("services");
     std::fs::create_dir_all(&services)?;

@@ -249,7 +249,7 @@ impl TaskSpec {
                 name: spec.function_name,
             },
             payload: spec.payload,
-            blob: spec.blob.as_ref().map(BlobRef::from_proto).transpose().map_err(invalid)?,
+            blob: spec.blob.as_deref().map(BlobRef::from_proto).transpose().map_err(invalid)?,
             retries: spec.retries,
             timeout_ms: spec.timeout_ms,
             priority,
@@ -267,7 +267,11 @@ impl TaskSpec {
             },
             dedup_key: (!spec.key.is_empty())
                 .then(|| Box::new(DedupKey { key: spec.key, on_duplicate })),
-            needs: spec.needs.map(Needs::from_proto).filter(|n| !n.is_plain()).map(Arc::new),
+            needs: spec
+                .needs
+                .map(|n| Needs::from_proto(*n))
+                .filter(|n| !n.is_plain())
+                .map(Arc::new),
             idempotent: spec.idempotent,
             in_thread: spec.in_thread,
             trace,
@@ -280,9 +284,9 @@ impl TaskSpec {
                 .collect::<Result<_, _>>()
                 .map_err(invalid)?,
             memory: spec.memory,
-            parent: spec.parent.as_ref().map(Parent::from_proto).transpose().map_err(invalid)?,
+            parent: spec.parent.as_deref().map(Parent::from_proto).transpose().map_err(invalid)?,
             shared: shared.collect::<Result<_, _>>().map_err(invalid)?,
-            limit: spec.limit.map(Limit::from_proto).map(Arc::new),
+            limit: spec.limit.map(|limit| Arc::new(Limit::from_proto(*limit))),
         })
     }
 
@@ -299,7 +303,7 @@ impl TaskSpec {
             function_hash: function_hash_to_proto(function.hash),
             codec: self.codec.to_proto(),
             payload: self.payload.clone(),
-            blob: self.blob.map(BlobRef::to_proto),
+            blob: self.blob.map(|blob| blob.to_proto().into()),
             retries: self.retries,
             timeout_ms: self.timeout_ms,
             priority: (self.priority != DEFAULT_PRIORITY).then_some(self.priority.into()),
@@ -316,7 +320,7 @@ impl TaskSpec {
                 Some(OnDuplicate::Reject) => pb::OnDuplicate::Reject as i32,
                 Some(OnDuplicate::Replace) => pb::OnDuplicate::Replace as i32,
             },
-            needs: self.needs.as_deref().map(Needs::to_proto),
+            needs: self.needs.as_deref().map(|needs| needs.to_proto().into()),
             idempotent: self.idempotent,
             in_thread: self.in_thread,
             keep_ms: self.keep_ms,
@@ -330,9 +334,9 @@ impl TaskSpec {
             traceparent: self.trace.as_ref().map(|trace| trace.to_string()).unwrap_or_default(),
             inputs: self.inputs.iter().map(Input::to_proto).collect(),
             memory: self.memory,
-            parent: self.parent.as_deref().map(|parent| parent.to_proto()),
+            parent: self.parent.as_deref().map(|parent| parent.to_proto().into()),
             shared: self.shared.iter().map(SharedPart::to_proto).collect(),
-            limit: self.limit.as_deref().map(Limit::to_proto),
+            limit: self.limit.as_deref().map(|limit| limit.to_proto().into()),
         }
     }
 

@@ -13,14 +13,14 @@ use super::records::{
 };
 use super::runtime::{self, Live, Resident, parse_seconds, process};
 use super::steps::{self, Finished, StepResult};
-use crate::core::ids::{FunctionHash, TaskId};
+use crate::core::ids::{BlobRef, FunctionHash, TaskId};
 use crate::core::load::Position;
 use crate::core::task::{Codec, id_bytes};
 use crate::error::Error;
 use crate::node::client::messages::{FailedFilter, Retried};
 use crate::node::client::words;
 use crate::node::client::{
-    self, ClientOptions, INLINE, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec,
+    self, ClientOptions, INLINE, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
 };
 use crate::node::observe::http::{Texts, answer_page};
 use crate::proto::{Input, RunSchedule};
@@ -178,7 +178,8 @@ impl Client {
         let is_large = |body: &Bound<'_, PyBytes>| body.as_bytes().len() > INLINE_FUNCTION;
         let hash = match pickled {
             Some(body) if reference.is_none() && is_large(&body) && self.home.inline.is_none() => {
-                let (name, body): (String, Bytes) = (name.to_owned(), body.extract()?);
+                let (name, body) =
+                    (name.to_owned(), prepare_blob(py, &self.home, body.extract()?)?);
                 self.ask(py, |home| async move { home.client.store_function(&name, body).await })?
             }
             pickled => {
@@ -646,21 +647,18 @@ impl Call {
         if let Some(hash) = FunctionHash::from_bytes(&task.function_hash)
             && let Some(body) = self.home.client.stale_function(hash)
         {
-            let home = self.home.clone();
+            let (home, body) = (self.home.clone(), prepare_blob(py, &self.home, body)?);
             let put = async move { home.client.store_again(hash, body).await };
             process(py)?.block_on(py, put)?;
         }
         if payload.as_bytes().len() > INLINE {
             // Not copied: the Python object stays alive until it is sent.
-            let (home, content) = (self.home.clone(), payload.extract::<Bytes>()?);
+            let content = payload.extract::<Bytes>()?;
             let blob = match &self.home.inline {
                 Some(inline) => inline.keep(content),
-                None => {
-                    let put = async move { home.client.put_blob(content).await };
-                    process(py)?.block_on(py, put)?
-                }
+                None => put_blob(py, &self.home, content)?,
             };
-            task.blob = Some(blob.to_proto());
+            task.blob = Some(blob.to_proto().into());
         } else {
             task.payload = Bytes::copy_from_slice(payload.as_bytes());
         }
@@ -691,4 +689,14 @@ impl Call {
             py.check_signals()?;
         }
     }
+}
+
+fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes) -> PyResult<Upload> {
+    py.detach(|| home.client.prepare_blob(content)).map_err(|error| errors::raise(py, error))
+}
+
+/// Blocks until a majority of the voters has `content`.
+pub(super) fn put_blob(py: Python<'_>, home: &Arc<Home>, content: Bytes) -> PyResult<BlobRef> {
+    let (home, upload) = (home.clone(), prepare_blob(py, home, content)?);
+    process(py)?.block_on(py, async move { home.client.put_blob(&upload).await })
 }

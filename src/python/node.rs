@@ -170,7 +170,7 @@ impl Node {
             retry_on: own.retry_on,
             no_retry_on: own.no_retry_on,
             max_backoff_ms: own.max_backoff_ms,
-            limit: own.limit,
+            limit: own.limit.map(|limit| *limit),
             ..Registered::default()
         })
         .map_err(raise)?;

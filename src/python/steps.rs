@@ -1,7 +1,7 @@
 //! The results of a task's steps for Python.
 
 use super::arguments::parse_codec;
-use super::client::Home;
+use super::client::{Home, put_blob};
 use super::errors;
 use super::runner::codec_name;
 use super::runtime::process;
@@ -112,9 +112,7 @@ fn to_proto(
     let codec = parse_codec(py, &codec)?.to_proto();
     let mut value = pb::Payload { codec, ..Default::default() };
     if body.as_bytes().len() > INLINE && home.inline.is_none() {
-        let (home, content) = (home.clone(), body.extract::<Bytes>()?);
-        let put = async move { home.client.put_blob(content).await };
-        value.blob = Some(process(py)?.block_on(py, put)?.to_proto());
+        value.blob = Some(put_blob(py, home, body.extract()?)?.to_proto());
     } else {
         value.body = Bytes::copy_from_slice(body.as_bytes());
     }

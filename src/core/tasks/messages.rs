@@ -135,7 +135,7 @@ impl Command {
                 functions: functions.iter().map(|hash| function_hash_to_proto(*hash)).collect(),
             }),
             Command::PutSchedule { schedule, due_ms } => C::PutSchedule(pb::PutSchedule {
-                schedule: Some(schedule.to_proto()),
+                schedule: Some(schedule.to_proto().into()),
                 due_ms: *due_ms,
             }),
             Command::DropSchedule { name } => C::DropSchedule(name.clone()),
@@ -214,7 +214,7 @@ impl Command {
             }
             Some(C::PutSchedule(put)) => {
                 let Some(schedule) = put.schedule else { return unknown("put_schedule.schedule") };
-                let mut schedule = Schedule::from_proto(schedule)?;
+                let mut schedule = Schedule::from_proto(*schedule)?;
                 let payload = detached(schedule.task.payload.clone());
                 schedule.task = Arc::new(TaskSpec { payload, ..(*schedule.task).clone() });
                 Command::PutSchedule { schedule: Arc::new(schedule), due_ms: put.due_ms }

@@ -6,7 +6,7 @@ use super::{Client, Shared};
 use crate::core::ids::BlobRef;
 use crate::core::tasks::command::{Outcome, Payload};
 use crate::error::{Error, Result};
-use crate::node::blobs::region::{LEAST, Region};
+use crate::node::blobs::region::{LEAST, OpenRegion, Region};
 use crate::node::blobs::{KNOB, name};
 use crate::node::clock::Clock;
 use crate::node::rpc::blob_calls;
@@ -26,24 +26,36 @@ pub(super) const FETCHED_AT_ONCE: usize = 4;
 const PATIENCE: Duration = Duration::from_secs(30);
 const ROUND: Duration = Duration::from_millis(100);
 
+/// A blob that is ready for [`Client::put_blob`].
+pub struct Upload {
+    blob: BlobRef,
+    pub(super) content: Bytes,
+    /// Voters on this machine read the content from here.
+    _region: Option<OpenRegion>,
+}
+
 impl Client {
     /// Downloads a large result.
     pub async fn get_blob(&self, blob: BlobRef) -> Result<Bytes> {
         fetch(&self.shared, blob).await
     }
 
-    /// Uploads `content` to a majority of the voters. Afterwards tasks may refer to it.
-    pub async fn put_blob(&self, content: Bytes) -> Result<BlobRef> {
+    /// Hashes and copies `content`. That blocks, so it is not for the threads that carry this client's other tasks.
+    pub fn prepare_blob(&self, content: Bytes) -> Result<Upload> {
         if content.len() > MAX_BLOB {
             return Err(too_large("the arguments", content.len(), MAX_BLOB, "limits.blob_bytes"));
         }
         let blob = name(&content);
-        self.check_open()?;
-        // The voters read it from there while this call runs.
         let is_shared = content.len() > LEAST && self.shared.peers.are_near();
-        let _region = is_shared.then(|| Region::share(blob, &content));
-        self.shared.bring(blob, content, 0).await?;
-        Ok(blob)
+        let _region = is_shared.then(|| Region::share(blob, &content)).flatten();
+        Ok(Upload { blob, content, _region })
+    }
+
+    /// Uploads a blob to a majority of the voters. Afterwards tasks may refer to it.
+    pub async fn put_blob(&self, upload: &Upload) -> Result<BlobRef> {
+        self.check_open()?;
+        self.shared.bring(upload.blob, upload.content.clone(), 0).await?;
+        Ok(upload.blob)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Uploads functions that are too large for the log to the voters. They are uploaded again if they were unused for a
 //! while, since the cluster may have dropped them.
 
+use super::blobs::Upload;
 use super::{Client, lock};
 use crate::core::Moment;
 use crate::core::ids::FunctionHash;
@@ -68,10 +69,10 @@ impl LargeFunctions {
 
 impl Client {
     /// Like [`Client::function`], for a pickled callable of any size.
-    pub async fn store_function(&self, name: &str, content: Bytes) -> Result<FunctionHash> {
-        let blob = self.put_blob(content.clone()).await?;
+    pub async fn store_function(&self, name: &str, upload: Upload) -> Result<FunctionHash> {
+        let blob = self.put_blob(&upload).await?;
         let hash = self.function(name, FunctionSource::Stored(blob))?;
-        self.shared.large_functions.keep(hash, content);
+        self.shared.large_functions.keep(hash, upload.content);
         Ok(hash)
     }
 
@@ -81,10 +82,10 @@ impl Client {
     }
 
     /// Uploads a function again.
-    pub async fn store_again(&self, hash: FunctionHash, content: Bytes) -> Result<()> {
-        self.put_blob(content.clone()).await?;
+    pub async fn store_again(&self, hash: FunctionHash, upload: Upload) -> Result<()> {
+        self.put_blob(&upload).await?;
         lock(&self.shared.table).send_again(hash);
-        self.shared.large_functions.keep(hash, content);
+        self.shared.large_functions.keep(hash, upload.content);
         Ok(())
     }
 }

@@ -32,7 +32,7 @@ mod watch;
 mod wire;
 pub mod words;
 
-pub use blobs::{INLINE, MAX_BLOB};
+pub use blobs::{INLINE, MAX_BLOB, Upload};
 pub use completion::CompletionQueue;
 pub use control::MAX_LISTED;
 pub use handle::{Handle, MAX_WATCHERS, Phase, Settled};
