@@ -142,6 +142,7 @@ bench-peers: $(VENV)/.fast  ## beside pools, Dask, Ray, Celery, TaskIQ, NATS, Hy
 	$(BIN)/python benches/peers/peers.py pace --systems hustings,hustings-disk,pool,threads,dask,ray,celery,taskiq,nats --out $(OUT)
 	$(BIN)/python benches/peers/peers.py programs --systems hustings,pool,hyperqueue,dask,ray,nats --out $(OUT)
 	$(BIN)/python benches/peers/peers.py payloads --systems hustings,pool,dask,ray,nats --out $(OUT)
+	$(BIN)/python benches/peers/peers.py latency --systems hustings,pool,dask,ray,nats --out $(OUT)
 
 soak: $(VENV)/.installed  ## 25 minutes: real processes killed at random under load; is anything lost? SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out $(OUT) $(SOAK)

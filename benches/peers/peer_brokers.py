@@ -91,6 +91,7 @@ class Nats(OnLoop):
     name = "NATS + own workers"
     package = "nats-py"
     commands = ("nats-server",)
+    takes_large = False
 
     def start(self) -> None:
         port = free_port()

@@ -41,6 +41,8 @@ class System:
     package = "?"
     commands: tuple[str, ...] = ()
     """What must be installed beside its package."""
+    takes_large = True
+    """Whether its defaults allow 10 MiB of bytes as an argument."""
 
     def __init__(self, slots: int, folder: Path) -> None:
         self.slots = slots

@@ -4,13 +4,15 @@
     python benches/peers/peers.py pace --systems hustings,pool,dask
     python benches/peers/peers.py programs --systems hustings,hyperqueue
     python benches/peers/peers.py payloads --systems hustings,pool,ray
+    python benches/peers/peers.py latency --systems hustings,dask,ray,nats
 
 ``kill``: 1 500 tasks of 10 ms; once a third has run, SIGKILL to a worker, then (in another run) to
 the head: scheduler, control service, broker, leader. ``pace``: tasks that do nothing per second and
 what each costs of processor time in all processes, one round trip at a time, and the span of short
 and of uneven naps beside the ideal; all also as a multiple of the first system's. ``programs``:
 tasks a second that start ``/bin/true``. ``payloads``: tasks a second that get and return a
-megabyte. What is not installed is named as missing.
+megabyte. ``latency``: round trips at a tenth of the system's own greatest rate, at 100 tasks a
+second, and at that rate beside payloads of 10 MiB. What is not installed is named as missing.
 
 Each system runs in an environment of its own (``make bench-peers`` makes them); the table and
 ``peers_<section>.json`` name versions, and how busy the machine was.
@@ -39,6 +41,7 @@ sys.path[:0] = [str(HERE), str(HERE.parent)]
 sys.path.append(str(HERE.parents[1] / "python"))
 
 import peer_work  # noqa: E402
+from peer_latency import latency_round, round_trips  # noqa: E402
 from peer_system import System, free_port  # noqa: E402
 from peer_systems import SYSTEMS, missing, version  # noqa: E402
 from processes import descendants  # noqa: E402
@@ -54,7 +57,15 @@ PROGRAMS = 2_000
 PAYLOADS = 50
 PAYLOAD_BYTES = 1_000_000
 """As text, and less than 1 MiB, so that every system takes it with its defaults."""
-COMPARED = ("noop_per_s", "cpu_us_per_task", "trip_p50_ms", "programs_per_s", "payloads_per_s")
+COMPARED = (
+    "noop_per_s",
+    "cpu_us_per_task",
+    "trip_p50_ms",
+    "programs_per_s",
+    "payloads_per_s",
+    "steady_p50_ms",
+    "steady_p99_ms",
+)
 UNEVEN_MS = [100.0] * 30 + [5.0] * 270
 
 
@@ -122,8 +133,8 @@ def cpu_of(pids: list[int]) -> float:
     return total
 
 
-def pace(system: System) -> dict[str, Any]:
-    """How much it costs to do nothing, and how close to the ideal naps come."""
+def noops(system: System) -> dict[str, Any]:
+    """Tasks a second that do nothing, and the processor time of each."""
     result: dict[str, Any] = {}
     system.collect(system.submit("noop", range(500)), 60)
     began = time.monotonic()
@@ -143,12 +154,13 @@ def pace(system: System) -> dict[str, Any]:
     result["noop_per_s_all"] = [round(rate) for rate in rates]
     result["cpu_us_per_task"] = round(statistics.median(spent), 1)
     result["cpu_us_per_task_all"] = [round(us, 1) for us in spent]
-    trips = []
-    for i in range(300):
-        began = time.perf_counter()
-        assert system.collect(system.submit("noop", [i]), 60) == [i]
-        trips.append((time.perf_counter() - began) * 1e3)
-    ordered = sorted(trips)
+    return result
+
+
+def pace(system: System) -> dict[str, Any]:
+    """How much it costs to do nothing, and how close to the ideal naps come."""
+    result = noops(system)
+    ordered = sorted(round_trips(system))
     result["trip_p50_ms"] = round(ordered[150], 2)
     result["trip_p99_ms"] = round(ordered[297], 2)
     for name, naps in (("short", [1.0] * 1_500), ("uneven", UNEVEN_MS)):
@@ -195,7 +207,17 @@ def payloads(system: System) -> dict[str, Any]:
     }
 
 
-MEASURES = {"pace": pace, "programs": programs, "payloads": payloads}
+def latency(system: System) -> dict[str, Any]:
+    """How round trips grow with the load."""
+    result: dict[str, Any] = {"noop_per_s": noops(system)["noop_per_s"]}
+    rounds = [latency_round(system, result["noop_per_s"]) for _ in range(ROUNDS)]
+    for name in rounds[0]:
+        values = [round(found[name], 2) for found in rounds]
+        result[name], result[f"{name}_all"] = statistics.median(values), values
+    return result
+
+
+MEASURES = {"pace": pace, "programs": programs, "payloads": payloads, "latency": latency}
 """The sections without a kill, and the functions that measure them."""
 
 
