@@ -126,7 +126,7 @@ impl Region {
         if !is_number(numbers.0) || !is_number(numbers.1) || !has_room() {
             return None;
         }
-        // Nothing else is opened, such as a device.
+        // Checked first, because opening a device or a pipe can have effects.
         let file = leads_to(place, blob.id).then(|| File::open(place).ok())??;
         // The other process may have given the number to another region meanwhile.
         if !leads_to(&format!("/proc/self/fd/{}", file.as_raw_fd()), blob.id) {
@@ -225,6 +225,9 @@ mod tests {
     use super::*;
     use crate::node::blobs::name;
 
+    /// For tests that make so many regions that all others lose their descriptors.
+    static MANY: Mutex<()> = Mutex::new(());
+
     /// Forgets a region, so that this process opens the blob like another one. Other tests have regions too.
     fn forget(blob: BlobRef) {
         lock(&REGIONS).all.remove(&blob.id);
@@ -254,6 +257,7 @@ mod tests {
 
     #[test]
     fn a_descriptor_that_is_reused_meanwhile_gives_no_other_content() -> io::Result<()> {
+        let _alone = lock(&MANY);
         let wanted = Region::make(name(b"wanted"), b"wanted")?;
         let other = Region::make(name(b"others"), b"others")?;
         let reused = OpenRegion { file: Arc::new(wanted.file.try_clone()?), ..wanted.clone() };
@@ -278,6 +282,7 @@ mod tests {
 
     #[test]
     fn old_regions_keep_their_content_and_give_back_their_descriptors() -> io::Result<()> {
+        let _alone = lock(&MANY);
         let most = most_open();
         let offered = Region::make(name(b"offered"), b"offered")?;
         let make = |i: usize| Region::make(name(&i.to_le_bytes()), &i.to_le_bytes());

@@ -1,5 +1,5 @@
-//! A connection for blobs, and its stream of `Share` requests. Where memory is shared, a call of its own for each blob
-//! would cost more than all else that a node does with it.
+//! A connection for blobs, and its stream of `Share` requests. A call of its own for each blob takes two writes,
+//! headers and body, and may wake the other node twice.
 
 use crate::node::proto as pb;
 use crate::node::proto::blob_service_client::BlobServiceClient;
