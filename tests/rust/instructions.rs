@@ -30,10 +30,10 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 67 950, 22 604 and 1 033 606 (valgrind 3.19).
+/// At most 10 % above the measured values: 64 070, 22 512 and 1 037 808 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
-    Bound { workload: "core", tasks: (500, 2_000), most: 74_500.0 },
-    Bound { workload: "entry", tasks: (2_560, 12_800), most: 24_800.0 },
+    Bound { workload: "core", tasks: (500, 2_000), most: 70_400.0 },
+    Bound { workload: "entry", tasks: (2_560, 12_800), most: 24_700.0 },
     Bound { workload: "commit", tasks: (100, 400), most: 1_135_000.0 },
 ];
 
