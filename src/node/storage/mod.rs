@@ -49,6 +49,11 @@ use identity::{FORMAT, IDENTITY};
 use shelf::SNAPSHOT;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How long closing waits for blobs and snapshots that are being synced, and the pause between looks.
+const LAST_WRITES: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 /// Allows writing to the directory. The lock is released when the last reference is dropped.
 #[derive(Debug)]
@@ -154,11 +159,19 @@ impl Storage {
         &self.health
     }
 
-    /// Writes all waiting changes and releases the directory.
+    /// Writes all waiting changes, removes unfinished files and releases the directory.
     pub async fn close(&self) {
         // The callers of the failed changes have received the error already.
         let _ = self.journal.close().await;
+        let owner = self.owner.lock().unwrap_or_else(PoisonError::into_inner).take();
         self.halt();
+        if let Some(owner) = owner
+            && let Ok(owner) = tokio::time::timeout(LAST_WRITES, when_alone(owner)).await
+            && self.health.failure().is_none()
+        {
+            // What is left here, the next start removes.
+            let _ = remove_unfinished(owner.disk.as_ref());
+        }
     }
 
     /// Releases the directory at once, like a crash; waiting changes are lost. Blocks for one sync at most.
@@ -176,6 +189,17 @@ impl Storage {
 impl Drop for Storage {
     fn drop(&mut self) {
         self.halt();
+    }
+}
+
+/// Waits until nobody else uses the directory. From then on, nobody can begin or rename a file in it.
+async fn when_alone(mut owner: Arc<Owner>) -> Owner {
+    loop {
+        match Arc::try_unwrap(owner) {
+            Ok(alone) => return alone,
+            Err(shared) => owner = shared,
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
 

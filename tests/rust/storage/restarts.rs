@@ -5,10 +5,12 @@ use super::Scratch;
 use super::fake_disk::{FakeDisk, Fault};
 use crate::integration::cluster::{Cluster, PATIENCE, for_condition, options, registered, request};
 use crate::integration::places::free_place;
+use futures::FutureExt;
 use hustings::core::tasks::command::FunctionSource;
 use hustings::error::Error;
 use hustings::node::client::{Client, Phase};
-use hustings::node::storage::disk::Disk;
+use hustings::node::storage::Storage;
+use hustings::node::storage::disk::{Disk, UNFINISHED};
 use hustings::node::{Entry, Node, NodeOptions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -267,4 +269,20 @@ async fn a_real_folder_serves_a_node_again_and_again() {
             _ => drop(node.stop(std::time::Duration::from_millis(1)).await),
         }
     }
+}
+
+#[tokio::test]
+async fn closing_amid_a_snapshot_and_a_blob_leaves_no_unfinished_file_and_no_lock() {
+    let scratch = Scratch::new();
+    let disk = scratch.disk("n1");
+    let unfinished = || disk.names().unwrap().iter().filter(|n| n.ends_with(UNFINISHED)).count();
+    let (storage, stores) = Storage::open(disk.clone()).unwrap();
+    let _snapshot = stores.snapshots.receive().await.unwrap();
+    assert_eq!(unfinished(), 1);
+    let blob = hustings::node::blobs::name(b"content");
+    // The write goes on in another thread.
+    storage.write_blob(blob.id, "content".into()).now_or_never();
+    storage.close().await;
+    assert_eq!(unfinished(), 0);
+    Storage::open(disk).unwrap();
 }
