@@ -129,9 +129,10 @@ bench-makespan: $(VENV)/.fast  ## how near assignment and stealing come to the o
 bench-runners: $(VENV)/.fast  ## seven ways to take a runner down: heartbeats, outcomes, replacement; wants root
 	$(BIN)/python benches/runner_deaths.py --out $(OUT)
 
-footprint: $(VENV)/.fast  ## size of the wheel, import, --help, first result, idle memory and processor
-	$(IN_RELEASE) $(BIN)/maturin build $(RELEASE) --out $(OUT)/wheel
-	$(BIN)/python benches/footprint.py --wheel $(OUT)/wheel/hustings-*.whl --out $(OUT)
+footprint: $(VENV)/.fast $(VENV)/.zig  ## size of the wheel, import, --help, first result, idle memory and processor
+	version=$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_python_version())'); \
+	wheel=$$($(IN_RELEASE) $(BIN)/python tests/versions.py --only-build $$version | tail -n 1); \
+	$(BIN)/python benches/footprint.py --wheel "$$wheel" --out $(OUT)
 
 PEERS := dask=distributed ray=ray,numpy celery=celery[redis] taskiq=taskiq,taskiq-redis nats=nats-py hyperqueue=hyperqueue
 

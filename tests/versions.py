@@ -21,6 +21,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 OUT = ROOT / "target" / "versions"
+PORTABLE = ["--zig", "--compatibility", "manylinux2014", "--config", "target-applies-to-host=true"]
+"""For old C libraries. ``--zig`` turns that setting off, which changes the names of most symbols:
+the compiler would silently miss them in the profile of typical work."""
 STABLE_FROM = (3, 11)
 """The stable interface has the buffer protocol from here on."""
 
@@ -108,7 +111,7 @@ def build(version: str, python: str) -> Path:
     if wheels not in _built:
         shutil.rmtree(wheels, ignore_errors=True)
         command = [sys.executable, "-m", "maturin", "build", "--release", "--locked"]
-        portable = ["--zig", "--compatibility", "manylinux2014"] if sys.platform == "linux" else []
+        portable = PORTABLE if sys.platform == "linux" else []
         command += ["-i", python, *kind, *portable, "--out", str(wheels)]
         subprocess.run(command, check=True, cwd=ROOT)
         _built.add(wheels)
