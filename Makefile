@@ -190,14 +190,14 @@ $(VENV)/.installed: $(VENV)/.maturin $(SOURCES)
 	$(IN_VENV) $(BIN)/maturin develop --profile quick --locked --extras dev,all
 	touch $(VENV)/.demo $@
 
-# Releases are arranged by what runs often in typical work. That is watched once, with a build that counts; the result
-# serves later sources too. `make clean` forgets it. The compiler knows functions again only in a build with the same
-# features and target: those of the wheel for Python 3.11 and later.
+# Releases are arranged by what runs often in typical work. That is watched with a build that counts, best on a quiet
+# machine. The compiler knows functions again only in a build with the same sources, features and target: those of the
+# wheel for Python 3.11 and later.
 HOST = $$(rustc -vV | sed -n 's/^host: //p')
 RELEASE = --release --locked --target $(HOST) \
 	$$($(BIN)/python -c 'import sys; print("--features abi3" if sys.version_info >= (3, 11) else "")')
 PROFDATA = $$(rustc --print sysroot)/lib/rustlib/$(HOST)/bin/llvm-profdata
-$(PROFILE): benches/training.py Cargo.lock | $(VENV)/.maturin
+$(PROFILE): benches/training.py $(SOURCES) | $(VENV)/.maturin
 	if ! test -x $(PROFDATA) && command -v rustup >/dev/null; then rustup component add llvm-tools; fi
 	@test -x $(PROFDATA) || { echo "$(PROFDATA) is missing; use https://rustup.rs or give PROFDATA="; exit 1; }
 	rm -rf $(@D)
