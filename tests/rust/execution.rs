@@ -435,7 +435,7 @@ async fn stop_lets_attempts_end_and_cuts_off_the_rest() {
     assert!(!lives(&idle));
     assert!(bench.ended.try_recv().is_err(), "what was cut off is not reported");
     bench.run(3, "late");
-    assert_eq!(bench.next().await, (3, r#"Crashed("the node is stopping")"#.into()));
+    assert_eq!(bench.next().await, (3, "Stopped".into()));
 }
 
 #[tokio::test]

@@ -220,7 +220,7 @@ async fn a_stop_lets_idle_threads_go_and_gives_up_the_rest() {
     assert_eq!(cut, [TaskId(2), TaskId(3)].into());
     stage.change(|state| state.is_open = true);
     bench.run_where(4, "late", 0, true);
-    assert!(bench.next().await.1.contains("the node is stopping"));
+    assert_eq!(bench.next().await.1, "Stopped");
 }
 
 #[tokio::test]

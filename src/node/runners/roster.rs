@@ -124,7 +124,8 @@ impl Roster {
             let (gpus, arguments) = Default::default();
             let job = Job { assignment, function, in_thread, gpus, arguments };
             if self.phase != Phase::Open {
-                acts.push(job.end_unbegun(Report::Crashed("the node is stopping".into())));
+                // No crash: the task may come here again and again until the leader misses this node.
+                acts.push(job.end_unbegun(Report::Stopped));
             } else if self.waiting.len() >= MAX_WAITING {
                 let words = format!("{MAX_WAITING} attempts wait for a runner already");
                 acts.push(job.end_unbegun(Report::Crashed(words)));
