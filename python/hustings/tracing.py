@@ -50,7 +50,7 @@ def carrying(submit: Callable[..., R], given: str | None) -> Callable[..., R]:
 
     def send(payload: bytes, traceparent: str | None = None, key: str | None = None) -> R:
         context = given or (current() if traceparent is None else traceparent)
-        return submit(payload, context or None, None, key)
+        return submit(payload, traceparent=context or None, key=key)
 
     return send
 
