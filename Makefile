@@ -191,8 +191,8 @@ $(VENV)/.installed: $(VENV)/.maturin $(SOURCES)
 	touch $(VENV)/.demo $@
 
 # Releases are arranged by what runs often in typical work. That is watched with a build that counts, best on a quiet
-# machine. The compiler knows functions again only in a build with the same sources, features and target: those of the
-# wheel for Python 3.11 and later.
+# machine. The compiler knows only unchanged functions again, in a build with the same features and target: those of
+# the wheel for Python 3.11 and later.
 HOST = $$(rustc -vV | sed -n 's/^host: //p')
 RELEASE = --release --locked --target $(HOST) \
 	$$($(BIN)/python -c 'import sys; print("--features abi3" if sys.version_info >= (3, 11) else "")')
