@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import re
+import shutil
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
@@ -31,11 +32,14 @@ WEIGHTS = {
     "terminate at the start": 1.0,
     "handover": 6.0,
     "rolling restart": 0.0,
+    "replace all voters": 0.0,
 }
 """What may happen, and how often one beside the other; without disks no majority is struck at
-once."""
-DISK_ONLY = ("kill all voters", "terminate at an election")
-KEPT = re.compile(r"identity|lock|raft\.(redb|seal)|state-\d+-\d+")
+once. Faults of weight 0 happen only on request."""
+NO_MAJORITY = ("kill all voters", "terminate at an election")
+"""Faults that can take a majority of the voters down."""
+DISK_ONLY = (*NO_MAJORITY, "replace all voters")
+KEPT = re.compile(r"identity|lock|raft\.(redb|seal)|state-\d+-\d+|blob-[0-9a-f]+")
 """What a data directory may hold; whatever else is left behind is a stray."""
 CUT_SHORT = 3
 
@@ -100,6 +104,7 @@ class Nemesis:
             "terminate at the start": self._terminate_at_the_start,
             "handover": self._hand_over,
             "rolling restart": self._roll,
+            "replace all voters": self._replace_all_voters,
         }
 
     # --- looking
@@ -114,8 +119,11 @@ class Nemesis:
         return names.get(found.name) if found is not None else None
 
     def is_whole(self) -> bool:
-        """All run, a leader is there, every founder has its seat, everybody is admitted."""
+        """Return True if all nodes run and are members, there is a leader, and all voters vote
+        and are ready."""
         if not all(node.alive and not node.frozen for node in self.group):
+            return False
+        if self._unready_voters():
             return False
         try:
             now = self.watch.snapshot(timeout=LOOK_TIMEOUT_S)
@@ -131,11 +139,30 @@ class Nemesis:
             and admitted >= {node.id for node in self.group}
         )
 
+    def _unready_voters(self) -> list[str]:
+        """Return the voters that fail ``/readyz``. An emptied voter votes before it has all large
+        values again, so the quorum alone does not show that another one may be destroyed."""
+        probed = [node for node in self.group.voters if node.metrics_address is not None]
+        return [node.name for node in probed if not node.passes_readyz()]
+
+    def _check_all_run(self) -> None:
+        """Raise if a node exited by itself. A later fault could restart it and hide the crash."""
+        for node in self.group:
+            if not node.alive:
+                raise NeverWholeError(
+                    f"{node.name} exited by itself with code {node.wait()}: {node.last_words()}"
+                )
+
     def await_whole(self) -> None:
         """Waits for :meth:`is_whole`. Raises ``NeverWholeError``, which is a broken promise too."""
+
+        def whole() -> bool:
+            self._check_all_run()
+            return self.is_whole()
+
         began = time.monotonic()
         try:
-            wait_until("a whole cluster", self.is_whole, WHOLE_S, every_s=0.05)
+            wait_until("a whole cluster", whole, WHOLE_S, every_s=0.05)
         except TimeoutError:
             last = self.strikes[-1] if self.strikes else None
             ids = {node.name: (node.id, node.alive) for node in self.group}
@@ -145,19 +172,21 @@ class Nemesis:
                 seen = error
             raise NeverWholeError(
                 f"not whole after {WHOLE_S} s; last: {last}; ids: {ids}; seen: {seen}; "
-                f"members: {getattr(seen, 'members', None)}"
+                f"not ready: {self._unready_voters()}; members: {getattr(seen, 'members', None)}"
             ) from None
         self.slowest_s = max(self.slowest_s, time.monotonic() - began)
 
     # --- striking
 
-    def strike(self) -> Strike:
-        """One fault, and its end; the cluster is on its way to be whole again then."""
+    def strike(self, kind: str | None = None) -> Strike:
+        """Inject one fault, by default a random one, and end it. The cluster may still be
+        recovering on return."""
+        self._check_all_run()
         if not (self.disk and self.random.random() < RASH):
             self.await_whole()
             # The next fault meets the heartbeats, the load and the log at a random moment.
             time.sleep(self.random.uniform(0.0, 0.5))
-        kind = self.random.choices(list(self._weights), list(self._weights.values()))[0]
+        kind = kind or self.random.choices(list(self._weights), list(self._weights.values()))[0]
         done = self._acts[kind](kind)
         done.mended_us = _now_us()
         self.strikes.append(done)
@@ -273,14 +302,43 @@ class Nemesis:
         return made
 
     def _roll(self, kind: str) -> Strike:
+        """Restart all nodes as docs/operations.md describes: one at a time, the leader last."""
         leader = self.leader()
         made = self._begin(kind, self.group.nodes, leader)
-        for node in self.group:
+        for node in sorted(self.group, key=lambda node: node is leader):
             self.await_whole()
             self._stop(node, made)
             self.group.start([node])
         self.await_whole()
         return made
+
+    def _replace_all_voters(self, kind: str) -> Strike:
+        """For each voter, let an empty one join, then remove the old one and delete its data."""
+        self.await_whole()
+        made = self._begin(kind, self.group.voters, self.leader())
+        for old in self.group.voters:
+            self.group.add_voter().start()
+            self.await_whole()
+            self._remove(old)
+            self._stop(old, made)
+            self.group.discard(old)
+            shutil.rmtree(old.data_dir)
+            self.await_whole()
+        return made
+
+    def _remove(self, node: NodeProcess) -> None:
+        """Remove a member. Retry, because an election or missing copies can delay the removal."""
+        end = time.monotonic() + WHOLE_S
+        while True:
+            try:
+                # An attempt that timed out may have been committed since.
+                if any(member.id == node.id for member in self.watch.members()):
+                    self.watch.remove_node(node.id)
+                return
+            except hs.HustingsError as error:
+                if time.monotonic() > end:
+                    raise NeverWholeError(f"{node.name} was not removed: {error}") from error
+                time.sleep(0.2)
 
     def _stop(self, node: NodeProcess, made: Strike, again_after_s: float | None = None) -> None:
         """SIGTERM, and everything that must be true after the end."""

@@ -6,6 +6,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import functools
+import http.client
 import itertools
 import json
 import os
@@ -82,17 +83,21 @@ class Spec:
 class NodeProcess:
     """One node: the same command line each time it is started."""
 
-    def __init__(self, spec: Spec, name: str, place: str, founders: Sequence[str]) -> None:
+    def __init__(
+        self, spec: Spec, name: str, place: str, founders: Sequence[str], new_voter: bool = False
+    ) -> None:
         self.spec = spec
         self.name = name
         self.place = place
-        self.voter = place in founders
+        self.voter = new_voter or place in founders
         self.id = ""
+        self.metrics_address: str | None = None
         self.starts = 0
         self.frozen = False
         self._process: subprocess.Popen[str] | None = None
         options = ["--name", name, "--listen", place, "--join", ",".join(founders), "--json"]
-        options += ["--voters", str(len(founders))] if self.voter else []
+        options += ["--voters", str(len(founders))] if place in founders else []
+        options += ["--voter"] if new_voter else []
         options += [part for module in spec.tasks for part in ("--tasks", module)]
         options += ["--slots", str(spec.slots), "--profile", spec.profile]
         options += ["--grace", str(spec.grace_s), *spec.options]
@@ -148,7 +153,21 @@ class NodeProcess:
         if not line:
             code = self._process.wait(PATIENCE_S)
             raise RuntimeError(f"{self.name} ended with code {code}: {self.last_words()}")
-        self.id = str(json.loads(line)["id"])
+        announced = json.loads(line)
+        self.id = str(announced["id"])
+        self.metrics_address = announced.get("metrics")
+
+    def passes_readyz(self) -> bool:
+        """Return True if ``/readyz`` answers 200. The node must run with ``--metrics``."""
+        assert self.metrics_address is not None, f"{self.name} has no --metrics"
+        connection = http.client.HTTPConnection(self.metrics_address, timeout=1.0)
+        try:
+            connection.request("GET", "/readyz")
+            return connection.getresponse().status == 200
+        except (OSError, http.client.HTTPException):
+            return False
+        finally:
+            connection.close()
 
     def start(self) -> None:
         """Starts it and waits until it listens."""
@@ -207,11 +226,31 @@ class Group:
         self.nodes = [
             NodeProcess(spec, f"n{i + 1}", place, founders) for i, place in enumerate(self.places)
         ]
+        self._numbers = itertools.count(count + 1)
 
     @property
     def voters(self) -> list[NodeProcess]:
-        """The founders."""
+        """The founders, or the voters that replaced them."""
         return [node for node in self.nodes if node.voter]
+
+    def add_voter(self) -> NodeProcess:
+        """Add a voter with a new name, address and data directory, without starting it."""
+        place = f"127.0.0.1:{free_ports(1)[0]}"
+        join = [node.place for node in self.voters]
+        node = NodeProcess(self.spec, f"n{next(self._numbers)}", place, join, new_voter=True)
+        self.nodes.append(node)
+        self.places.append(place)
+        return node
+
+    def discard(self, gone: NodeProcess) -> None:
+        """Drop a stopped node. From their next start, the others join the remaining voters."""
+        self.nodes.remove(gone)
+        self.places.remove(gone.place)
+        for node in self.nodes:
+            # A founder must always be given the same list of founders.
+            if "--voters" not in node.command:
+                join = ",".join(voter.place for voter in self.voters if voter is not node)
+                node.command[node.command.index("--join") + 1] = join
 
     def __iter__(self) -> Iterator[NodeProcess]:
         return iter(self.nodes)

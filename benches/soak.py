@@ -11,8 +11,13 @@ is mended and drained, and the whole history is judged by `hustings.simulation.v
 is there, by the native checker. In memory mode a minority of the voters is down at a time; in disk
 mode now and then all voters are killed at once.
 
+A third client (``soak_values.py``) sends and checks values from one byte to 20 MB, and fills the
+store. Early in the run and then every two minutes, all nodes are restarted one by one (memory mode)
+or every voter is replaced by an empty one (disk mode). ``--no-values`` leaves all this out.
+
 Prints a table, writes ``soak.json``; exit code 1 if a task was lost, got two outcomes or came out
-of nowhere, if the two checkers disagree, or if the cluster did not come together again.
+of nowhere, if a value was wrong or lost, if the cluster stalled, if the store never filled up, if
+the two checkers disagree, or if the cluster did not come together again.
 """
 
 from __future__ import annotations
@@ -33,7 +38,8 @@ from typing import Any
 from election import machine
 from nemesis import WEIGHTS, Nemesis, NeverWholeError
 from processes import Group, Spec
-from soak_figures import figures, show
+from soak_figures import figures, idle_s, show, stalls
+from soak_values import MAX_DELAY_S, STORE_BYTES, values_broken
 
 import hustings as hs
 from hustings import _core
@@ -44,7 +50,14 @@ DRAIN_S = 600.0
 """How long the clients wait for outcomes after everything was mended."""
 AUDITED = 2_000
 """Latest tasks whose outcome a client that never saw them asks for at the end."""
+STALL_S = 30.0
+"""A longer time without a result, while a majority of the voters runs, is a stall."""
 MODES = ("memory", "disk")
+MAINTENANCE = {"memory": "rolling restart", "disk": "replace all voters"}
+"""The procedure that leaves no voter with its original copies. It is scheduled, not random, so that
+short runs include it."""
+MAINTENANCE_FIRST_S = 12.0
+MAINTENANCE_EVERY_S = 120.0
 SHARED = {"lost": "lost", "double": "contradicting"}
 """What both judges look for: the name here, and the native one."""
 
@@ -71,6 +84,9 @@ class Plan:
     """Which faults; by default all, as often as :data:`nemesis.WEIGHTS` says."""
     seed: int = 7
     profile: str = "lan"
+    values: bool = False
+    """Whether to add large values, a small store and, without ``only``, :data:`MAINTENANCE`."""
+    drain_s: float = DRAIN_S
 
 
 class Load:
@@ -95,15 +111,23 @@ class Load:
             pipe = subprocess.PIPE
             self.processes.append(subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True))
 
-    def drain(self) -> list[dict[str, Any]]:
+    def add_values(self, places: list[str], seed: int) -> None:
+        """Start the client that sends values of all sizes. Its report comes last in ``drain``."""
+        command = [sys.executable, str(Path(__file__).parent / "soak_values.py")]
+        command += ["--connect", ",".join(places), "--seed", str(seed)]
+        command += ["--rows", str(self.folder / "values.rows")]
+        pipe = subprocess.PIPE
+        self.processes.append(subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True))
+
+    def drain(self, seconds: float = DRAIN_S) -> list[dict[str, Any]]:
         """No more submissions; waits for the outcomes; what each client counted."""
         counts = []
         for process in self.processes:
             assert process.stdin is not None
-            process.stdin.write(f"drain {DRAIN_S}\n")
+            process.stdin.write(f"drain {seconds}\n")
             process.stdin.flush()
         for process in self.processes:
-            out, _ = process.communicate(timeout=DRAIN_S + 60)
+            out, _ = process.communicate(timeout=seconds + 90)
             counts.append(json.loads(out))
         return counts
 
@@ -118,16 +142,21 @@ def soak(plan: Plan, folder: Path) -> dict[str, Any]:
     """One run; returns what was seen."""
     rows = folder / "rows"
     rows.mkdir(parents=True)
+    # A task that meets many kills has not failed: here nothing is given up.
+    environment = {"SOAK_ROWS": str(rows), "HUSTINGS_LIMITS__CRASH_BUDGET": "1000"}
+    options = ["--allow-threads", "--metrics", "127.0.0.1:0"]
+    if plan.values:
+        environment["HUSTINGS_LIMITS__BLOBS_BYTES"] = str(STORE_BYTES)
+        options.append("--allow-pickle")  # `put` needs it.
     spec = Spec(
         folder=folder,
         voters=plan.voters,
         workers=plan.nodes - plan.voters,
         tasks=["soak_tasks"],
-        options=["--allow-threads"],
+        options=options,
         disk=plan.mode == "disk",
         profile=plan.profile,
-        # A task that meets many kills has not failed: here nothing is given up.
-        environment={"SOAK_ROWS": str(rows), "HUSTINGS_LIMITS__CRASH_BUDGET": "1000"},
+        environment=environment,
     )
     began = time.monotonic()
     trouble = None
@@ -136,13 +165,16 @@ def soak(plan: Plan, folder: Path) -> dict[str, Any]:
         nemesis = Nemesis(group, plan.seed, watch, plan.only)
         nemesis.await_whole()
         load = Load(group.places, rows, plan.rate, plan.seed)
+        if plan.values:
+            load.add_values(group.places, plan.seed)
+        loaded_us = time.time_ns() // 1_000
         try:
             strike_until_enough(nemesis, plan, began + plan.seconds)
-            nemesis.mend()
+            nemesis.await_whole()
         except (NeverWholeError, RuntimeError, subprocess.TimeoutExpired) as error:
             trouble = f"{type(error).__name__}: {error}"
         try:
-            clients = load.drain()
+            clients = load.drain(plan.drain_s)
         finally:
             load.kill()
         audit(watch, rows)
@@ -150,12 +182,22 @@ def soak(plan: Plan, folder: Path) -> dict[str, Any]:
         watch.close()
     verdict = check_history(history(rows))
     result = figures(nemesis.strikes, merged(rows), starts(rows), verdict)
+    values = clients.pop() if plan.values else None
+    finished = [row["at_us"] for row in merged(rows) if "token" in row]  # Only results have one.
+    gaps = idle_s(finished, loaded_us, max(c["ended_us"] for c in clients), nemesis.strikes)
+    stalled = {"small": stalls(gaps, STALL_S)}
+    if values is not None:
+        gaps = idle_s(values.pop("large_us"), loaded_us, values["ended_us"], nemesis.strikes)
+        # A full store admits no large task until the delayed tasks that fill it are due.
+        stalled["large"] = stalls(gaps, STALL_S + MAX_DELAY_S)
     return {
         "plan": asdict(plan),
         "seconds": time.monotonic() - began,
         "slowest_to_be_whole_s": nemesis.slowest_s,
         "trouble": trouble,
         "clients": clients,
+        "values": values,
+        "stalls": stalled,
         "counters": counters,
         "accounts_agree": counters["accepted"] == verdict.counts["accepted"],
         "verdict": verdict.to_dict(),
@@ -168,6 +210,7 @@ def soak(plan: Plan, folder: Path) -> dict[str, Any]:
 def strike_until_enough(nemesis: Nemesis, plan: Plan, deadline: float) -> None:
     """Strikes until there were enough kills, faults and tasks, or the time is up."""
     began, killed, count = time.monotonic(), 0, 0
+    maintenance_due = began + min(MAINTENANCE_FIRST_S, plan.seconds / 4)
     while time.monotonic() < deadline:
         enough = plan.kills is not None and killed >= plan.kills
         if enough or (plan.strikes is not None and count >= plan.strikes):
@@ -175,7 +218,11 @@ def strike_until_enough(nemesis: Nemesis, plan: Plan, deadline: float) -> None:
                 return
             time.sleep(0.1)
             continue
-        killed += nemesis.strike().killed
+        kind = None
+        if plan.values and not plan.only and time.monotonic() >= maintenance_due:
+            kind = MAINTENANCE[plan.mode]
+            maintenance_due = time.monotonic() + MAINTENANCE_EVERY_S
+        killed += nemesis.strike(kind).killed
         count += 1
 
 
@@ -239,7 +286,9 @@ def broken(result: dict[str, Any]) -> bool:
     """Whether a promise was."""
     disagree = result["checkers"]["agree"] is False
     complaints = result["trouble"] or result["complaints"]
-    return bool(complaints) or not result["verdict"]["ok"] or disagree
+    stalled = any(row["count"] for row in result["stalls"].values())
+    bad_values = result["values"] is not None and values_broken(result["values"])
+    return bool(complaints) or not result["verdict"]["ok"] or disagree or stalled or bad_values
 
 
 def parse() -> argparse.Namespace:
@@ -259,6 +308,10 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--voters", type=int, default=3)
     parser.add_argument("--only", type=listed, default=[], help=f"of: {known}")
     parser.add_argument("--profile", default="lan", help="timing of the nodes")
+    parser.add_argument("--no-values", dest="values", action="store_false", help="small tasks only")
+    parser.add_argument(
+        "--drain", dest="drain_s", type=float, default=DRAIN_S, help="seconds for the last results"
+    )
     parser.add_argument("--seed", type=int, default=7)
     parser.add_argument("--out", type=Path, default=Path("target/bench"))
     parser.add_argument("--name", default="soak", help="of the JSON file below --out")

@@ -214,7 +214,8 @@ def main() -> int:
     addresses = options.connect.split(",")
     client = Client(options.name, addresses, options.rate, options.rows, options.seed)
     client.run()
-    print(json.dumps({"name": options.name, **client.recorder.counts}), flush=True)
+    report = {"name": options.name, "ended_us": time.time_ns() // 1_000, **client.recorder.counts}
+    print(json.dumps(report), flush=True)
     return 0
 
 

@@ -9,7 +9,7 @@ import itertools
 import math
 from typing import Any
 
-from nemesis import Strike
+from nemesis import NO_MAJORITY, Strike
 
 from hustings.simulation.verdict import Verdict
 
@@ -33,6 +33,27 @@ def gap_ms(accepted_us: list[int], since_us: int, until_us: int) -> float | None
         return None
     times = [since_us, *accepted_us[first:after], until_us]
     return max((b - a) / 1e3 for a, b in itertools.pairwise(times))
+
+
+def idle_s(
+    finished_us: list[int], since_us: int, until_us: int, strikes: list[Strike]
+) -> list[float]:
+    """Return the seconds between consecutive results, without the time in which a majority of the
+    voters may have been down."""
+    outages = [(s.at_us, s.mended_us) for s in strikes if s.kind in NO_MAJORITY or not s.whole]
+    gaps = []
+    for a, b in itertools.pairwise([since_us, *sorted(finished_us), until_us]):
+        # Short gaps cannot be stalls, and there are too many to compare with each outage.
+        near = outages if b - a > 1_000_000 else []
+        excused = sum(max(0, min(b, end) - max(a, start)) for start, end in near)
+        gaps.append((b - a - excused) / 1e6)
+    return gaps
+
+
+def stalls(gaps_s: list[float], limit_s: float) -> dict[str, float]:
+    """Return the number of gaps over the limit, and the longest gap."""
+    count = sum(gap > limit_s for gap in gaps_s)
+    return {"count": count, "longest_s": max(gaps_s), "limit_s": limit_s}
 
 
 def begun_again_ms(strikes: list[Strike], ran: list[dict[str, Any]]) -> list[float]:
@@ -110,6 +131,26 @@ def name(share: float) -> str:
     return "max" if share == 1.0 else f"p{share * 100:g}"
 
 
+def show_values(values: dict[str, Any]) -> None:
+    """Print the counts of the client that sends values of all sizes."""
+    counts = collections.Counter(values["counts"])
+    print(
+        f"  values checked          {counts['correct']} tasks, {counts['large']} with large "
+        f"values, {counts['bytes'] / 1e6:.0f} MB, the largest {counts['largest']} bytes"
+    )
+    for kind, count in values["correct_by_kind"].items():
+        print(f"    {kind:<22}{count}")
+    print(f"  store full              {counts['store_full']} refusals")
+    print(f"  refused in an outage    {counts['unavailable']}")
+    print(f"  wrong values            {counts['wrong']}")
+    print(f"  lost values             {counts['failed']} tasks failed, {counts['open']} unfinished")
+    print(f"  unexpected refusals     {counts['unexpected']}")
+    for example in values["examples"]:
+        print(f"    {example}")
+    if not counts["store_full"]:
+        print("  BROKEN the store never filled up")
+
+
 def show(result: dict[str, Any]) -> None:
     """Prints one mode's table."""
     print(f"\n{result['plan']['mode']} mode, {result['seconds']:.0f} s")
@@ -119,6 +160,13 @@ def show(result: dict[str, Any]) -> None:
         print(f"    {kind:<22}{count}")
     for label in ("lost", "second_outcomes", "invented", "contradictions"):
         print(f"  {label.replace('_', ' '):<24}{result[label]}")
+    for kind, row in result["stalls"].items():
+        print(
+            f"  {f'stalls, {kind} tasks':<24}{row['count']} (longest time without a result "
+            f"{row['longest_s']:.1f} s, limit {row['limit_s']:.0f} s)"
+        )
+    if result["values"] is not None:
+        show_values(result["values"])
     per_kill = result["duplicate_starts_per_kill"]
     shown = f"{per_kill:.2f} per kill" if per_kill is not None else "no kills"
     print(

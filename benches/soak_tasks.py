@@ -10,16 +10,30 @@ from __future__ import annotations
 import functools
 import json
 import os
+import random
 import time
 
 import hustings as hs
 
 FOLDER = "SOAK_ROWS"
 """The environment variable with the folder for the rows."""
+PERIOD_BYTES = 65_521
+"""Length of the random block that a value repeats. It is prime, so misplaced chunks are noticed."""
 
 
 class Unlucky(Exception):
     """What a task raises that is told to fail at first."""
+
+
+class WrongInputError(Exception):
+    """A task received other bytes than were sent."""
+
+
+def content(seed: int, size: int) -> bytes:
+    """Return the value with this seed and size. Both sides compute it, to check every byte."""
+    block = random.Random(seed).randbytes(min(size, PERIOD_BYTES))
+    repeats, rest = divmod(size, PERIOD_BYTES)
+    return b"".join([block] * repeats + [block[:rest]])
 
 
 @functools.cache
@@ -53,6 +67,18 @@ def step(number: int, busy_s: float, failures: int) -> list[int | str]:
     if raises:
         raise Unlucky(f"attempt {attempt} of {number}")
     return [number, attempt, token, os.environ["BENCH_NODE"]]
+
+
+@hs.task(name="soak.value")
+def value(result: list[int], expected: list[list[int]], *inputs: bytes) -> bytes:
+    """Check the inputs and return a new value. ``result`` and each item of ``expected`` are the
+    arguments of :func:`content`."""
+    _note("started")
+    wrong = [spec for spec, got in zip(expected, inputs, strict=True) if got != content(*spec)]
+    _note("ended", raised=False)
+    if wrong:
+        raise WrongInputError(f"inputs with these seeds and sizes differ: {wrong}")
+    return content(*result)
 
 
 @hs.task(name="soak.run")
