@@ -9,6 +9,8 @@ SECONDS ?= 120
 HOURS ?= 10000
 OUT ?= target/bench
 SOAK ?=
+# The interpreter of another build of hustings, which bench-peers compares with this one.
+BEFORE ?=
 FUZZ ?= 1800
 VERSIONS ?= 3.10 3.11 3.12 3.13
 # An earlier commit whose nodes speak today's protocol.
@@ -134,9 +136,17 @@ footprint: $(VENV)/.fast $(VENV)/.zig  ## size of the wheel, import, --help, fir
 	wheel=$$($(IN_RELEASE) $(BIN)/python tests/versions.py --only-build $$version | tail -n 1); \
 	$(BIN)/python benches/footprint.py --wheel "$$wheel" --out $(OUT)
 
-PEERS := dask=distributed ray=ray,numpy celery=celery[redis] taskiq=taskiq,taskiq-redis nats=nats-py hyperqueue=hyperqueue
+PEERS := dask=distributed,numpy ray=ray,numpy celery=celery[redis] taskiq=taskiq,taskiq-redis nats=nats-py hyperqueue=hyperqueue
 
-bench-peers: $(VENV)/.fast  ## beside pools, Dask, Ray, Celery, TaskIQ, NATS, HyperQueue: same kill, same work; names what is missing
+# The build that `pip install .` makes, without profile-guided optimisation.
+INSTALLED := target/peers/installed
+
+$(INSTALLED)/.built: $(SOURCES) $(shell find python -name '*.py')
+	test -x $(@D)/bin/python || $(PYTHON) -m venv $(@D)
+	env -u RUSTFLAGS $(@D)/bin/python -m pip install --disable-pip-version-check --quiet . numpy
+	touch $@
+
+bench-peers: $(VENV)/.fast $(INSTALLED)/.built  ## beside pools, Dask, Ray, Celery, TaskIQ, NATS, HyperQueue: same kill, same work; names what is missing
 	for peer in $(PEERS); do dir=target/peers/$${peer%%=*}; packages=$${peer#*=}; test -x $$dir/bin/python || \
 	{ $(PYTHON) -m venv $$dir && $$dir/bin/pip install --quiet $${packages//,/ }; } || echo "$$peer: not installed"; done
 	$(BIN)/python benches/peers/peers.py kill --systems hustings,hustings-disk,pool,dask,ray,celery --out $(OUT)
@@ -144,8 +154,11 @@ bench-peers: $(VENV)/.fast  ## beside pools, Dask, Ray, Celery, TaskIQ, NATS, Hy
 	$(BIN)/python benches/peers/peers.py programs --systems hustings,pool,hyperqueue,dask,ray,nats --out $(OUT)
 	$(BIN)/python benches/peers/peers.py payloads --systems hustings,pool,dask,ray,nats --out $(OUT)
 	$(BIN)/python benches/peers/peers.py latency --systems hustings,pool,dask,ray,nats --out $(OUT)
+	for section in chain distinct kept unread; do \
+	$(INSTALLED)/bin/python benches/peers/peers.py $$section --out $(OUT); done
+	$(INSTALLED)/bin/python benches/peers/peers.py builds --rounds 9 $(if $(BEFORE),--before $(BEFORE)) --out $(OUT)
 
-soak: $(VENV)/.installed  ## 25 minutes: real processes killed at random under load; is anything lost? SOAK="--seconds 60"
+soak: $(VENV)/.installed  ## 25 minutes: kills, restarts, new voters, values up to 20 MB; is anything lost? SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out $(OUT) $(SOAK)
 
 netns: $(VENV)/.installed  ## hosts (network namespaces) inside TLS: one is cut off; 1, 30, 80 and 200 ms apart; wants root

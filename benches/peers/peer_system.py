@@ -49,6 +49,9 @@ class System:
         self.folder = folder
         self._spawned: list[subprocess.Popen[bytes]] = []
 
+    def expect_large_values(self) -> None:
+        """Prepare for large values. Called before ``start``."""
+
     def start(self) -> None:
         """Starts all of it and connects; one task has run when it returns."""
         raise NotImplementedError

@@ -134,6 +134,11 @@ class Ray(System):
 
     name = "Ray"
     package = "ray"
+    store_bytes: int | None = 256 << 20
+
+    def expect_large_values(self) -> None:
+        # Ray's default. A small store would spill to disk, and Ray would look slower than it is.
+        self.store_bytes = None
 
     def start(self) -> None:
         import ray
@@ -143,13 +148,12 @@ class Ray(System):
             address="local",
             num_cpus=self.slots,
             include_dashboard=False,
-            object_store_memory=256 << 20,
+            object_store_memory=self.store_bytes,
             log_to_driver=False,
             logging_level="ERROR",
         )
-        self.functions = {
-            name: ray.remote(getattr(peer_work, name)) for name in ("noop", "nap", "mark", "launch")
-        }
+        names = ("noop", "nap", "mark", "launch", "increment")
+        self.functions = {name: ray.remote(getattr(peer_work, name)) for name in names}
         self.whose = ray.remote(peer_work.whose)
         ray.get([self.whose.remote() for _ in range(20)])
 

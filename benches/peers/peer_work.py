@@ -7,6 +7,7 @@ import functools
 import os
 import subprocess
 import time
+from typing import Any
 
 FOLDER = "PEER_ROWS"
 """The environment variable with the folder where executions are counted."""
@@ -15,6 +16,16 @@ FOLDER = "PEER_ROWS"
 def noop(i: int) -> int:
     """Nothing."""
     return i
+
+
+def increment(array: Any) -> Any:
+    """Return a new array of the same size."""
+    return array + 1
+
+
+def random_bytes(size: int) -> bytes:
+    """Return a result that equals no other and cannot be compressed."""
+    return os.urandom(size)
 
 
 def nap(ms: float) -> float:

@@ -5,6 +5,11 @@
     python benches/peers/peers.py programs --systems hustings,hyperqueue
     python benches/peers/peers.py payloads --systems hustings,pool,ray
     python benches/peers/peers.py latency --systems hustings,dask,ray,nats
+    python benches/peers/peers.py chain --systems hustings,ray,dask
+    python benches/peers/peers.py distinct --systems hustings,ray
+    python benches/peers/peers.py builds --before OTHER/bin/python
+    python benches/peers/peers.py kept --count 100000
+    python benches/peers/peers.py unread --count 10000000
 
 ``kill``: 1 500 tasks of 10 ms; once a third has run, SIGKILL to a worker, then (in another run) to
 the head: scheduler, control service, broker, leader. ``pace``: tasks that do nothing per second and
@@ -14,6 +19,14 @@ tasks a second that start ``/bin/true``. ``payloads``: tasks a second that get a
 megabyte. ``latency``: round trips at a tenth of the system's own greatest rate, at 100 tasks a
 second, and at that rate beside payloads of 10 MiB. What is not installed is named as missing.
 
+``chain``: MiB a second through nine tasks that each add 1 to the previous one's array of 32 MiB.
+``distinct``: different values of 1 MiB a second, there and back. ``builds``: empty tasks a second
+and failover time, beside another build of hustings. These three alternate between the systems, each
+round on a new cluster, and print the median and range of the first system's figure over each
+other's. ``kept``: memory of voters on disk that keep results of 10 kB. ``unread``: memory of voters
+in memory after empty tasks that nobody read. hustings is the build of the interpreter that runs
+this script.
+
 Each system runs in an environment of its own (``make bench-peers`` makes them); the table and
 ``peers_<section>.json`` name versions, and how busy the machine was.
 """
@@ -22,9 +35,11 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import functools
 import json
 import os
 import platform
+import shutil
 import signal
 import statistics
 import subprocess
@@ -32,6 +47,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +58,8 @@ sys.path.append(str(HERE.parents[1] / "python"))
 
 import peer_work  # noqa: E402
 from peer_latency import latency_round, round_trips  # noqa: E402
+from peer_memory import kept, unread  # noqa: E402
+from peer_rounds import chain, distinct, failover_ms, print_rounds, summarize  # noqa: E402
 from peer_system import System, free_port  # noqa: E402
 from peer_systems import SYSTEMS, missing, version  # noqa: E402
 from processes import descendants  # noqa: E402
@@ -217,8 +235,32 @@ def latency(system: System) -> dict[str, Any]:
     return result
 
 
-MEASURES = {"pace": pace, "programs": programs, "payloads": payloads, "latency": latency}
+def builds(system: System) -> dict[str, Any]:
+    """Return the figures that a change of hustings must not make worse."""
+    return {"noop_per_s": noops(system)["noop_per_s"], "failover_ms": failover_ms(system)}
+
+
+ALTERNATING = {"chain": chain, "distinct": distinct, "builds": builds}
+"""Sections whose functions measure one round."""
+MEMORY = {"kept": kept, "unread": unread}
+"""Sections whose functions take the number of tasks."""
+MEASURES = {
+    "pace": pace,
+    "programs": programs,
+    "payloads": payloads,
+    "latency": latency,
+    **ALTERNATING,
+    **MEMORY,
+}
 """The sections without a kill, and the functions that measure them."""
+DEFAULT_SYSTEMS = {
+    "chain": "hustings,ray,dask",
+    "distinct": "hustings,ray",
+    "builds": "hustings",
+    "kept": "hustings-disk",
+    "unread": "hustings",
+}
+"""For the sections that do not measure all systems."""
 
 
 def run_one(options: argparse.Namespace) -> None:
@@ -239,9 +281,13 @@ def run_one(options: argparse.Namespace) -> None:
             ran.mkdir()
             os.environ[peer_work.FOLDER] = str(ran)
             system = kind(options.slots, place)
+            if what in ("chain", "distinct"):
+                system.expect_large_values()
             try:
                 system.start()
                 measure = MEASURES.get(what)
+                if what in MEMORY and options.count:
+                    measure = functools.partial(MEMORY[what], count=options.count)
                 row[what] = measure(system) if measure else kill(system, what, options.patience)
             finally:
                 system.stop()
@@ -252,6 +298,32 @@ def python_of(name: str, venvs: Path) -> str:
     """The interpreter that has the system's package; this one, if there is no other."""
     python = venvs / name / "bin" / "python"
     return str(python.absolute()) if python.exists() else sys.executable
+
+
+def run_in(python: str, name: str, options: argparse.Namespace) -> dict[str, Any]:
+    """Measure one system in a new process of this interpreter, and return its row."""
+    command = [python, __file__, options.section, "--one", name]
+    command += ["--slots", str(options.slots), "--patience", str(options.patience)]
+    command += ["--count", str(options.count)] if options.count else []
+    timeout = 3_600 if options.section in MEMORY else 900
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
+    last = done.stdout.strip().splitlines()[-1:] if done.returncode == 0 else []
+    said = done.stderr.strip().splitlines()[-1:] or ["no word"]
+    return json.loads(last[0]) if last else {"system": name, "error": said[0]}
+
+
+def alternate(names: Sequence[str], options: argparse.Namespace) -> list[dict[str, Any]]:
+    """Measure the systems in turns, so that a change of the machine's speed affects all alike."""
+    entrants = {SYSTEMS[name].name: (python_of(name, options.venvs), name) for name in names}
+    if options.before:
+        entrants[f"{SYSTEMS[names[0]].name}, before"] = (options.before, names[0])
+    rounds: dict[str, list[dict[str, Any]]] = {label: [] for label in entrants}
+    for number in range(options.rounds):
+        # The order changes, so that no system always follows the same other one.
+        for label in reversed(entrants) if number % 2 else entrants:
+            if not any("error" in row for row in rounds[label]):
+                rounds[label].append(run_in(*entrants[label], options))
+    return summarize(options.section, rounds)
 
 
 def table(section: str, rows: list[dict[str, Any]]) -> None:
@@ -279,10 +351,20 @@ def compare(section: str, rows: list[dict[str, Any]]) -> None:
         print(f"{row['system']:<22} {told}")
 
 
+def positive(text: str) -> int:
+    """Parse a count on the command line."""
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("section", choices=["kill", *MEASURES])
-    parser.add_argument("--systems", default=",".join(SYSTEMS), help="of " + ", ".join(SYSTEMS))
+    parser.add_argument("--systems", help="of " + ", ".join(SYSTEMS))
+    parser.add_argument("--rounds", type=positive, default=ROUNDS, help=", ".join(ALTERNATING))
+    parser.add_argument("--before", metavar="PYTHON", help="interpreter of another hustings build")
+    parser.add_argument("--count", type=positive, help="kept, unread: number of tasks")
     parser.add_argument("--venvs", type=Path, default=Path("target/peers"))
     parser.add_argument("--slots", type=int, default=3)
     parser.add_argument("--patience", type=float, default=30.0, help="kill: seconds for results")
@@ -292,20 +374,27 @@ def main() -> None:
     if options.one:
         run_one(options)
         return
-    rows = []
-    for name in options.systems.split(","):
+    section = options.section
+    names = (options.systems or DEFAULT_SYSTEMS.get(section, ",".join(SYSTEMS))).split(",")
+    for name in names:
         if name not in SYSTEMS:
             parser.error(f"no such system: {name}; they are {', '.join(SYSTEMS)}")
-        command = [python_of(name, options.venvs), __file__, options.section, "--one", name]
-        command += ["--slots", str(options.slots), "--patience", str(options.patience)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=900, check=False)
-        last = done.stdout.strip().splitlines()[-1:] if done.returncode == 0 else []
-        said = done.stderr.strip().splitlines()[-1:] or ["no word"]
-        row = json.loads(last[0]) if last else {"system": name, "error": said[0]}
-        rows.append(row)
-        table(options.section, [row])
-    if options.section in MEASURES:
-        compare(options.section, rows)
+        if section in ("builds", *MEMORY) and SYSTEMS[name].package != "hustings":
+            parser.error(f"{section} measures only hustings, not {name}")
+    if options.before and section not in ALTERNATING:
+        parser.error(f"--before applies only to {', '.join(ALTERNATING)}")
+    if options.before and shutil.which(options.before) is None:
+        parser.error(f"--before: no such interpreter: {options.before}")
+    rows = []
+    if section in ALTERNATING:
+        rows = alternate(names, options)
+        print_rounds(section, rows)
+    else:
+        for name in names:
+            rows.append(run_in(python_of(name, options.venvs), name, options))
+            table(section, rows[-1:])
+        if section in MEASURES and section not in MEMORY:
+            compare(section, rows)
     result = {
         "section": options.section,
         "machine": f"{os.cpu_count()} cores, Python {platform.python_version()}",
