@@ -7,6 +7,7 @@ CARGO ?= cargo
 SEED ?= 7
 SECONDS ?= 120
 HOURS ?= 10000
+VALUE_HOURS ?= 1000
 OUT ?= target/bench
 SOAK ?=
 # The interpreter of another build of hustings, which bench-peers compares with this one.
@@ -38,13 +39,17 @@ IN_RELEASE = $(IN_VENV) RUSTFLAGS=-Cprofile-use=$(abspath $(PROFILE))
 RUN_NOTEBOOKS = $(IN_VENV) $(BIN)/python -m pytest -o timeout=900 -o filterwarnings=default \
 	--numprocesses 4 --nbmake --nbmake-timeout=600 examples/notebooks
 
+# With the least `limits.payload_bytes`, ordinary tests take the path of large values.
+ALL_LARGE = $(IN_VENV) HUSTINGS_LIMITS__PAYLOAD_BYTES=16 $(BIN)/python -m pytest
+ALL_LARGE_SAMPLE = $(patsubst %,tests/python/test_%.py,inputs steps map failed)
+
 # Rust's tests have no time limit of their own. All together take about three minutes; one that hangs is named.
 RUST_TESTS_S ?= 1200
 WITH_TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(RUST_TESTS_S)"'
 NAME_UNFINISHED = { print; fflush() } / has been running for / { slow[$$2] } $$3 == "..." { delete slow[$$2] } \
 	END { for (name in slow) print "test " name " ... FAILED: no end within RUST_TESTS_S=$(RUST_TESTS_S) seconds" }
 
-.PHONY: help demo test wheels test-versions test-upgrade test-exits test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours notebooks soak netns fuzz clean
+.PHONY: help demo test wheels test-versions test-upgrade test-exits test-values test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -60,6 +65,7 @@ test: $(VENV)/.installed  ## all tests: the Rust core, the order of the house, t
 	failed=0; \
 	nice -n 19 $(CARGO) test --profile quick --locked --no-run & compiler=$$!; \
 	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder || failed=1; \
+	$(ALL_LARGE) --numprocesses 3 --dist loadfile $(ALL_LARGE_SAMPLE) || failed=1; \
 	$(RUN_NOTEBOOKS) || failed=1; \
 	wait $$compiler || failed=1; \
 	$(CARGO) test --profile quick --locked --no-fail-fast $(WITH_TIME_LIMIT) -- \
@@ -79,6 +85,9 @@ test-upgrade: $(VENV)/.installed  ## a cluster of an earlier commit becomes one 
 
 test-exits: $(VENV)/.installed  ## 200 scripts that end in every state: no abort, no hang, no process left
 	$(IN_VENV) EXIT_ROUNDS=8 $(BIN)/python -m pytest tests/python/test_exits.py
+
+test-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes at its minimum: nearly all values are large
+	$(ALL_LARGE) --numprocesses 3 --dist loadfile --no-loadscope-reorder
 
 test-otel:  ## spans of real nodes reach a collector: the build with the cargo feature otel
 	$(CARGO) test --locked --features otel --lib spans
@@ -119,6 +128,10 @@ sim: $(VENV)/.installed  ## imagine a cluster in which everything fails now and 
 
 sim-hours: $(VENV)/.fast  ## schedules and waiting tasks for HOURS=10000 virtual hours of faults; SEED=7
 	$(BIN)/hustings sim --hours $(HOURS) --seed $(SEED)
+
+sim-values:  ## large values in a small store for VALUE_HOURS=1000 virtual hours of faults and rolling restarts; SEED=7
+	HOURS=$(VALUE_HOURS) SEED=$(SEED) $(CARGO) test --profile quick --locked --lib -- --ignored --nocapture \
+	large_values_keep_their_promises_for_many_hours
 
 bench-sim: $(VENV)/.fast  ## ten thousand imagined elections, a virtual day of noise, and how fast time passes
 	for section in chaos winners calm speed places; do \

@@ -121,7 +121,7 @@ pub struct Limits {
     pub message_bytes: u64,
     /// Number of kept outcomes. If there are more, those that clients have received go first.
     pub outcomes: u64,
-    /// Bytes of the kept outcomes.
+    /// Bytes of the kept outcomes, large results included.
     pub outcome_bytes: u64,
     pub outcome_ttl: Duration,
     /// How old a task's id may be when the task is submitted, and how long the id is remembered.
@@ -228,13 +228,13 @@ impl Default for Limits {
             queued_tasks: 1_000_000,
             queued_bytes: 1 << 30,
             payload_bytes: 64 << 10,
-            blob_bytes: 256 << 20,
-            blobs_bytes: 4 << 30,
+            blob_bytes: 4 << 30,
+            blobs_bytes: 16 << 30,
             function_bytes: 256 << 20,
             functions: 10_000,
             message_bytes: 4 << 20,
             outcomes: 1_000_000,
-            outcome_bytes: 1 << 30,
+            outcome_bytes: 4 << 30,
             outcome_ttl: Duration::from_secs(15 * 60),
             id_memory: Duration::from_secs(24 * 3600),
             remembered_ids: 2_000_000,

@@ -89,6 +89,11 @@ pub enum Error {
     /// No task has this id.
     #[error("no task {task}: never accepted, or older than the retention window")]
     TaskNotFound { task: String },
+    /// No voter has the large result of a task any more.
+    #[error(
+        "the result of task {task} was lost together with all voters that had it; submit the task again"
+    )]
+    ValueLost { task: String },
     /// The arguments or the result of a task exceed a limit.
     #[error("{what} is {size} bytes, the limit is {limit} ({knob})")]
     PayloadTooLarge {

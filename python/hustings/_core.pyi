@@ -414,11 +414,10 @@ class Call:
 
 @final
 class SharedPart:
-    """A large part of arguments that the cluster has, as long as this lives."""
+    """A large part of arguments that the cluster caches as long as this lives."""
 
-    @property
-    def place(self) -> str:
-        """Where processes of this machine can map it."""
+    def view(self) -> Any:
+        """The content as a writable buffer. Changes of it do not reach the part."""
     @property
     def size(self) -> int:
         """Its bytes."""
@@ -523,7 +522,8 @@ class Client:
         Keys: ``me`` (member), ``cluster_id``, ``role``, ``term``, ``leader_node``,
         ``leader_address``, ``leader_ready``, ``score``, ``load``, ``members`` (list of ``{id, name,
         address, slots, x, y, labels, resources, voter, pid, alive, score, queued, running,
-        load}``), ``voters``, ``voters_reachable``, ``counters``, ``version``, ``draining``,
+        missing_copies, load}``), ``store`` (``{values, bytes, limit, lost}`` of the large values,
+        or ``None``), ``voters``, ``voters_reachable``, ``counters``, ``version``, ``draining``,
         ``uptime_s``, ``allow_pickle``, ``allow_faults``, ``faults`` (list of ``{source, target,
         cut, drop, delay_s, jitter_s}``), ``clock_rate``, ``removed``, ``problem`` (why it can never
         be a member, or ``None``), ``refusals`` (``{wrong_cluster, wrong_node, strangers}``),

@@ -538,9 +538,13 @@ class Cluster(BaseCluster):
         taken = {node.name for node in nodes}
         if name in taken:
             raise ConfigError(f"name={name!r}: a node of this cluster has that name")
-        free = (f"n{i}" for i in range(1, MAX_NODES + 2))
+        if self._data_dir is not None:
+            # A folder that a removed node has left holds an id that may not come back.
+            taken.update(os.listdir(self._data_dir))
+        name = name or next(n for i in range(1, len(taken) + 2) if (n := f"n{i}") not in taken)
         options: dict[str, Any] = {
-            "name": name or next(n for n in free if n not in taken),
+            "name": name,
+            "data_dir": node_dir(self._data_dir, name),
             "listen": "127.0.0.1:0",
             "position": check_position(position),
             "labels": check_labels(labels),

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from types import CellType, FunctionType, MethodType
 from typing import Any
 
-from . import _core, exceptions
+from . import _core, _mapped_pickle, exceptions
 from .errors import (
     CancelledError,
     CodecRefusedError,
@@ -37,7 +37,7 @@ from .errors import (
 )
 
 CODECS = ("safe", "json", "pickle")
-MAX_SAFE = 1 << 30
+MAX_SAFE = (1 << 32) - 1
 """Bytes of arguments, whatever the cluster takes."""
 _MAX_DEPTH = 64
 """Nesting that JSON payloads may have; the same bound as on the wire."""
@@ -238,7 +238,8 @@ def _check_json(value: Any, path: str, depth: int) -> None:
 def decode(codec: str, body: bytes) -> Any:
     """The value of an outcome. A large body that is not JSON comes as another kind of buffer."""
     if codec == "pickle":
-        return pickle.loads(body)
+        body, buffers = _mapped_pickle.split(body)
+        return pickle.loads(body, buffers=buffers)
     if codec == "safe":
         return _core.safe_loads(body)
     if codec == "json":
@@ -299,9 +300,11 @@ def _rebuild_raised(failure: dict[str, Any], message: str) -> BaseException:
 _OUR_OWN: dict[str, type[HustingsError]] = {
     f"{known.__module__}.{known.__name__}": known
     for known in (
+        PayloadTooLargeError,
         StepError,
         StreamDivergedError,
         StreamUnreadError,
+        TaskLostError,
         TaskMemoryError,
         TaskTimeoutError,
     )
@@ -317,6 +320,7 @@ _REFUSALS: dict[str, type[HustingsError]] = {
     "payload_too_large": PayloadTooLargeError,
     "codec": CodecRefusedError,
     "unknown_input": TaskNotFoundError,
+    "missing_blob": TaskLostError,
     "stopping": StoppedError,
 }
 

@@ -288,6 +288,7 @@ class TaskLostError(TaskError):
     """The nodes or runners under the task died too often: it is quarantined, not tried again.
 
     The text says for each death which attempt it was, where, and by which signal or exit code.
+    Also raised if a large argument or result was lost together with all voters that had it.
     """
 
     def __init__(self, message: str = "", attempts: int = 0) -> None:

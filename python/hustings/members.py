@@ -69,6 +69,8 @@ class Member:
     resources: Mapping[str, float] = field(default_factory=dict)
     draining: bool = False
     """It takes no more work."""
+    missing_copies: int = 0
+    """Large values of which this voter has no copy yet."""
 
     @property
     def state(self) -> str:
@@ -94,6 +96,7 @@ class Member:
             voter=bool(row.get("voter")),
             alive=bool(row.get("alive")),
             draining=bool(row.get("draining")),
+            missing_copies=int(row.get("missing_copies") or 0),
             score=float(row.get("score") or 0.0),
             queued=int(row.get("queued") or 0),
             running=int(row.get("running") or 0),

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import mmap
 import pickle
 import threading
 import weakref
@@ -18,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import codec
 from ._portable import load
-from ._runner.memory import map_place
 from .errors import CodecRefusedError
 
 if TYPE_CHECKING:
@@ -122,8 +120,8 @@ def _share(client: _core.Client, buffer: pickle.PickleBuffer) -> _core.SharedPar
     owner = memoryview(buffer).obj
     while (base := getattr(owner, "base", None)) is not None:
         owner = base
-    if isinstance(owner, _OfRef) and owner.client is client:
-        return owner.part
+    if (of_ref := _of_refs.get(id(owner))) is not None and of_ref[0] is client:
+        return of_ref[1]
     known = _parts_of(owner)
     before = set(known.values())
     part = client.share(buffer.raw(), known, here.seen)
@@ -171,18 +169,20 @@ def trusting(seen: set[tuple[int, int]]) -> Iterator[None]:
 # --- by name --------------------------------------------------------------------------------------
 
 
-class _OfRef(mmap.mmap):
-    """The memory of a part that a ``Ref`` has. Nobody can change it."""
+_of_refs: dict[int, tuple[_core.Client, _core.SharedPart]] = {}
+"""The parts of living ``Ref``s, by the id of their views. These are never changed."""
 
-    client: _core.Client
-    part: _core.SharedPart
+
+def _forget_views(views: list[Any]) -> None:
+    for view in views:
+        del _of_refs[id(view)]
 
 
 class Ref(Generic[T]):
     """Names an object that the cluster has. A task that is given it gets the object.
 
-    ``Cluster.put`` makes it. The cluster has the object as long as the script has its ``Ref``, and
-    as long as a task that was given it is not done.
+    ``Cluster.put`` makes it. The cluster has the object as long as a task that was given it is not
+    done. Between tasks it is cached while the ``Ref`` lives, and sent again if it was evicted.
     """
 
     def __init__(self, cluster: Any, value: T) -> None:
@@ -202,16 +202,14 @@ class Ref(Generic[T]):
         parts = _share_all(
             cluster._client, [pickle.PickleBuffer(body), *buffers] if is_large else buffers
         )
-        self._views: list[_OfRef] = []
         self._body = b"" if is_large else bytes(body)
         if parts is None:
             self._body, parts = pickle.dumps(_Whole(body, buffers), 5), []
-        self._size = len(self._body)
-        for part in parts:
-            mapped = map_place(_OfRef, part.place, part.size, mmap.ACCESS_COPY)
-            mapped.client, mapped.part = cluster._client, part
-            self._size += part.size
-            self._views.append(mapped)
+        self._size = len(self._body) + sum(part.size for part in parts)
+        self._views = [part.view() for part in parts]
+        for view, part in zip(self._views, parts, strict=True):
+            _of_refs[id(view)] = cluster._client, part
+        weakref.finalize(self, _forget_views, self._views)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return rebuild, (self._body, [pickle.PickleBuffer(view) for view in self._views])

@@ -374,10 +374,10 @@ def _words(code: CodeType) -> Iterable[str]:
             yield from _words(inner)
 
 
-def dumps_result(value: Any) -> bytes:
-    """Pickles a result or an exception."""
+def dumps_result(value: Any, share: Any = None) -> bytes:
+    """Pickles a result or an exception. ``share``: as the ``buffer_callback`` of pickle."""
     with io.BytesIO() as file:
-        ResultPickler(file).dump(value)
+        ResultPickler(file, share).dump(value)
         return file.getvalue()
 
 

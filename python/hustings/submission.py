@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _core, parts
 from ._core import Future
-from .codec import encode_call
+from .codec import encode_call, encode_pickle
 from .errors import ConfigError, HustingsError, TaskNotRegisteredError
 from .future import Deadline, Results, check_map, chunks, gather
 from .history.tasks import Explanation, TaskEvent, build_explanation, build_history
@@ -524,10 +524,10 @@ class Bound:
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any], check: int) -> tuple[Send, bytes]:
         """The payload of a call, and what sends it."""
         packer, sent, taken = self._packer, self._sent, None
-        if packer is None:
-            payload = encode_call(self._codec, args, kwargs)
-        elif self._pickles:
+        if self._pickles:
             payload, taken = self._pickle(args, kwargs, check)
+        elif packer is None:
+            payload = encode_call(self._codec, args, kwargs)
         else:
             payload = encode_call(self._codec, args, kwargs)
             taken = packer.pack_function() if check or sent is None else sent[0]
@@ -551,7 +551,10 @@ class Bound:
     ) -> tuple[Any, FunctionSnapshot | None]:
         """The payload of a call, whose large buffers travel apart, and the function to send."""
         try:
-            payload, taken = self._packer.pack(args, kwargs, check)
+            if self._packer is None:
+                payload, taken = encode_pickle(args, kwargs, share=parts.set_aside)[0], None
+            else:
+                payload, taken = self._packer.pack(args, kwargs, check)
         except BaseException:
             forget()
             raise
@@ -560,8 +563,6 @@ class Bound:
     def schedule(self, args: tuple[Any, ...], kwargs: dict[str, Any], pace: str) -> None:
         """Has the cluster make the call again and again."""
         prepared, payload = self._prepare(args, kwargs)
-        if type(payload) is not bytes:
-            raise ConfigError("schedule: large arguments; store them and give each run the place")
         prepared.schedule(payload, pace)
 
     def submit_after(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> _core.Future[Any]:
@@ -586,7 +587,7 @@ class Bound:
         told: tuple[tuple[Any, ...], dict[str, Any]] | None = None,
     ) -> tuple[_core.Call, bytes]:
         taken = None
-        if self._packer is not None and self._pickles:
+        if self._pickles:
             payload, taken = self._pickle(args, kwargs, FULL)
         else:
             payload = encode_call(self._codec, args, kwargs)

@@ -71,7 +71,7 @@ pub const KNOBS: &[Knob] = &[
     knob!("limits.queued_tasks", "unfinished tasks in the cluster", 1.0, 1e8, count limits.queued_tasks),
     knob!("limits.queued_bytes", "bytes of unfinished tasks", 1024.0, 1024.0 * GIB, count limits.queued_bytes),
     knob!("limits.payload_bytes", "arguments or result of one task that travel in the log", 16.0, 2_097_152.0, count limits.payload_bytes),
-    knob!("limits.blob_bytes", "arguments or result of one task that travel beside the log", 1024.0, GIB, count limits.blob_bytes),
+    knob!("limits.blob_bytes", "arguments or result of one task that travel beside the log", 1024.0, 1024.0 * GIB, count limits.blob_bytes),
     knob!("limits.blobs_bytes", "bytes of all those a voter holds", 1024.0, 1024.0 * GIB, count limits.blobs_bytes),
     knob!("limits.function_bytes", "one function's pickled body", 16.0, GIB, count limits.function_bytes),
     knob!("limits.functions", "functions a node registers; clients' functions kept while no task names them", 1.0, 1e6, count limits.functions),

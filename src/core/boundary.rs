@@ -16,6 +16,7 @@ pub use super::task::{Assignment, Ended};
 use crate::core::task::Limit;
 use crate::core::tasks::command::{Command, Function, Member, Outcome, TaskSpec};
 use crate::core::tasks::live::Holder;
+use crate::core::values::{ValueChange, ValueStatus};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,6 +67,11 @@ pub enum Event {
     },
     /// A client has received these outcomes.
     Acknowledged {
+        session: SessionId,
+        tasks: Vec<TaskId>,
+    },
+    /// A client has downloaded the large results of these tasks. It will confirm later downloads too.
+    Downloaded {
         session: SessionId,
         tasks: Vec<TaskId>,
     },
@@ -415,6 +421,7 @@ pub enum Change {
     Removed {
         member: Member,
     },
+    Value(ValueChange),
 }
 
 /// Why a task returns to the queue.
@@ -470,6 +477,7 @@ pub struct NodeStatus {
     pub round_trip: Duration,
     /// Progress that attempts reported since the last status.
     pub progress: Vec<(TaskId, Token, Progress)>,
+    pub values: ValueStatus,
 }
 
 /// Progress of an attempt, as its user code reports it.
@@ -491,6 +499,13 @@ pub enum Refusal {
         detail: String,
         /// How long the client waits before it submits again.
         retry_after: Duration,
+    },
+    /// A large value of the task or of its function is not stored. The client may upload it and submit again.
+    MissingValue,
+    /// The large values of the task exceed the whole store.
+    ValuesTooLarge {
+        bytes: u64,
+        limit: u64,
     },
     /// The id is known, with different content.
     Conflict,

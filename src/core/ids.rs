@@ -48,11 +48,11 @@ id!(
     FunctionHash(u128), 16
 );
 
-/// SHA-256 of the content of a blob (FIPS 180-4).
+/// Identifies the content of a blob: see `Blob` in `blob.proto`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobId(pub [u8; 32]);
 
-/// A blob by its hash and size.
+/// A blob by its id and size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobRef {
     pub id: BlobId,

@@ -10,10 +10,12 @@ pub mod record;
 pub mod registry;
 pub mod round_trips;
 pub mod scheduling;
+pub mod shared_map;
 mod sorted;
 pub mod task;
 pub mod tasks;
 pub mod trace;
+pub mod values;
 pub mod worker;
 
 /// Microseconds since this process started, monotonic. Never compared between nodes.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The highest feature level that this version knows. Give the next level to a new option that older releases would
 /// ignore; see [`TaskSpec::level`].
-pub const LEVEL: u32 = 2;
+pub const LEVEL: u32 = 3;
 
 const MAX_RETRIES: u32 = 1_000_000;
 /// Upper bound of the doubling backoff, unless the task sets one.
@@ -108,14 +108,16 @@ pub struct TaskSpec {
     pub shared: Vec<SharedPart>,
     /// Shared with all tasks of the same key; `None`: no limit.
     pub limit: Option<Arc<Limit>>,
+    /// The id of a large result may have a checksum instead of a hash, which is faster to compute.
+    pub checksummed_result: bool,
 }
 
 /// A buffer of the arguments that is stored and sent separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedPart {
     pub blob: BlobRef,
-    /// Where the node that runs the task has mapped the buffer.
-    pub place: String,
+    /// Empty, except between the node that runs the task and its runner.
+    pub content: Bytes,
 }
 
 /// A task that submitted another one.
@@ -156,6 +158,7 @@ impl TaskSpec {
             parent: None,
             shared: Vec::new(),
             limit: None,
+            checksummed_result: false,
         }
     }
 
@@ -163,6 +166,33 @@ impl TaskSpec {
     pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
         let inputs = self.inputs.iter().filter_map(|input| input.value.as_ref()?.blob);
         self.blob.into_iter().chain(self.shared.iter().map(|part| part.blob)).chain(inputs)
+    }
+
+    /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields
+    /// before it runs the task.
+    pub fn blobs_mut(&mut self) -> impl Iterator<Item = (BlobRef, &mut Bytes)> {
+        let own = self.blob.map(|blob| (blob, &mut self.payload));
+        let parts = self.shared.iter_mut().map(|part| (part.blob, &mut part.content));
+        let values = self.inputs.iter_mut().filter_map(|input| input.value.as_mut());
+        let inputs = values.filter_map(|value| Some((value.blob?, &mut value.body)));
+        own.into_iter().chain(parts).chain(inputs)
+    }
+
+    /// The fields of [`TaskSpec::blobs_mut`], for reading.
+    pub fn contents(&self) -> impl Iterator<Item = (BlobRef, &Bytes)> {
+        let own = self.blob.map(|blob| (blob, &self.payload));
+        let parts = self.shared.iter().map(|part| (part.blob, &part.content));
+        let values = self.inputs.iter().filter_map(|input| input.value.as_ref());
+        own.into_iter().chain(parts).chain(values.filter_map(|v| Some((v.blob?, &v.body))))
+    }
+
+    pub fn has_blobs(&self) -> bool {
+        self.blob.is_some() || !self.shared.is_empty() || self.has_large_inputs()
+    }
+
+    /// True if a task that this one waited for returned a blob.
+    pub fn has_large_inputs(&self) -> bool {
+        self.inputs.iter().any(|input| input.value.as_ref().is_some_and(|v| v.blob.is_some()))
     }
 
     /// A copy of the task without its arguments.
@@ -287,6 +317,7 @@ impl TaskSpec {
             parent: spec.parent.as_deref().map(Parent::from_proto).transpose().map_err(invalid)?,
             shared: shared.collect::<Result<_, _>>().map_err(invalid)?,
             limit: spec.limit.map(|limit| Arc::new(Limit::from_proto(*limit))),
+            checksummed_result: spec.checksummed_result,
         })
     }
 
@@ -337,6 +368,7 @@ impl TaskSpec {
             parent: self.parent.as_deref().map(|parent| parent.to_proto().into()),
             shared: self.shared.iter().map(SharedPart::to_proto).collect(),
             limit: self.limit.as_deref().map(|limit| limit.to_proto().into()),
+            checksummed_result: self.checksummed_result,
         }
     }
 
@@ -348,10 +380,11 @@ impl TaskSpec {
         if self.codec == Codec::Pickle && !allow_pickle {
             return Err((pb::Refusal::Codec, PICKLE_REMEDY.to_owned()));
         }
-        let part = self.shared.iter().map(|part| part.blob.size).max().unwrap_or(0);
-        let blob = self.blob.map_or(0, |blob| blob.size).max(part);
+        let blob = self.blobs().map(|blob| blob.size).max().unwrap_or(0);
+        let inputs = self.inputs.iter().filter_map(|input| input.value.as_ref());
+        let inline = inputs.map(|value| value.body.len()).fold(self.payload.len(), usize::max);
         let sizes = [
-            (self.payload.len() as u64, limits.payload_bytes, "limits.payload_bytes"),
+            (inline as u64, limits.payload_bytes, "limits.payload_bytes"),
             (blob, limits.blob_bytes, "limits.blob_bytes"),
         ];
         if let Some((size, limit, knob)) = sizes.into_iter().find(|(size, limit, _)| size > limit) {
@@ -690,11 +723,11 @@ impl GivenId {
 impl SharedPart {
     fn from_proto(part: pb::SharedPart) -> Result<Self, String> {
         let blob = part.blob.as_ref().ok_or("shared.blob: missing")?;
-        Ok(SharedPart { blob: BlobRef::from_proto(blob)?, place: part.place })
+        Ok(SharedPart { blob: BlobRef::from_proto(blob)?, content: Bytes::new() })
     }
 
     fn to_proto(&self) -> pb::SharedPart {
-        pb::SharedPart { blob: Some(self.blob.to_proto()), place: self.place.clone() }
+        pb::SharedPart { blob: Some(self.blob.to_proto()), place: String::new() }
     }
 }
 
@@ -791,6 +824,12 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// An error of the cluster that no retry can help with. `class` is one of `hustings.errors`.
+    pub fn final_error(class: &str, message: String) -> Self {
+        let (type_name, traceback) = (format!("hustings.errors.{class}"), String::new());
+        Failure { type_name, message, traceback, pickled: Bytes::new(), retry: Retry::Never }
+    }
+
     /// Class and first line of the message, truncated.
     pub fn in_short(&self) -> String {
         const LONGEST: usize = 200;

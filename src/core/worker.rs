@@ -6,7 +6,7 @@ mod queue;
 use super::Moment;
 use super::boundary::{Assignment, Effect, Ended, Event};
 use super::ids::{FunctionHash, TaskId, Term, Token};
-use crate::core::tasks::command::{Member, TaskSpec};
+use crate::core::tasks::command::Member;
 use crate::core::tasks::needs::{Needs, Taken};
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -352,8 +352,7 @@ impl Worker {
         }
         while self.staged.len() < self.stage && self.free_slots() == 0 {
             let next = self.queue.first();
-            let is_here = |spec: &TaskSpec| spec.blob.is_none() && spec.shared.is_empty();
-            if !next.is_some_and(|next| plain(&next.spec.needs) && is_here(&next.spec)) {
+            if !next.is_some_and(|next| plain(&next.spec.needs) && !next.spec.has_blobs()) {
                 return;
             }
             let Some(assignment) = self.queue.pop(|_| true) else { return };

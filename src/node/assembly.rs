@@ -1,10 +1,11 @@
 //! Assembles a node inside its own runtime: listeners, Raft, runners, task loop, load sampler.
 
-use super::blobs::{self, BlobStore};
+use super::blobs::local::{LocalCopies, Medium};
+use super::blobs::{Values, ValuesOptions};
 use super::client::address;
 use super::clock::Clock;
 use super::registry::OwnFunctions;
-use super::sampler::{LoadSource, TasksCpu};
+use super::sampler::{LoadSource, TasksCpu, usable_memory};
 use super::security::Tls;
 use super::shared::Shared;
 use super::storage::disk::Disk;
@@ -17,6 +18,7 @@ use crate::core::election::score::Scorer;
 use crate::core::ids::NodeId;
 use crate::core::record::{Record, RecordKind};
 use crate::core::tasks::command::Member;
+use crate::core::values::capacity::Capacity;
 use crate::error::{Error, Result};
 use crate::node::blobs::executor::BlobExecutor;
 use crate::node::observe::history::History;
@@ -25,6 +27,7 @@ use crate::node::observe::spans::{self, SpanQueue, collector::Collector};
 use crate::node::raft::runtime::{random_jitter, random_u64};
 use crate::node::raft::{Consensus, ConsensusOptions, Replica, Stores};
 use crate::node::rpc::access::Entrance;
+use crate::node::rpc::blob_calls::GrpcValueTransport;
 use crate::node::rpc::dialling::Dialler;
 use crate::node::rpc::enrolment_service::Desk;
 use crate::node::rpc::fault_injector::FaultInjector;
@@ -44,6 +47,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 
+/// Recently used large values may take 1/8 of the memory.
+const CACHE_SHARE: u64 = 8;
 /// The `nice` value of runners, relative to the node.
 const RUNNER_NICE: i32 = 5;
 
@@ -60,7 +65,8 @@ pub(super) async fn start(options: NodeOptions) -> Result<(Arc<Shared>, Arc<Pool
     let clock = Clock::start();
     let doors = Doors::open(&options).await?;
     let (storage, stores) = open_storage(options.disk.clone()).await?;
-    let me = member_of(&options, &doors, storage.as_ref().map(|s| s.identity()));
+    let capacity = Capacity::new(usable_memory(), storage.as_ref().and_then(|s| s.capacity()));
+    let me = member_of(&options, &doors, storage.as_ref().map(|s| s.identity()), capacity);
     let config = Arc::new(options.config);
     let history = Arc::new(History::new(me.id, &me.name, config.limits.events));
     let (inputs, heard) = mpsc::unbounded_channel();
@@ -78,6 +84,23 @@ pub(super) async fn start(options: NodeOptions) -> Result<(Arc<Shared>, Arc<Pool
     let door = TaskDoor::open()?;
     let (pool, ends) = start_pool(&config, &me, options.allow_pickle, python, &inputs, door.name());
     let functions = Arc::new(OwnFunctions::new(options.allow_pickle));
+    let state = consensus.as_ref().map_or_else(Replica::default, |c| c.state());
+    let medium = storage.clone().map_or_else(Medium::default, Medium::Disk);
+    let transport = GrpcValueTransport {
+        dialler: dialler.clone(),
+        injector: injector.clone(),
+        cluster: Arc::default(),
+    };
+    let values = Values::start(ValuesOptions {
+        me: me.id,
+        config: config.clone(),
+        clock: clock.clone(),
+        consensus: consensus.clone(),
+        inputs: inputs.clone(),
+        transport: Arc::new(transport.clone()),
+        local: LocalCopies::open(&me.name, clock.clone(), state.clone(), medium)?,
+        cache_bytes: capacity.memory / CACHE_SHARE,
+    });
     let shared = Arc::new(Shared::new(
         me.clone(),
         config.clone(),
@@ -91,12 +114,12 @@ pub(super) async fn start(options: NodeOptions) -> Result<(Arc<Shared>, Arc<Pool
         injector.clone(),
         options.allow_faults,
         storage.clone(),
-        Arc::new(BlobStore::open(storage.clone(), &config.limits)?),
+        (values.clone(), transport.cluster),
         pool.streams(),
     ));
     // Weak: only the node itself keeps the pool alive, so that dropping the node ends its runners.
     let _ = shared.runners.set(Arc::downgrade(&pool));
-    let executor = BlobExecutor::start(shared.clone(), pool.clone(), ends);
+    let executor = BlobExecutor::start(values.clone(), pool.clone(), ends);
     let others = GrpcWorkerTransport::new(injector, bytes, dialler);
     let mut task_loop = TaskLoop::new(
         TaskLoopOptions {
@@ -105,7 +128,8 @@ pub(super) async fn start(options: NodeOptions) -> Result<(Arc<Shared>, Arc<Pool
             config,
             clock,
             history: history.clone(),
-            state: consensus.as_ref().map_or_else(Replica::default, |c| c.state()),
+            state,
+            values,
             commit: consensus.map(|c| Arc::new(Committer::start(c)) as Arc<dyn proposals::Commit>),
             executor,
             lines: Arc::new(OwnWorker { shared: shared.clone(), others }),
@@ -218,7 +242,12 @@ async fn open_storage(disk: Option<Arc<dyn Disk>>) -> Result<(Option<Arc<Storage
     opened.map(|(storage, stores)| (Some(storage), stores))
 }
 
-fn member_of(options: &NodeOptions, doors: &Doors, identity: Option<Identity>) -> Member {
+fn member_of(
+    options: &NodeOptions,
+    doors: &Doors,
+    identity: Option<Identity>,
+    capacity: Capacity,
+) -> Member {
     Member {
         // In an envelope, 0 means "any node at this address", so no node has this id.
         id: identity.map_or_else(|| NodeId(random_u64().max(1)), |identity| identity.node),
@@ -233,6 +262,7 @@ fn member_of(options: &NodeOptions, doors: &Doors, identity: Option<Identity>) -
         labels: options.labels.clone(),
         resources: options.resources.clone(),
         level: options.config.limits.feature_level,
+        capacity: if options.may_vote { capacity } else { Capacity::default() },
     }
 }
 
@@ -320,7 +350,6 @@ fn stream_limits(limits: &Limits) -> StreamLimits {
 /// Starts the background tasks of a node other than the task loop and the election loop.
 fn spawn_upkeep(shared: &Arc<Shared>, load: Option<LoadSource>, pool: &Arc<Pool>) {
     tokio::spawn(leadership::follow_leadership(shared.clone()));
-    tokio::spawn(blobs::keep(shared.clone()));
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
     tokio::spawn(measure(shared.clone(), source, pool.clone()));
     tokio::spawn(warm_up(shared.clone(), pool.clone()));
@@ -371,6 +400,7 @@ async fn measure(shared: Arc<Shared>, mut source: LoadSource, pool: Arc<Pool>) {
         if begun {
             shared.founding.on_score(score);
         }
+        shared.storage.iter().for_each(|storage| storage.spill().trim());
         let period = shared.config.election.score_period;
         tokio::time::sleep(if begun { period } else { period.min(FIRST_READING) }).await;
     }

@@ -221,6 +221,7 @@ impl Node {
         if let Some(storage) = &self.shared.storage {
             storage.halt();
         }
+        self.shared.values.clear();
         // A frozen node must not send anything when it is aborted, so it resumes only after its runtime is shut down.
         self.resume();
     }

@@ -223,6 +223,24 @@ impl Sampler {
     }
 }
 
+/// Bytes of memory that this process may use: the least of the machine's, its control groups' and its resource limits.
+pub fn usable_memory() -> u64 {
+    let total = System::new().map_or(0, |mut system| {
+        system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
+        system.total_memory()
+    });
+    let group = Cgroups::new(Path::new("/"), Duration::ZERO).read(Duration::ZERO).memory_limit;
+    let limit_of = |resource| {
+        let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: 0 };
+        // SAFETY: a plain system call that writes to a live value.
+        unsafe { libc::getrlimit(resource, &raw mut limit) };
+        limit.rlim_cur
+    };
+    // Libraries, stacks and allocators reserve much address space that they never use.
+    let limits = [total, limit_of(libc::RLIMIT_DATA), limit_of(libc::RLIMIT_AS) / 2];
+    limits.into_iter().chain(group).filter(|bytes| *bytes > 0).min().unwrap_or(0)
+}
+
 /// The free share of the usable memory, and the free bytes.
 fn free_memory(host: &Host, group_free: Option<u64>, group_limit: Option<u64>) -> (f64, f64) {
     let available = host.available_bytes.min(group_free.unwrap_or(u64::MAX)) as f64;

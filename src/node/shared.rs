@@ -1,7 +1,6 @@
 //! State that all async tasks of a node share: its identity, its cluster, the leader.
 
-use super::blobs::BlobStore;
-use super::blobs::voters::Voters;
+use super::blobs::Values;
 use super::clock::Clock;
 use super::registry::OwnFunctions;
 use super::storage::Storage;
@@ -152,9 +151,10 @@ pub struct Shared {
     pub moved: Notify,
     /// The data directory; `None` if the node keeps everything in memory.
     pub storage: Option<Arc<Storage>>,
-    /// Large arguments and results that this node stores as a voter.
-    pub blobs: Arc<BlobStore>,
-    pub blob_voters: Voters,
+    /// Large arguments and results.
+    pub values: Arc<Values>,
+    /// The id of the cluster for transfers of large values.
+    values_cluster: Arc<OnceLock<Bytes>>,
     /// Items that generators on this node yield.
     pub streams_of_items: Arc<Streams>,
     pub runners: OnceLock<Weak<Pool>>,
@@ -183,15 +183,15 @@ impl Shared {
         injector: FaultInjector,
         allow_faults: bool,
         storage: Option<Arc<Storage>>,
-        blobs: Arc<BlobStore>,
+        (values, values_cluster): (Arc<Values>, Arc<OnceLock<Bytes>>),
         streams_of_items: Arc<Streams>,
     ) -> Self {
         let life = Incarnation { incarnation: me.incarnation, number: random_u64().max(1) };
         peers.set_life(life);
         Shared {
             storage,
-            blobs,
-            blob_voters: Voters::default(),
+            values,
+            values_cluster,
             streams_of_items,
             runners: OnceLock::new(),
             spans: OnceLock::new(),
@@ -271,6 +271,8 @@ impl Shared {
         self.standing().cluster = Some(cluster);
         let bytes = wire::id_bytes(cluster.to_bytes());
         self.peers.set_cluster(cluster);
+        // A node never changes its cluster.
+        let _ = self.values_cluster.set(bytes.clone());
         self.look(move |task_loop| task_loop.cluster_id = bytes);
     }
 

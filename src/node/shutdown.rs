@@ -1,4 +1,5 @@
-//! Stops a node in order: refuse new work, hand over leadership, hand back queued tasks, wait for running ones.
+//! Stops a node in order: refuse new work, hand over leadership, hand back queued tasks, wait for running ones,
+//! and wait until the other voters have all large values.
 
 use super::shared::Shared;
 use crate::core::boundary::Event;
@@ -48,11 +49,18 @@ pub async fn drain(shared: &Arc<Shared>, grace: Duration) -> bool {
         shared.refusing.store(true, Ordering::Release);
     }
     shared.tell(Input::Core(Event::DrainStarted));
-    let finished = tokio::select! {
-        biased;
-        finished = tokio::time::timeout(grace, finish(shared)) => finished.unwrap_or(false),
-        () = shared.hurry.notified() => false,
+    let mut finished = false;
+    let work = async {
+        finished = finish(shared).await;
+        if shared.stopping.load(Ordering::Acquire) {
+            shared.values.hand_over().await;
+        }
     };
+    tokio::select! {
+        biased;
+        _ = tokio::time::timeout(grace, work) => {}
+        () = shared.hurry.notified() => {}
+    }
     if !finished && shared.stopping.load(Ordering::Acquire) {
         // Interrupted attempts do not count as crashes; the leader runs their tasks elsewhere.
         shared.look(|task_loop| task_loop.hand_back());

@@ -13,14 +13,15 @@ use super::records::{
 };
 use super::runtime::{self, Live, Resident, parse_seconds, process};
 use super::steps::{self, Finished, StepResult};
-use crate::core::ids::{BlobRef, FunctionHash, TaskId};
+use crate::core::ids::{FunctionHash, TaskId};
 use crate::core::load::Position;
 use crate::core::task::{Codec, id_bytes};
+use crate::core::values::Lease;
 use crate::error::Error;
 use crate::node::client::messages::{FailedFilter, Retried};
 use crate::node::client::words;
 use crate::node::client::{
-    self, ClientOptions, INLINE, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
+    self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
 };
 use crate::node::observe::http::{Texts, answer_page};
 use crate::proto::{Input, RunSchedule};
@@ -178,8 +179,7 @@ impl Client {
         let is_large = |body: &Bound<'_, PyBytes>| body.as_bytes().len() > INLINE_FUNCTION;
         let hash = match pickled {
             Some(body) if reference.is_none() && is_large(&body) && self.home.inline.is_none() => {
-                let (name, body) =
-                    (name.to_owned(), prepare_blob(py, &self.home, body.extract()?)?);
+                let (name, body) = (name.to_owned(), prepare_blob(py, &self.home, body.extract()?));
                 self.ask(py, |home| async move { home.client.store_function(&name, body).await })?
             }
             pickled => {
@@ -213,6 +213,7 @@ impl Client {
         let hash = hash.map(|bytes| parse_hash(py, bytes)).transpose()?;
         task.function_hash = hash.map(|hash| id_bytes(hash.to_bytes())).unwrap_or_default();
         (task.function_name, task.codec) = (name.to_owned(), codec.to_proto());
+        task.checksummed_result = true;
         let id = std::mem::take(&mut task.task_id);
         let id = (!id.is_empty()).then(|| parse_id(py, &id)).transpose()?;
         Ok(Call { home: self.home.clone(), task, id })
@@ -601,6 +602,61 @@ pub(super) struct Call {
     id: Option<TaskId>,
 }
 
+impl Call {
+    /// Adds the arguments to `task`: in the message if they fit, else as a blob.
+    fn attach(
+        &self,
+        payload: &Bound<'_, PyBytes>,
+        task: &mut TaskSpec,
+        attachments: &mut Attachments,
+    ) -> PyResult<()> {
+        let py = payload.py();
+        if !payload.is_exact_instance_of::<PyBytes>() {
+            for part in payload.getattr(intern!(py, "parts"))?.extract::<Vec<Py<Part>>>()? {
+                task.shared.push(part.get().to_proto());
+                attachments.parts.push(part.get().part.clone());
+            }
+        }
+        if payload.as_bytes().len() <= self.home.client.payload_limit() {
+            task.payload = Bytes::copy_from_slice(payload.as_bytes());
+            return Ok(());
+        }
+        // Not copied: the Python object stays alive as long as it is needed.
+        let upload = prepare_blob(py, &self.home, payload.extract()?);
+        task.blob = Some(upload.blob.to_proto().into());
+        attachments.values.push(upload);
+        Ok(())
+    }
+
+    /// Uploads the arguments. Parts and the function were uploaded before, but are uploaded again if the request
+    /// `is_final` or the cluster would not say that it has dropped them.
+    fn upload(
+        &self,
+        py: Python<'_>,
+        task: &TaskSpec,
+        attachments: &Attachments,
+        is_final: bool,
+    ) -> PyResult<()> {
+        let (home, Attachments { values, parts, .. }) = (&self.home, attachments);
+        if let Some(inline) = &home.inline {
+            values
+                .iter()
+                .chain(parts.iter().map(|part| &part.upload))
+                .for_each(|one| inline.keep(one));
+            return Ok(());
+        }
+        let hash = FunctionHash::from_bytes(&task.function_hash);
+        let has_earlier =
+            hash.is_some_and(|hash| home.client.is_large_function(hash)) || !parts.is_empty();
+        if is_final || (has_earlier && !home.client.lists_uploads()) {
+            let (home, task, all) = (home.clone(), task.clone(), attachments.clone());
+            return process(py)?
+                .block_on(py, async move { home.client.upload_all(&task, &all).await });
+        }
+        values.iter().try_for_each(|upload| put_blob(py, home, upload.clone()))
+    }
+}
+
 #[pymethods]
 impl Call {
     /// Makes the cluster run the task repeatedly. `pace` contains fields of `Schedule` in `proto/`, as JSON.
@@ -612,7 +668,12 @@ impl Call {
         pace: &str,
         timeout: f64,
     ) -> PyResult<()> {
-        let schedule = parse_schedule(py, self.task.clone(), payload.as_bytes(), pace)?;
+        let (mut task, mut attachments) =
+            (TaskSpec { checksummed_result: false, ..self.task.clone() }, Attachments::default());
+        self.attach(&payload, &mut task, &mut attachments)?;
+        self.upload(py, &task, &attachments, true)?;
+        let payload = task.payload.clone();
+        let schedule = parse_schedule(py, task, &payload, pace)?;
         let client = Client::of(self.home.clone());
         client.write_schedule(py, ScheduleChange::Put(schedule), timeout)
     }
@@ -631,51 +692,28 @@ impl Call {
         key: Option<String>,
     ) -> PyResult<Future> {
         self.home.client.check(py, "client")?;
-        let mut task = self.task.clone();
+        let (mut task, mut attachments) = (self.task.clone(), Attachments::default());
         if let Some(key) = &key {
             task.key.clone_from(key);
         }
         for (future, position, name) in inputs.into_iter().flatten() {
             let task_id = id_bytes(future.get().handle().task().to_bytes());
             task.inputs.push(Input { task_id, position, name, ..Input::default() });
+            attachments.inputs.push(future.get().shared_handle());
         }
-        let parts: Vec<Py<Part>> = match payload.is_exact_instance_of::<PyBytes>() {
-            true => Vec::new(),
-            false => payload.getattr(intern!(py, "parts"))?.extract()?,
-        };
-        task.shared = parts.iter().map(|part| part.get().to_proto()).collect();
-        if let Some(hash) = FunctionHash::from_bytes(&task.function_hash)
-            && let Some(body) = self.home.client.stale_function(hash)
-        {
-            let (home, body) = (self.home.clone(), prepare_blob(py, &self.home, body)?);
-            let put = async move { home.client.store_again(hash, body).await };
-            process(py)?.block_on(py, put)?;
-        }
-        if payload.as_bytes().len() > INLINE {
-            // Not copied: the Python object stays alive until it is sent.
-            let content = payload.extract::<Bytes>()?;
-            let blob = match &self.home.inline {
-                Some(inline) => inline.keep(content),
-                None => put_blob(py, &self.home, content)?,
-            };
-            task.blob = Some(blob.to_proto().into());
-        } else {
-            task.payload = Bytes::copy_from_slice(payload.as_bytes());
-        }
+        self.attach(&payload, &mut task, &mut attachments)?;
+        self.upload(py, &task, &attachments, false)?;
+        let is_plain = task.blob.is_none() && task.shared.is_empty() && task.inputs.is_empty();
+        let mut attachments = (!is_plain).then(|| Box::new(attachments));
         if let Some(text) = traceparent {
             task.traceparent = text;
         }
         loop {
-            let submitted = self.home.client.try_submit(task, self.id);
+            let submitted = self.home.client.try_submit_with(task, self.id, &mut attachments);
             match submitted.map_err(|error| errors::raise(py, error))? {
                 Submitted::Queued(handle) => {
-                    let shared = parts.iter().map(|part| part.get().part.clone());
                     if let Some(inline) = &self.home.inline {
-                        inline.hold(shared);
                         inline.run(py)?;
-                    } else if !parts.is_empty() {
-                        let parts = shared.collect();
-                        self.home.client.note_parts(handle.clone(), parts);
                     }
                     return Ok(Future::new(
                         handle,
@@ -691,12 +729,12 @@ impl Call {
     }
 }
 
-fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes) -> PyResult<Upload> {
-    py.detach(|| home.client.prepare_blob(content)).map_err(|error| errors::raise(py, error))
+pub(super) fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes) -> Upload {
+    py.detach(|| home.client.prepare_blob(content))
 }
 
-/// Blocks until a majority of the voters has `content`.
-pub(super) fn put_blob(py: Python<'_>, home: &Arc<Home>, content: Bytes) -> PyResult<BlobRef> {
-    let (home, upload) = (home.clone(), prepare_blob(py, home, content)?);
-    process(py)?.block_on(py, async move { home.client.put_blob(&upload).await })
+/// Uploads a value for the next request; see [`client::Client::put_blob`].
+pub(super) fn put_blob(py: Python<'_>, home: &Arc<Home>, upload: Upload) -> PyResult<()> {
+    let home = home.clone();
+    process(py)?.block_on(py, async move { home.client.put_blob(&upload, Lease::ONCE).await })
 }

@@ -47,6 +47,7 @@ fn class_name(error: &Error) -> &'static str {
         Error::DuplicateTask { .. } => "DuplicateTaskError",
         Error::TaskNotRegistered { .. } => "TaskNotRegisteredError",
         Error::TaskNotFound { .. } => "TaskNotFoundError",
+        Error::ValueLost { .. } => "TaskLostError",
         Error::PayloadTooLarge { .. } => "PayloadTooLargeError",
         Error::Stream { .. } => "StreamError",
         Error::CodecRefused { .. } => "CodecRefusedError",

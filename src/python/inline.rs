@@ -6,14 +6,12 @@ use super::runner::{Attempt, read_answer};
 use super::runtime::Resident;
 use crate::core::boundary::{Assignment, Ended, Progress};
 use crate::core::ids::TaskId;
-use crate::core::task::TaskSpec;
 use crate::core::tasks::command::FunctionSource;
 use crate::error::Error;
-use crate::node::client::SharedPart;
 use crate::node::client::{self, lock};
 use crate::node::clock::Clock;
 use crate::node::rpc::status::explanation_out;
-use crate::node::{blobs, runners};
+use crate::node::runners;
 use crate::proto::{StepsRequest, StepsResponse};
 use crate::sim::inline;
 use bytes::Bytes;
@@ -33,8 +31,6 @@ pub(super) struct Inline {
     /// An `InlineCluster` of `hustings.testing`.
     driver: Mutex<Option<Py<PyAny>>>,
     running: Mutex<HashMap<u64, Assignment>>,
-    /// Shared parts of arguments.
-    parts: Mutex<Vec<Arc<SharedPart>>>,
 }
 
 impl Inline {
@@ -97,29 +93,9 @@ impl Inline {
         Ok(true)
     }
 
-    /// Keeps shared parts until no task refers to them.
-    pub fn hold(&self, parts: impl Iterator<Item = Arc<SharedPart>>) {
-        lock(&self.parts).extend(parts);
-    }
-
-    /// Adds the places of the shared parts to a task before it runs.
-    fn place(&self, spec: &Arc<TaskSpec>) -> Arc<TaskSpec> {
-        if spec.shared.is_empty() {
-            return spec.clone();
-        }
-        let (mut spec, parts) = ((**spec).clone(), lock(&self.parts));
-        for shared in &mut spec.shared {
-            let here = parts.iter().find(|part| part.region.blob() == shared.blob);
-            shared.place = here.map(|part| part.region.place()).unwrap_or_default();
-        }
-        Arc::new(spec)
-    }
-
-    /// Stores arguments that are too large for the log.
-    pub fn keep(&self, content: Bytes) -> crate::core::ids::BlobRef {
-        let blob = blobs::name(&content);
-        lock(&self.cluster).keep_blob(blob.id, content);
-        blob
+    /// Stores a large value for the next request.
+    pub fn keep(&self, upload: &client::Upload) {
+        lock(&self.cluster).keep_blob(upload.blob, upload.content.clone());
     }
 
     /// Cancels tasks and returns the cancelled ones.
@@ -174,7 +150,7 @@ pub(super) struct InlineCluster {
 type Begun<'py> = (
     u64,
     Bound<'py, PyString>,
-    Bound<'py, PyBytes>,
+    Bound<'py, PyAny>,
     Bound<'py, PyDict>,
     String,
     Option<String>,
@@ -196,7 +172,6 @@ impl InlineCluster {
             cluster: Mutex::new(inline::InlineCluster::new(functions, allow_pickle, wall_ms)),
             driver: Mutex::default(),
             running: Mutex::default(),
-            parts: Mutex::default(),
         });
         let client = Resident::new(client);
         let home = Arc::new(Home { client, allow_pickle, inline: Some(inline.clone()) });
@@ -218,9 +193,8 @@ impl InlineCluster {
     fn begin<'py>(&self, py: Python<'py>) -> PyResult<Option<Begun<'py>>> {
         self.inline.exchange(&self.home.client);
         let Some(begun) = lock(&self.inline.cluster).begin() else { return Ok(None) };
-        let inline::Attempt { assignment, function, payload } = begun;
-        let assignment = Assignment { spec: self.inline.place(&assignment.spec), ..assignment };
-        let Attempt { codec, payload, info, .. } = Attempt::new(py, &assignment, &payload, "")?;
+        let inline::Attempt { assignment, function } = begun;
+        let Attempt { codec, payload, info, .. } = Attempt::new(py, &assignment, "")?;
         let (reference, body) = match &function.source {
             FunctionSource::Reference(text) => (Some(text.clone()), None),
             FunctionSource::Pickled(body) => (None, Some(PyBytes::new(py, body))),
@@ -240,9 +214,6 @@ impl InlineCluster {
         let report = read_answer(py, answer, &spec, limit, true, |r| runners::report(&r))?;
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
-        let cluster = lock(&self.inline.cluster);
-        lock(&self.inline.parts).retain(|part| cluster.needs(part.region.blob().id));
-        drop(cluster);
         self.inline.exchange(&self.home.client);
         Ok(())
     }

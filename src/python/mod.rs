@@ -2,6 +2,7 @@
 
 mod arguments;
 mod awaitable;
+mod buffers;
 mod certs;
 mod client;
 mod completion;
@@ -21,6 +22,7 @@ mod records;
 mod recovery;
 mod resolver;
 mod runner;
+mod runner_values;
 mod runtime;
 mod safe;
 mod scheduler_simulation;

@@ -1,5 +1,6 @@
 //! Converts outcomes to Python values and exceptions, with the hooks that `hustings.codec` sets.
 
+use super::buffers::Buffer;
 use super::errors;
 use crate::core::ids::{NodeId, TaskId};
 use crate::core::tasks::command::{Codec, Failure, Outcome, Payload};
@@ -7,12 +8,10 @@ use crate::core::tasks::output;
 use crate::error::Error;
 use crate::node::client::words::node_text;
 use crate::node::client::{Refusal, Settled, lock};
-use bytes::Bytes;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
-use pyo3::{ffi, intern};
-use std::ffi::c_int;
 use std::sync::{Arc, Mutex};
 
 /// Results of up to so many bytes are copied into `bytes` before they are decoded.
@@ -109,30 +108,10 @@ pub(super) fn decode_value(
         }
     };
     if value.codec != Codec::Json && value.body.len() > COPIED {
-        return hooks()?.decode.call1(py, (codec, Body(value.body.clone())));
+        let body = Buffer::of_result(py, (value.codec, value.blob), &value.body)?;
+        return hooks()?.decode.call1(py, (codec, body));
     }
     hooks()?.decode.call1(py, (codec, PyBytes::new(py, &value.body)))
-}
-
-/// An encoded value as a read-only buffer, which is decoded without a copy.
-#[pyclass(frozen, module = "hustings._core")]
-struct Body(Bytes);
-
-#[pymethods]
-impl Body {
-    unsafe fn __getbuffer__(
-        this: Bound<'_, Self>,
-        view: *mut ffi::Py_buffer,
-        flags: c_int,
-    ) -> PyResult<()> {
-        let body = &this.get().0;
-        let (start, size) = (body.as_ptr().cast_mut().cast(), body.len() as isize);
-        // SAFETY: the view is read-only and keeps `this` alive, whose bytes never move.
-        match unsafe { ffi::PyBuffer_FillInfo(view, this.as_ptr(), start, size, 1, flags) } {
-            0 => Ok(()),
-            _ => Err(PyErr::fetch(this.py())),
-        }
-    }
 }
 
 fn blank<'py>(py: Python<'py>, kind: &str, message: &str) -> PyResult<Bound<'py, PyDict>> {
@@ -211,5 +190,6 @@ fn refusal_text(refusal: Refusal) -> &'static str {
         Refusal::DuplicateKey => "duplicate_key",
         Refusal::Gathering => "gathering",
         Refusal::UnknownInput => "unknown_input",
+        Refusal::MissingBlob => "missing_blob",
     }
 }

@@ -36,7 +36,7 @@ impl Line {
         let told = std::env::var("HUSTINGS_STREAM_LIMITS").ok();
         Ok(Line {
             socket,
-            frames: Mutex::new(FrameReader::new(heard, frame::to_runner_limit(payload_limit))),
+            frames: Mutex::new(FrameReader::new(heard, frame::TO_RUNNER_LIMIT)),
             out: Mutex::default(),
             payload_limit,
             limits: told.and_then(|text| StreamLimits::from_text(&text)).unwrap_or(DEFAULT_LIMITS),

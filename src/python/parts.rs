@@ -1,20 +1,18 @@
 //! Shared parts of arguments for Python: uploads a buffer as a part that many calls can refer to.
 
+use super::buffers::{Buffer, contiguous, memory};
 use super::client::Home;
-use super::errors;
 use super::runtime::process;
-use crate::error::Error;
 use crate::node::blobs::{name, region::Region};
-use crate::node::client::SharedPart;
+use crate::node::client::{SharedPart, Upload};
 use crate::proto::SharedPart as SharedPartSpec;
-use pyo3::buffer::PyBuffer;
+use bytes::Bytes;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PySet};
-use std::io;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A part of arguments that the cluster stores as long as this object exists.
+/// A part of arguments that the cluster caches as long as this object exists.
 #[pyclass(frozen, weakref, module = "hustings._core", name = "SharedPart")]
 pub(super) struct Part {
     pub(super) part: Arc<SharedPart>,
@@ -26,36 +24,27 @@ pub(super) struct Part {
 impl Part {
     /// The reference to this part for a task.
     pub(super) fn to_proto(&self) -> SharedPartSpec {
-        let blob = Some(self.part.region.blob().to_proto());
+        let blob = Some(self.part.upload.blob.to_proto());
         SharedPartSpec { blob, place: String::new() }
     }
 }
 
 #[pymethods]
 impl Part {
-    /// The path under which processes on this machine can map the part.
-    #[getter]
-    fn place(&self) -> String {
-        self.part.region.place()
+    /// The content as a writable buffer. Changes of it do not reach the part.
+    fn view<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        Buffer::writable(py, Some(self.part.upload.blob), &self.part.upload.content)
     }
 
     #[getter]
     fn size(&self) -> u64 {
-        self.part.region.blob().size
+        self.part.upload.blob.size
     }
-}
-
-/// The buffer's memory. Only its owner can change it. A change during the read would give mixed content, as it would
-/// for a copy in Python.
-pub(super) fn memory(buffer: &PyBuffer<u8>) -> &[u8] {
-    assert!(buffer.is_c_contiguous() && buffer.len_bytes() > 0);
-    // SAFETY: the buffer is contiguous, and is held as long as the slice lives.
-    unsafe { std::slice::from_raw_parts(buffer.buf_ptr().cast(), buffer.len_bytes()) }
 }
 
 /// Uploads a contiguous buffer as a part. Reuses a part from `known`, which maps addresses to parts, if the content is
 /// unchanged. Buffers in `seen` are assumed to be unchanged. Returns `None` if the buffer must be sent with the
-/// arguments, because the cluster or this system does not support shared parts.
+/// arguments, because the cluster does not support shared parts.
 pub(super) fn share(
     py: Python<'_>,
     home: &Arc<Home>,
@@ -63,11 +52,7 @@ pub(super) fn share(
     known: &Bound<'_, PyDict>,
     seen: Option<&Bound<'_, PySet>>,
 ) -> PyResult<Option<Py<Part>>> {
-    let buffer = PyBuffer::<u8>::get(buffer)?;
-    if !buffer.is_c_contiguous() || buffer.len_bytes() == 0 {
-        let problem = "it is empty, or has gaps".to_owned();
-        return Err(errors::raise(py, Error::config("buffer", problem)));
-    }
+    let buffer = contiguous(buffer)?;
     let (address, size) = (buffer.buf_ptr() as usize, buffer.len_bytes());
     let part = match known.get_item(address)? {
         Some(part) => Some(part.cast_into::<Part>()?.unbind()),
@@ -85,25 +70,18 @@ pub(super) fn share(
     let part = match part.filter(|part| part.get().digest == digest) {
         Some(part) => part,
         None => {
-            let region = py.detach(|| {
+            let upload = py.detach(|| {
                 let content = memory(&buffer);
-                Region::make(name(content), content)
+                let blob = name(content);
+                let region = Region::make(blob, [content]);
+                let copy = |_| Bytes::copy_from_slice(content);
+                Upload { blob, content: region.map_or_else(copy, |region| region.content()) }
             });
-            let is_refused = |error: &io::Error| {
-                matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EACCES))
-            };
-            if region.as_ref().is_err_and(is_refused) {
-                return Ok(None);
-            }
-            let region = region.map_err(|error| {
-                let problem = format!("no memory for a shared part: {error}");
-                errors::raise(py, Error::Runner { problem })
-            })?;
             let there = home.clone();
             let part = match &home.inline {
-                Some(_) => Arc::new(SharedPart { region }),
+                Some(_) => SharedPart::local(upload),
                 None => {
-                    let share = async move { there.client.share(region).await };
+                    let share = async move { there.client.share(upload).await };
                     let Some(part) = process(py)?.block_on(py, share)? else { return Ok(None) };
                     part
                 }

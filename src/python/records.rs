@@ -229,6 +229,7 @@ fn member_dict<'py>(py: Python<'py>, status: &MemberStatus) -> PyResult<Bound<'p
         "score": number(status.score),
         "queued": status.queued,
         "running": status.running,
+        "missing_copies": status.missing_copies,
         "load": load_dict(py, status.load.as_ref())?,
     });
     dict.update(rest.as_mapping())?;
@@ -325,6 +326,15 @@ pub(super) fn status_dict<'py>(
         status.faults.iter().map(|fault| fault_dict(py, fault)).collect::<PyResult<_>>()?;
     let limits: Vec<_> =
         status.limits.iter().map(|limit| limit_dict(py, limit)).collect::<PyResult<_>>()?;
+    let store = match status.store {
+        Some(store) => Some(dict!(py, {
+            "values": store.values,
+            "bytes": store.bytes,
+            "limit": store.limit,
+            "lost": store.lost,
+        })),
+        None => None,
+    };
     let ranking: Vec<_> =
         status.ranking.iter().map(|voter| ranked_dict(py, voter)).collect::<PyResult<_>>()?;
     Ok(dict!(py, {
@@ -357,6 +367,7 @@ pub(super) fn status_dict<'py>(
         "steals": steals_dict(py, status.steals.as_ref())?,
         "limits": limits,
         "limited_keys": status.limited_keys,
+        "store": store,
         "ranking": ranking,
     }))
 }

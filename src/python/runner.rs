@@ -5,17 +5,19 @@
 //! native thread that never needs the GIL, so it works even if a task holds the GIL in an endless loop.
 
 use super::arguments::parse_codec;
+use super::buffers::{Buffer, memory};
 use super::home::Home;
 use super::outlet::{Line, Outlet};
+use super::runner_values;
 use crate::config::Config;
-use crate::core::ids::FunctionHash;
+use crate::core::ids::{BlobRef, FunctionHash};
 use crate::core::task::{Assignment, Codec, Retry, TaskSpec};
-use crate::node::blobs::name;
-use crate::node::blobs::region::{LEAST, OpenRegion, Region};
+use crate::node::blobs::region::LEAST;
 use crate::node::client::lock;
 use crate::node::runners::batch::RunnerEnd;
 use crate::node::runners::frame::{self, Frame, Kept, Load, PROTOCOL, Run, RunResult, Source};
 use crate::node::runners::programs::{self, Program};
+use bytes::Bytes;
 use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -61,7 +63,6 @@ pub fn run_runner(
         payload_limit,
         functions: HashMap::new(),
         kept: Kept::default(),
-        placed: None,
         batch,
         next: None,
         slots: 1,
@@ -99,9 +100,6 @@ fn duration(seconds: f64) -> Duration {
 fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
     let line = runner.line.clone();
     line.send(py, &Frame::Ready { protocol: PROTOCOL })?;
-    if can_map() {
-        line.send(py, &Frame::CanMap)?;
-    }
     if let Some(batch) = &runner.batch {
         line.send(py, &batch.announcement())?;
     }
@@ -109,9 +107,9 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
         while let Some(body) = runner.next.take()
             && let Ok(Frame::Run(run)) = frame::decode(&body)
         {
-            runner.run(py, run.seq, run.hash, &Attempt::of_run(py, &run)?)?;
+            runner.run(py, run.seq, run.hash, &Received::new(py, &run)?.complete(py, &line)?)?;
         }
-        let (seq, hash, attempt) = {
+        let (seq, hash, received) = {
             let mut frames = lock(&line.frames);
             let frames = &mut *frames;
             let Some(body) = py.detach(|| frames.read_body())? else { return Ok(()) };
@@ -120,19 +118,14 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                     runner.load(&load);
                     continue;
                 }
-                Frame::Run(run) => (run.seq, run.hash, Attempt::of_run(py, &run)?),
-                Frame::Fetched { seq, is_whole } => {
-                    let placed = runner.placed.take();
-                    if let Some((codec, region)) = placed.filter(|_| !is_whole) {
-                        let result = RunResult::Value { codec, body: &region.content() };
-                        line.send(py, &Frame::Done { seq, result })?;
-                    }
-                    continue;
-                }
+                Frame::Run(run) => (run.seq, run.hash, Received::new(py, &run)?),
                 // For a reader of an earlier run.
                 Frame::Taken { .. } => continue,
                 Frame::Ready { .. }
-                | Frame::CanMap
+                | Frame::Want { .. }
+                | Frame::Place { .. }
+                | Frame::Piece { .. }
+                | Frame::Fetched { .. }
                 | Frame::CanBatch { .. }
                 | Frame::Loading { .. }
                 | Frame::Done { .. }
@@ -143,7 +136,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 }
             }
         };
-        runner.run(py, seq, hash, &attempt)?;
+        runner.run(py, seq, hash, &received.complete(py, &line)?)?;
     }
 }
 
@@ -153,25 +146,64 @@ pub(super) struct Attempt<'py> {
     slots: u32,
     has_gpus: bool,
     pub(super) codec: Bound<'py, PyString>,
-    pub(super) payload: Bound<'py, PyBytes>,
+    /// `bytes`, or another buffer.
+    pub(super) payload: Bound<'py, PyAny>,
     pub(super) info: Bound<'py, PyDict>,
 }
 
-impl<'py> Attempt<'py> {
-    fn of_run(py: Python<'py>, run: &Run<'_>) -> PyResult<Self> {
-        let assignment = run.assignment().map_err(io::Error::from)?;
-        let attempt = Attempt::new(py, &assignment, run.payload, run.gpus)?;
-        if let Some(blob) = assignment.spec.blob.filter(|_| !run.place.is_empty()) {
-            attempt.info.set_item(intern!(py, "mapped"), (run.place, blob.size))?;
-        }
-        Ok(attempt)
+/// A run without its large values.
+struct Received<'py> {
+    seq: u64,
+    assignment: Assignment,
+    payload: Bound<'py, PyBytes>,
+    gpus: String,
+}
+
+impl<'py> Received<'py> {
+    fn new(py: Python<'py>, run: &Run<'_>) -> PyResult<Self> {
+        let (assignment, payload) =
+            (run.assignment().map_err(io::Error::from)?, PyBytes::new(py, run.payload));
+        Ok(Received { seq: run.seq, assignment, payload, gpus: run.gpus.to_owned() })
     }
 
-    pub(super) fn new(
+    /// Asks the node for the large values.
+    fn complete(self, py: Python<'py>, line: &Line) -> PyResult<Attempt<'py>> {
+        let mut count = 0;
+        Attempt::with_values(py, &self.assignment, self.payload, &self.gpus, |blob, _, role| {
+            count += 1;
+            let is_writable = matches!(role, Role::Part | Role::Input(Codec::Pickle));
+            runner_values::fetch(py, line, (self.seq, count - 1), blob, is_writable)
+        })
+    }
+}
+
+/// What a large value is for its task.
+#[derive(Clone, Copy)]
+enum Role {
+    Arguments,
+    Part,
+    Input(Codec),
+}
+
+impl<'py> Attempt<'py> {
+    /// An attempt in the process of its node, whose task has the contents of its large values.
+    pub(super) fn new(py: Python<'py>, assignment: &Assignment, gpus: &str) -> PyResult<Self> {
+        let spec = &assignment.spec;
+        let payload = PyBytes::new(py, if spec.blob.is_none() { &spec.payload } else { &[] });
+        Attempt::with_values(py, assignment, payload, gpus, |blob, content, role| match role {
+            Role::Arguments => Buffer::read_only(py, content.clone()),
+            Role::Part => Buffer::writable(py, Some(blob), content),
+            Role::Input(codec) => Buffer::of_result(py, (codec, Some(blob)), content),
+        })
+    }
+
+    /// `large` returns the buffer of each large value. It is called in the order of [`TaskSpec::blobs`].
+    fn with_values(
         py: Python<'py>,
         assignment: &Assignment,
-        payload: &[u8],
+        payload: Bound<'py, PyBytes>,
         gpus: &str,
+        mut large: impl FnMut(BlobRef, &Bytes, Role) -> PyResult<Bound<'py, PyAny>>,
     ) -> PyResult<Self> {
         let Assignment { spec, token, attempt, end_by_ms } = assignment;
         let codec = codec_name(py, spec.codec);
@@ -195,26 +227,32 @@ impl<'py> Attempt<'py> {
         if let Some(trace) = &spec.trace {
             info.set_item(intern!(py, "traceparent"), trace.to_string())?;
         }
+        let payload = match spec.blob {
+            Some(blob) => large(blob, &spec.payload, Role::Arguments)?,
+            None => payload.into_any(),
+        };
+        if !spec.shared.is_empty() {
+            let parts = spec.shared.iter().map(|part| large(part.blob, &part.content, Role::Part));
+            info.set_item(intern!(py, "shared"), parts.collect::<PyResult<Vec<_>>>()?)?;
+        }
         if !spec.inputs.is_empty() {
             let values =
                 spec.inputs.iter().filter_map(|input| Some((input, input.value.as_ref()?)));
             let inputs = values.map(|(input, value)| {
-                let body = PyBytes::new(py, &value.body);
-                (input.position, input.name.as_str(), codec_name(py, value.codec), body)
+                let body = match value.blob {
+                    Some(blob) => large(blob, &value.body, Role::Input(value.codec))?,
+                    None => PyBytes::new(py, &value.body).into_any(),
+                };
+                Ok((input.position, input.name.as_str(), codec_name(py, value.codec), body))
             });
-            info.set_item(intern!(py, "inputs"), inputs.collect::<Vec<_>>())?;
+            info.set_item(intern!(py, "inputs"), inputs.collect::<PyResult<Vec<_>>>()?)?;
         }
         let (has_gpus, slots) = (!gpus.is_empty(), spec.needs.as_ref().map_or(1, |n| n.slots));
         if has_gpus {
             info.set_item(intern!(py, "gpus"), gpus)?;
         }
         info.set_item(intern!(py, "depth"), spec.depth())?;
-        if !spec.shared.is_empty() {
-            let parts = spec.shared.iter().map(|part| (part.place.as_str(), part.blob.size));
-            info.set_item(intern!(py, "shared"), parts.collect::<Vec<_>>())?;
-        }
         let (spec, codec) = (spec.clone(), codec.clone());
-        let payload = PyBytes::new(py, payload);
         Ok(Attempt { spec, slots, has_gpus, codec, payload, info })
     }
 }
@@ -250,8 +288,6 @@ struct RunnerLoop<'py> {
     payload_limit: usize,
     functions: HashMap<FunctionHash, Function>,
     kept: Kept,
-    /// The last result, if it is in shared memory and the node has not read it yet.
-    placed: Option<(Codec, OpenRegion)>,
     batch: Option<RunnerEnd>,
     /// The frame of the next run, if it was taken from a batch.
     next: Option<Vec<u8>>,
@@ -366,15 +402,22 @@ impl<'py> RunnerLoop<'py> {
         spec: &TaskSpec,
         loaded: bool,
     ) -> PyResult<()> {
-        read_answer(py, answer, spec, self.payload_limit, loaded, |result| {
-            if let RunResult::Value { codec, body } = result
-                && body.len() > LEAST
-                && let Some(region) = py.detach(|| Region::share(name(body), body))
-            {
-                let (blob, place) = (region.blob(), region.place());
-                self.placed = Some((codec, region));
-                return self.line.send(py, &Frame::Placed { seq, codec, blob, place: &place });
+        let body = answer.get_item(2)?;
+        let is_small = body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST);
+        if !is_small && answer.get_item(0)?.is_truthy()? {
+            let pieces = runner_values::pieces_of(&body)?;
+            if pieces.iter().map(|piece| piece.len_bytes()).sum::<usize>() <= self.payload_limit {
+                let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
+                return runner_values::deliver(
+                    py,
+                    &self.line,
+                    (seq, codec),
+                    &pieces,
+                    spec.checksummed_result,
+                );
             }
+        }
+        read_answer(py, answer, spec, self.payload_limit, loaded, |result| {
             self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, result));
             match self.next {
                 Some(_) => Ok(()),
@@ -382,11 +425,6 @@ impl<'py> RunnerLoop<'py> {
             }
         })?
     }
-}
-
-/// True if this process may open what the node has open. The node may run with more rights.
-fn can_map() -> bool {
-    node_process().is_some_and(|node| std::fs::read_link(format!("/proc/{node}/exe")).is_ok())
 }
 
 /// Converts the result of `call` and passes it to `hear`. `answer` is `(ok, codec, body, type_name, message, traceback,
@@ -401,8 +439,16 @@ pub(super) fn read_answer<R>(
     hear: impl FnOnce(RunResult<'_>) -> R,
 ) -> PyResult<R> {
     let ok: bool = answer.get_item(0)?.extract()?;
-    let body = answer.get_item(2)?.cast_into::<PyBytes>()?;
-    let body = body.as_bytes();
+    let given = answer.get_item(2)?;
+    let joined;
+    let body = match given.cast::<PyBytes>() {
+        Ok(body) => body.as_bytes(),
+        Err(_) => {
+            joined =
+                runner_values::pieces_of(&given)?.iter().map(memory).collect::<Vec<_>>().concat();
+            &joined
+        }
+    };
     if ok {
         let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
         if body.len() > payload_limit {

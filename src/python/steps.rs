@@ -1,6 +1,7 @@
 //! The results of a task's steps for Python.
 
 use super::arguments::parse_codec;
+use super::client::prepare_blob;
 use super::client::{Home, put_blob};
 use super::errors;
 use super::runner::codec_name;
@@ -8,7 +9,7 @@ use super::runtime::process;
 use crate::core::ids::{BlobRef, TaskId};
 use crate::core::task::{Codec, id_bytes};
 use crate::error::Error;
-use crate::node::client::INLINE;
+use crate::node::client::Upload;
 use crate::proto::{self as pb, StepsRequest};
 use bytes::Bytes;
 use pyo3::prelude::*;
@@ -77,11 +78,14 @@ pub(super) fn ask(
     store: Option<Finished<'_>>,
     timeout: Duration,
 ) -> PyResult<Option<Vec<StepResult>>> {
-    let store = store.map(|finished| to_proto(py, home, finished)).transpose()?;
+    let (store, upload) = store.map(|finished| to_proto(py, home, finished)).transpose()?.unzip();
     let task_id = id_bytes(task.to_bytes());
     let mut request = StepsRequest { task_id, token, store, from: 0 };
     let mut steps = Vec::new();
     loop {
+        if let Some(Some(upload)) = &upload {
+            put_blob(py, home, upload.clone())?;
+        }
         let answer = match &home.inline {
             Some(inline) => {
                 inline.steps(request.clone()).map_err(|error| errors::raise(py, error))?
@@ -92,6 +96,9 @@ pub(super) fn ask(
                 process(py)?.block_on(py, asked)?
             }
         };
+        if answer.missing_blob {
+            continue;
+        }
         if answer.replaced {
             return Ok(None);
         }
@@ -108,13 +115,14 @@ fn to_proto(
     py: Python<'_>,
     home: &Arc<Home>,
     (number, name, codec, body, raised): Finished<'_>,
-) -> PyResult<pb::StepResult> {
+) -> PyResult<(pb::StepResult, Option<Upload>)> {
     let codec = parse_codec(py, &codec)?.to_proto();
     let mut value = pb::Payload { codec, ..Default::default() };
-    if body.as_bytes().len() > INLINE && home.inline.is_none() {
-        value.blob = Some(put_blob(py, home, body.extract()?)?.to_proto());
-    } else {
-        value.body = Bytes::copy_from_slice(body.as_bytes());
+    let is_large = body.as_bytes().len() > home.client.payload_limit() && home.inline.is_none();
+    let upload = if is_large { Some(prepare_blob(py, home, body.extract()?)) } else { None };
+    match &upload {
+        Some(upload) => value.blob = Some(upload.blob.to_proto()),
+        None => value.body = Bytes::copy_from_slice(body.as_bytes()),
     }
-    Ok(pb::StepResult { number, name, value: Some(value), raised })
+    Ok((pb::StepResult { number, name, value: Some(value), raised }, upload))
 }

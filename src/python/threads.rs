@@ -182,11 +182,11 @@ impl ThreadSeat {
     fn next<'py>(
         &self,
         py: Python<'py>,
-    ) -> PyResult<Option<(Bound<'py, PyString>, Bound<'py, PyBytes>, Bound<'py, PyDict>)>> {
+    ) -> PyResult<Option<(Bound<'py, PyString>, Bound<'py, PyAny>, Bound<'py, PyDict>)>> {
         let work = self.seat.try_next().or_else(|| py.detach(|| self.seat.next()));
         let Some(work) = work else { return Ok(None) };
         let Attempt { codec, payload, info, .. } =
-            Attempt::new(py, work.assignment(), &work.assignment().spec.payload, work.gpus())?;
+            Attempt::new(py, work.assignment(), work.gpus())?;
         *lock(&self.work) = Some(work);
         Ok(Some((codec, payload, info)))
     }

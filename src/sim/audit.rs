@@ -1,7 +1,7 @@
 //! Checks all simulated nodes at regular times: does each state hold every accepted task, and do the queues stay within
 //! their bounds?
 
-use super::invariants::{Fact, TaskFact};
+use super::invariants::{Fact, TaskFact, ValueFact};
 use super::world::World;
 use crate::core::ids::TaskId;
 use std::collections::BTreeSet;
@@ -30,6 +30,7 @@ pub(super) async fn run(world: Arc<World>) {
             let index = state.applied();
             world.note(Fact::Task(TaskFact::Missing { node, index, tasks }));
             world.note(Fact::Task(TaskFact::Waiting { node, live, bytes, queued, outcomes }));
+            world.note(Fact::Value(ValueFact::Listed { node, bytes: state.blobs().bytes() }));
         }
     }
 }

@@ -61,6 +61,16 @@ pub enum Bug {
     FailedInputIgnored,
     /// A task starts although its limit does not allow it.
     LimitIgnored,
+    /// A large value is listed although only the leader has it.
+    CopyNotAwaited,
+    /// A voter drops its copy of a large value before it has seen whether the log lists it.
+    CopyDroppedEarly,
+    /// A voter does not fetch the large values that it lacks.
+    RepairSkipped,
+    /// Copies of uploads that failed are kept for ever.
+    CopyLeaked,
+    /// Read results stay in a full store.
+    StoreUnbounded,
 }
 
 /// Bugs of elections and of the log, with the names for tests and scripts.
@@ -91,6 +101,15 @@ pub const TASK_BUGS: &[(&str, Bug)] = &[
     ("failed_input_ignored", Bug::FailedInputIgnored),
 ];
 
+/// Bugs of large values, for simulations that have some.
+pub const VALUE_BUGS: &[(&str, Bug)] = &[
+    ("copy_not_awaited", Bug::CopyNotAwaited),
+    ("copy_dropped_early", Bug::CopyDroppedEarly),
+    ("repair_skipped", Bug::RepairSkipped),
+    ("copy_leaked", Bug::CopyLeaked),
+    ("store_unbounded", Bug::StoreUnbounded),
+];
+
 /// Bugs that only the simulation of many hours can show.
 pub const HOURS_BUGS: &[(&str, Bug)] = &[("limit_ignored", Bug::LimitIgnored)];
 
@@ -99,7 +118,7 @@ const MISSED_MS: u64 = 300;
 
 impl Bug {
     pub fn parse(name: &str) -> Result<Self> {
-        let all = || BUGS.iter().chain(TASK_BUGS).chain(HOURS_BUGS);
+        let all = || BUGS.iter().chain(TASK_BUGS).chain(VALUE_BUGS).chain(HOURS_BUGS);
         let found = all().find(|(known, _)| *known == name);
         found.map(|(_, bug)| *bug).ok_or_else(|| {
             let names: Vec<&str> = all().map(|(name, _)| *name).collect();

@@ -2,6 +2,7 @@
 //! acknowledge and cancel. Sometimes they submit an old id again, with the same or other arguments.
 
 use super::bugs::Bug;
+use super::client_values::{download, upload};
 use super::invariants::{Fact, TaskFact};
 use super::loads::{exponential, unit};
 use super::places::Place;
@@ -10,8 +11,8 @@ use super::work::{self, Work, content, word};
 use super::world::World;
 use crate::core::boundary::Event;
 use crate::core::chance::Chance;
-use crate::core::ids::{SessionId, TaskId};
-use crate::core::tasks::command::TaskSpec;
+use crate::core::ids::{BlobRef, SessionId, TaskId};
+use crate::core::tasks::command::{Outcome, Payload, TaskSpec};
 use crate::node::client::answers::{Answer, of_outcomes, of_submit};
 use crate::node::rpc::sessions::OUTBOX;
 use crate::node::task_loop::Input;
@@ -68,6 +69,8 @@ struct Entry {
     stage: Stage,
     /// The id was submitted before, by an earlier entry.
     again: bool,
+    /// Its large argument must be uploaded before it is sent.
+    needs_upload: bool,
 }
 
 pub struct Client {
@@ -80,6 +83,9 @@ pub struct Client {
     table: BTreeMap<TaskId, Entry>,
     finished: Vec<Arc<TaskSpec>>,
     acknowledge: Vec<TaskId>,
+    /// Receives the tasks whose large results have been downloaded.
+    downloaded: (UnboundedSender<TaskId>, UnboundedReceiver<TaskId>),
+    downloading: BTreeSet<TaskId>,
     /// Tasks that the client will cancel, and when.
     unwanted: Vec<(Duration, TaskId)>,
     /// Tasks that it has cancelled, and those that wait for them.
@@ -90,9 +96,27 @@ pub struct Client {
 
 /// An open connection to a node.
 struct Connection {
+    place: Place,
+    /// Adds to `hears`.
+    tell: UnboundedSender<Option<Answer>>,
     says: UnboundedSender<Input>,
     hears: UnboundedReceiver<Option<Answer>>,
     breaks: Duration,
+}
+
+impl Connection {
+    fn upload_and_submit(&self, world: &Arc<World>, spec: Arc<TaskSpec>, blob: BlobRef) {
+        let (world, place) = (world.clone(), self.place.clone());
+        let (says, tell) = (self.says.downgrade(), self.tell.clone());
+        tokio::spawn(async move {
+            if !upload(&world, &place, blob).await {
+                let _ = tell.send(Some(Answer::MissingValue(spec.id)));
+            } else if let Some(says) = says.upgrade() {
+                let (session, functions, tasks) = (spec.session, Vec::new(), vec![spec]);
+                let _ = says.send(Input::Core(Event::Submitted { session, functions, tasks }));
+            }
+        });
+    }
 }
 
 impl Client {
@@ -114,6 +138,8 @@ impl Client {
             table: BTreeMap::new(),
             finished: Vec::new(),
             acknowledge: Vec::new(),
+            downloaded: unbounded_channel(),
+            downloading: BTreeSet::new(),
             unwanted: Vec::new(),
             cancelled: BTreeSet::new(),
             next_task: Duration::ZERO,
@@ -168,22 +194,27 @@ impl Client {
         let (says, said) = unbounded_channel();
         let (tell, hears) = unbounded_channel();
         let closed = Input::StreamClosed(session, stream);
-        tokio::spawn(speak(world.clone(), place, said, (closed, tell.clone())));
+        tokio::spawn(speak(world.clone(), place.clone(), said, (closed, tell.clone())));
         let _ = says.send(Input::SubmitOpened(session, stream, submit));
         let _ = says.send(Input::OutcomesOpened(session, stream, outcomes));
         tokio::spawn(listen(world.clone(), answers, tell.clone(), of_submit));
-        tokio::spawn(listen(world.clone(), told, tell, of_outcomes));
+        tokio::spawn(listen(world.clone(), told, tell.clone(), of_outcomes));
         self.heard = world.elapsed();
         let breaks = world.elapsed() + exponential(&mut self.chance, self.work.connection);
-        Connection { says, hears, breaks }
+        Connection { place, tell, says, hears, breaks }
     }
 
     /// After a new connection: submits unanswered tasks again and follows accepted ones.
     fn restart(&mut self, connection: &Connection) {
+        if self.work.large > 0.0 {
+            let confirms = Event::Downloaded { session: self.session, tasks: Vec::new() };
+            let _ = connection.says.send(Input::Core(confirms));
+        }
         self.send_new(connection);
         let accepted =
             |(id, entry): (&TaskId, &Entry)| (entry.stage == Stage::Accepted).then_some(*id);
-        let tasks: Vec<TaskId> = self.table.iter().filter_map(accepted).collect();
+        let tasks: Vec<TaskId> =
+            self.table.iter().filter_map(accepted).chain(self.downloading.clone()).collect();
         if !tasks.is_empty() {
             let followed = Event::Followed { session: self.session, tasks };
             let _ = connection.says.send(Input::Core(followed));
@@ -224,6 +255,13 @@ impl Client {
         }
         self.send_new(connection);
         self.cancel(connection);
+        while let Ok(task) = self.downloaded.1.try_recv() {
+            self.downloading.remove(&task);
+            self.crowd.unfinished.fetch_sub(1, SeqCst);
+            self.acknowledge.push(task);
+            let downloaded = Event::Downloaded { session: self.session, tasks: vec![task] };
+            let _ = connection.says.send(Input::Core(downloaded));
+        }
         if !self.acknowledge.is_empty() {
             let tasks = std::mem::take(&mut self.acknowledge);
             let held = Event::Acknowledged { session: self.session, tasks };
@@ -246,7 +284,9 @@ impl Client {
             let random = u128::from(self.chance.draw());
             let id = TaskId((ms << 80) | (7 << 76) | (2 << 62) | (random >> 2));
             let inputs = self.choose_inputs();
-            work::task(id, self.session, &inputs, &mut self.chance)
+            let spec = work::task(id, self.session, &inputs, &mut self.chance);
+            let size = self.work.large_size(&mut self.chance);
+            size.map(|size| work::enlarged(&spec, size)).unwrap_or(spec)
         };
         // Answers contain only the id. With two submissions of one id in progress, an answer would be ambiguous.
         if self.table.contains_key(&spec.id) {
@@ -258,7 +298,7 @@ impl Client {
             let due = self.world.elapsed() + exponential(&mut self.chance, self.work.mean);
             self.unwanted.push((due, spec.id));
         }
-        let entry = Entry { spec: spec.clone(), stage: Stage::New, again };
+        let entry = Entry { spec: spec.clone(), stage: Stage::New, again, needs_upload: true };
         self.table.insert(spec.id, entry);
     }
 
@@ -299,7 +339,10 @@ impl Client {
         let at = self.world.elapsed();
         for (id, entry) in self.table.iter_mut().filter(|(_, entry)| entry.stage == Stage::New) {
             entry.stage = Stage::Sent;
-            tasks.push(entry.spec.clone());
+            match entry.spec.blob.filter(|_| std::mem::take(&mut entry.needs_upload)) {
+                Some(blob) => connection.upload_and_submit(&self.world, entry.spec.clone(), blob),
+                None => tasks.push(entry.spec.clone()),
+            }
             self.world.diary(|diary| diary.client_saw(at, Kind::Submitted, *id, &self.name));
         }
         if tasks.is_empty() {
@@ -368,11 +411,12 @@ impl Client {
                     self.world.note(Fact::Task(TaskFact::Conflicted { task, content }));
                 }
             }
-            Answer::Open(task) => {
+            Answer::Open(task) | Answer::MissingValue(task) => {
                 if let Some(entry) = self.table.get_mut(&task)
                     && entry.stage == Stage::Sent
                 {
                     saw(Kind::Unknown, task);
+                    entry.needs_upload = matches!(answer, Answer::MissingValue(_));
                     entry.stage = Stage::New;
                 }
             }
@@ -380,7 +424,7 @@ impl Client {
                 let word: Arc<str> = word(&outcome).into();
                 self.world.diary(|diary| diary.outcome(at, task, &self.name, true, &word));
                 self.world.note(Fact::Task(TaskFact::Told { task, outcome: word }));
-                self.acknowledge.push(task);
+                self.receive(task, &outcome);
                 if let Some(entry) = self.remove(task) {
                     self.finished.push(entry.spec);
                     let excess = self.finished.len().saturating_sub(REMEMBERED);
@@ -394,6 +438,21 @@ impl Client {
                     self.world.note(Fact::Task(TaskFact::Denied { task }));
                 }
             }
+        }
+    }
+
+    /// Acknowledges an outcome; a large result after its download.
+    fn receive(&mut self, task: TaskId, outcome: &Outcome) {
+        let Outcome::Value(Payload { blob: Some(blob), .. }) = *outcome else {
+            return self.acknowledge.push(task);
+        };
+        if self.downloading.insert(task) {
+            self.crowd.unfinished.fetch_add(1, SeqCst);
+            let (world, downloaded) = (self.world.clone(), self.downloaded.0.clone());
+            tokio::spawn(async move {
+                download(&world, task, blob).await;
+                let _ = downloaded.send(task);
+            });
         }
     }
 

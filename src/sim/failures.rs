@@ -134,7 +134,7 @@ impl Director {
     }
 
     /// True if the healthy voters without `name` are a majority. A node that returned without data counts only once it
-    /// is a voter again.
+    /// is a voter again and ready.
     fn majority_stays_without(&self, name: &Arc<str>) -> bool {
         let (world, posts) = (self.world(), self.world().posts());
         if !posts.iter().any(|(voter, _)| voter == name) {
@@ -147,7 +147,11 @@ impl Director {
         let well = posts.iter().filter(|(other, post)| {
             let runs = !post.life.has_ended() && !post.life.is_frozen();
             let seated = || post.consensus.voters().contains_key(&post.id);
-            other != name && runs && whole(post.id) && seated()
+            let is_ready = || {
+                let has_values = world.count_values(|figures| figures.stored > 0);
+                !has_values || world.place(other).is_none_or(|place| place.has_caught_up())
+            };
+            other != name && runs && whole(post.id) && seated() && is_ready()
         });
         well.count() > posts.len() / 2
     }

@@ -4,13 +4,16 @@
 use crate::config::{Config, Limits};
 use crate::core::Moment;
 use crate::core::boundary::{Assignment, Effect, Ended, Event, NodeStatus, Progress};
+use crate::core::ids::BlobRef;
 use crate::core::ids::{BlobId, FunctionHash, NodeId, SessionId, TaskId, Token};
 use crate::core::registry::Registry;
 use crate::core::scheduling::Leader;
 use crate::core::scheduling::explanation::{Explanation, explain};
 use crate::core::task::LEVEL;
+use crate::core::tasks::command::Command;
 use crate::core::tasks::command::{Batch, Function, FunctionSource, Member, Outcome};
 use crate::core::tasks::state::ClusterState;
+use crate::core::values::{Lease, Stamp, ValueCommand};
 use crate::error::{Error, Result};
 use crate::node::rpc::{intake, schedules, steps, wire};
 use crate::proto as pb;
@@ -29,8 +32,6 @@ const LONG: Duration = Duration::from_secs(10 * 365 * 86_400);
 pub struct Attempt {
     pub assignment: Assignment,
     pub function: Arc<Function>,
-    /// Encoded arguments.
-    pub payload: Bytes,
 }
 
 pub struct InlineCluster {
@@ -110,9 +111,13 @@ impl InlineCluster {
         (std::mem::take(&mut self.answer), std::mem::take(&mut self.outcomes))
     }
 
-    /// Stores a blob.
-    pub fn keep_blob(&mut self, id: BlobId, content: Bytes) {
-        self.blobs.insert(id, content);
+    /// Stores a large value for the next request.
+    pub fn keep_blob(&mut self, blob: BlobRef, content: Bytes) {
+        self.blobs.insert(blob.id, content);
+        let stamp = Stamp { index: self.state.applied(), nonce: 0 };
+        let store = Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::ONCE });
+        let applied = self.perform(Effect::Propose(vec![store]));
+        applied.into_iter().for_each(|event| self.tell(event));
     }
 
     /// The next attempt that can start. The caller must end it with [`InlineCluster::end`].
@@ -132,19 +137,15 @@ impl InlineCluster {
             let Some(function) = sent.or_else(|| self.registered.get(&hash)).cloned() else {
                 continue;
             };
-            let payload = match assignment.spec.blob {
-                Some(blob) => self.blobs.get(&blob.id).cloned().unwrap_or_default(),
-                None => assignment.spec.payload.clone(),
-            };
+            let mut spec = (*assignment.spec).clone();
+            for (blob, content) in spec.blobs_mut() {
+                *content = self.blobs.get(&blob.id).cloned().unwrap_or_default();
+            }
+            let assignment = Assignment { spec: Arc::new(spec), ..assignment };
             self.running.push(task);
             self.say_status(Vec::new());
-            return Some(Attempt { assignment, function, payload });
+            return Some(Attempt { assignment, function });
         }
-    }
-
-    /// True if a task still refers to the blob.
-    pub fn needs(&self, blob: BlobId) -> bool {
-        self.state.blobs().needs(blob)
     }
 
     /// True if the attempt is still live.

@@ -13,6 +13,7 @@
 mod audit;
 pub mod bugs;
 pub mod chronicle;
+mod client_values;
 pub mod clients;
 pub mod diary;
 pub mod disk;
@@ -34,6 +35,8 @@ mod tampering;
 mod timetable;
 pub mod total_queue;
 pub mod unsynced;
+pub mod value_audit;
+mod value_transport;
 pub mod work;
 mod worker_transport;
 pub mod workload;
@@ -60,6 +63,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use total_queue::Verdict;
+use value_audit::ValueFigures;
 use work::Work;
 use workload::Ledger;
 use world::{Row, Ways, World};
@@ -178,6 +182,7 @@ pub struct Run {
     pub recorded: Vec<Message>,
     /// How long voters waited in those times.
     pub waits: Vec<Wait>,
+    pub values: ValueFigures,
 }
 
 impl Spec {
@@ -301,9 +306,10 @@ async fn imagine(spec: Spec) -> Result<Run> {
         healed = ending::serve_again(&world, &ledger, config.election.suspicion_max).await;
         if spec.work.is_some() && healed.is_some() {
             drained = ending::drain(&world, &crowd).await;
+            value_audit::settle(&world).await;
         }
     }
-    let run = Run { healed, drained, ..Run::default() };
+    let run = Run { healed, drained, values: world.count_values(|all| *all), ..Run::default() };
     Ok(close(&world, &ledger, run).await)
 }
 

@@ -16,6 +16,7 @@ use crate::core::ids::{LogIndex, NodeId, SessionId};
 use crate::core::record::{Record, RecordKind};
 use crate::core::tasks::command::{AssignCause, Member};
 use crate::error::{Error, Result};
+use crate::node::blobs::local::Medium;
 use crate::node::raft::runtime::random_u64;
 use crate::node::raft::types::EncodedBatch;
 use crate::node::raft::{Consensus, ConsensusOptions, Stores};
@@ -36,7 +37,7 @@ const WORKERS: u64 = 1_000_000_000;
 
 /// Where a node keeps its persistent data.
 enum Home {
-    Memory(Stores),
+    Memory(Stores, Medium),
     Disk(ImaginedDisk),
 }
 
@@ -88,17 +89,17 @@ impl Nodes {
     fn new_home(&self) -> Home {
         match self.storage {
             true => Home::Disk(ImaginedDisk::new(self.world.bug == Some(Bug::SyncForgets))),
-            false => Home::Memory(Stores::default()),
+            false => Home::Memory(Stores::default(), Medium::default()),
         }
     }
 
     async fn start(&self, name: &Arc<str>, id: NodeId, home: Home) -> Result<()> {
         let world = self.world.clone();
-        let (stores, disk) = match home {
-            Home::Memory(stores) => (stores, None),
+        let (stores, medium, disk) = match home {
+            Home::Memory(stores, medium) => (stores, medium, None),
             Home::Disk(disk) => {
                 let (storage, stores) = Storage::open(Arc::new(disk.clone()))?;
-                (stores, Some((disk, storage)))
+                (stores, Medium::Disk(storage.clone()), Some((disk, storage)))
             }
         };
         let life = Arc::new(Life::default());
@@ -122,18 +123,33 @@ impl Nodes {
         })
         .await?;
         let number = self.next_life();
-        let founding = Arc::default();
-        let post = Post { id, life: life.clone(), consensus, clock, founding, stores, disk };
+        let (founding, started) = (Arc::default(), world.elapsed());
+        let post = Post {
+            id,
+            life: life.clone(),
+            consensus,
+            clock,
+            founding,
+            stores,
+            disk,
+            medium,
+            started,
+        };
         tokio::spawn(self.clone().end_with_disk(name.clone(), post.clone()));
         world.take_post(name, post.clone());
         world.note(Fact::Started { node: id });
         world.record(id, name, Record::new(RecordKind::NodeStarted));
         let place = self.work.as_ref().map(|work| {
             let (name, clock) = (name.clone(), post.clock.clone());
-            let consensus = Some(post.consensus.clone());
-            let tenant = Tenant { id, name, incarnation: number, life, clock, consensus };
+            let (consensus, medium) = (Some(post.consensus.clone()), post.medium.clone());
+            let tenant = Tenant { id, name, incarnation: number, life, clock, consensus, medium };
             Place::open(&world, &self.config, work, tenant)
         });
+        let Ok(place) = place.transpose() else {
+            // The disk has failed already, as it would for a real node at this point.
+            self.kill(name).await;
+            return Ok(());
+        };
         tokio::spawn(watch_applied(world, name.clone(), post.clone(), place, number, changes));
         self.measure(name, post);
         Ok(())
@@ -145,9 +161,11 @@ impl Nodes {
         let incarnation = self.next_life();
         let (id, clock) = (NodeId(WORKERS + incarnation), self.world.clock.twin());
         let (life, name) = (Arc::default(), name.clone());
-        let tenant = Tenant { id, name: name.clone(), incarnation, life, clock, consensus: None };
-        Place::open(&self.world, &self.config, work, tenant);
-        self.world.record(id, &name, Record::new(RecordKind::NodeStarted));
+        let (consensus, medium) = Default::default();
+        let tenant = Tenant { id, name: name.clone(), incarnation, life, clock, consensus, medium };
+        if Place::open(&self.world, &self.config, work, tenant).is_ok() {
+            self.world.record(id, &name, Record::new(RecordKind::NodeStarted));
+        }
     }
 
     fn next_life(&self) -> u64 {
@@ -233,9 +251,11 @@ impl Nodes {
             return Ok(true);
         };
         let kept = match (super::bugs::surviving(self.world.bug, &post), &post.disk) {
-            (Some((id, stores)), _) => Some((id, Home::Memory(stores))),
+            (Some((id, stores)), _) => Some((id, Home::Memory(stores, Medium::default()))),
             (None, Some((disk, _))) => Some((post.id, Home::Disk(disk.reopened(Down::Process)))),
-            (None, None) => self.disk.then(|| (post.id, Home::Memory(post.stores.clone()))),
+            (None, None) => {
+                self.disk.then(|| (post.id, Home::Memory(post.stores.clone(), post.medium.clone())))
+            }
         };
         let newcomer = || (NodeId(NEWCOMERS + self.next_life()), self.new_home());
         let (mut id, home) = kept.unwrap_or_else(newcomer);
@@ -386,7 +406,7 @@ async fn watch_applied(
         let entry = post.stores.log.entry(index);
         if let Some(place) = &place {
             if let Some(entry) = &entry {
-                world.read(entry, &changes);
+                world.read(&post, entry, &changes);
             }
             note_changes(&world, &name, post.id, index, &changes);
             place.tell(Input::Core(Event::Applied { index, changes }));

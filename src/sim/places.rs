@@ -11,6 +11,10 @@ use crate::core::ids::NodeId;
 use crate::core::load::Load;
 use crate::core::record::RecordKind;
 use crate::core::tasks::command::Member;
+use crate::error::Result;
+use crate::node::blobs::executor::BlobExecutor;
+use crate::node::blobs::local::{LocalCopies, Medium};
+use crate::node::blobs::{Values, ValuesOptions};
 use crate::node::clock::Clock;
 use crate::node::observe::history::History;
 use crate::node::raft::{Consensus, Replica};
@@ -33,6 +37,8 @@ const SLOW_ROUND: Duration = Duration::from_millis(500);
 const CONTENT: Duration = Duration::from_secs(1);
 /// The idle CPU that a simulated node measures.
 const IDLE: f64 = 0.9;
+/// A node caches this fraction of the store.
+const CACHE_SHARE: u64 = 8;
 
 /// The task half of a node, for one life of the node.
 #[derive(Clone)]
@@ -43,6 +49,7 @@ pub struct Place {
     pub config: Arc<Config>,
     /// Only on voters.
     pub consensus: Option<Arc<Consensus>>,
+    pub values: Arc<Values>,
     inputs: UnboundedSender<Input>,
     leads: Arc<AtomicBool>,
     connected: Arc<AtomicBool>,
@@ -57,12 +64,18 @@ pub struct Tenant {
     pub clock: Clock,
     /// Only on voters.
     pub consensus: Option<Arc<Consensus>>,
+    pub medium: Medium,
 }
 
 impl Place {
     /// Starts the task loop of a node.
-    pub fn open(world: &Arc<World>, config: &Arc<Config>, work: &Work, tenant: Tenant) -> Place {
-        let Tenant { id, name, incarnation, life, clock, consensus } = tenant;
+    pub fn open(
+        world: &Arc<World>,
+        config: &Arc<Config>,
+        work: &Work,
+        tenant: Tenant,
+    ) -> Result<Place> {
+        let Tenant { id, name, incarnation, life, clock, consensus, medium } = tenant;
         let (inputs, heard) = unbounded_channel();
         let member = Member {
             id,
@@ -74,7 +87,20 @@ impl Place {
             level: config.limits.feature_level,
             ..Member::default()
         };
+        let state = consensus.as_ref().map_or_else(Replica::default, |c| c.state());
+        let wire = Arc::new(Wire::new(world.clone(), id, life.clone()));
+        let values = Values::start(ValuesOptions {
+            me: id,
+            config: config.clone(),
+            clock: clock.clone(),
+            consensus: consensus.clone(),
+            inputs: inputs.clone(),
+            transport: wire.clone(),
+            local: LocalCopies::open(&name, clock.clone(), state.clone(), medium)?,
+            cache_bytes: config.limits.blobs_bytes / CACHE_SHARE,
+        });
         let place = Place {
+            values: values.clone(),
             member: member.clone(),
             life: life.clone(),
             clock: clock.clone(),
@@ -85,13 +111,9 @@ impl Place {
             connected: Arc::default(),
         };
         let history = history_of(id, &name, &clock);
-        let executor = Runners::new(
-            world.clone(),
-            (id, name.clone()),
-            life.clone(),
-            work.clone(),
-            inputs.clone(),
-        );
+        let (ends, ended) = unbounded_channel();
+        let runners =
+            Runners::new(world.clone(), (id, name.clone()), life.clone(), work.clone(), ends);
         let commit = consensus.clone().map(|consensus| {
             let committer = Arc::new(Committer::start(consensus.clone()));
             tampering::between(world, committer, consensus)
@@ -101,10 +123,11 @@ impl Place {
             config: config.clone(),
             clock,
             history: history.clone(),
-            state: consensus.as_ref().map_or_else(Replica::default, |c| c.state()),
+            state,
             commit,
-            executor: Arc::new(executor),
-            lines: Arc::new(Wire::new(world.clone(), id, life.clone())),
+            executor: BlobExecutor::start(values.clone(), Arc::new(runners), ended),
+            values,
+            lines: wire,
             functions: super::work::registered(),
             seed: id.0,
         };
@@ -117,7 +140,12 @@ impl Place {
         }
         tokio::spawn(place.clone().stay_joined(world.clone()));
         world.take_place(&name, place.clone());
-        place
+        Ok(place)
+    }
+
+    /// True if this voter has the large values that it needs to be ready.
+    pub fn has_caught_up(&self) -> bool {
+        self.values.local.with(|copies, _| copies.has_caught_up())
     }
 
     /// Sends an input to the task loop. Ignored if the loop has ended.

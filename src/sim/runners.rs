@@ -1,14 +1,14 @@
 //! Simulated runners: an attempt takes virtual time, then returns, raises an exception or crashes. It ends with its
 //! node.
 
-use super::invariants::{Fact, TaskFact};
+use super::invariants::{Fact, TaskFact, ValueFact};
 use super::total_queue::Kind;
-use super::work::Work;
+use super::work::{Work, is_intact};
 use super::world::{Life, World};
-use crate::core::boundary::{Assignment, Ended, Event};
+use crate::core::boundary::{Assignment, Ended};
 use crate::core::ids::{NodeId, TaskId, Token};
 use crate::core::tasks::command::{Function, Report};
-use crate::node::task_loop::{Input, TaskExecutor};
+use crate::node::task_loop::TaskExecutor;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -24,20 +24,20 @@ pub struct Runners {
     name: Arc<str>,
     life: Arc<Life>,
     work: Work,
-    inputs: UnboundedSender<Input>,
+    ends: UnboundedSender<Ended>,
     busy: Arc<Mutex<Busy>>,
 }
 
 impl Runners {
-    /// `inputs` receives the reports.
+    /// `ends` receives the reports.
     pub fn new(
         world: Arc<World>,
         (node, name): (NodeId, Arc<str>),
         life: Arc<Life>,
         work: Work,
-        inputs: UnboundedSender<Input>,
+        ends: UnboundedSender<Ended>,
     ) -> Self {
-        Runners { world, node, name, life, work, inputs, busy: Arc::default() }
+        Runners { world, node, name, life, work, ends, busy: Arc::default() }
     }
 
     // A map of plain values is consistent even after a panic.
@@ -50,12 +50,18 @@ impl Runners {
     fn begin(&self, assignment: Assignment) {
         let (task, token) = (assignment.spec.id, assignment.token);
         let (takes, mut report) = self.work.fate(task, token);
+        for (blob, content) in assignment.spec.contents() {
+            self.world.note(Fact::Value(ValueFact::Received {
+                task,
+                is_intact: is_intact(blob, content),
+            }));
+        }
         let killed = Arc::new(Notify::new());
         self.busy().insert((task, token), killed.clone());
         let (world, node, name) = (self.world.clone(), self.node, self.name.clone());
         world.note(Fact::Task(TaskFact::Began { node, task, token }));
         world.tell(Kind::Started, task, &name, Some(token));
-        let (life, inputs, busy) = (self.life.clone(), self.inputs.clone(), self.busy.clone());
+        let (life, ends, busy) = (self.life.clone(), self.ends.clone(), self.busy.clone());
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -72,8 +78,7 @@ impl Runners {
             world.note(Fact::Task(TaskFact::Ended { task, token, done }));
             world.tell(Kind::Ended, task, &name, Some(token));
             let output = bytes::Bytes::new();
-            let ended = Event::AttemptEnded(Ended { task, token, report, output, took: takes });
-            let _ = inputs.send(Input::Core(ended));
+            let _ = ends.send(Ended { task, token, report, output, took: takes });
         });
     }
 }

@@ -5,6 +5,7 @@ use super::world::World;
 use crate::core::boundary::{Assignment, Event};
 use crate::core::ids::{TaskId, Term, Token};
 use crate::core::tasks::command::{AssignCause, Batch, Command, Rules, TaskSpec};
+use crate::core::values::ValueCommand;
 use crate::node::raft::Consensus;
 use crate::node::task_loop::Input;
 use crate::node::task_loop::proposals::Commit;
@@ -27,7 +28,9 @@ pub(super) fn between(
             | B::RunTwice
             | B::MissedRunForgotten
             | B::InputsIgnored
-            | B::FailedInputIgnored),
+            | B::FailedInputIgnored
+            | B::CopyLeaked
+            | B::StoreUnbounded),
         ) => Arc::new(Tampering { bug, world: world.clone(), commit, consensus }),
         _ => commit,
     }
@@ -83,6 +86,12 @@ impl Tampering {
             }
             (Bug::OutcomeForgotten, Command::Adopt(rules)) => {
                 Command::Adopt(Rules { outcomes: 0, outcome_ttl_ms: 0, ..rules })
+            }
+            (Bug::CopyLeaked, Command::Value(ValueCommand::Sweep { .. })) => {
+                Command::Value(ValueCommand::Sweep { floor: 0 })
+            }
+            (Bug::StoreUnbounded, Command::Adopt(rules)) => {
+                Command::Adopt(Rules { blobs_bytes: rules.blobs_bytes * 1_000, ..rules })
             }
             (_, command) => command,
         })

@@ -4,6 +4,7 @@
 use super::loads::{exponential, unit};
 use crate::config::Limits;
 use crate::core::chance::Chance;
+use crate::core::ids::BlobRef;
 use crate::core::ids::{FunctionHash, SessionId, TaskId, Token};
 use crate::core::task::Input;
 use crate::core::tasks::command::{
@@ -11,6 +12,7 @@ use crate::core::tasks::command::{
 };
 use crate::core::tasks::inputs::BECAUSE;
 use crate::error::{Error, Result};
+use crate::node::blobs::naming::{Naming, name};
 use crate::node::registry::OwnFunctions;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -22,6 +24,9 @@ pub const MAX_CLIENTS: usize = 64;
 pub const MAX_WORKERS: usize = 10_000;
 /// Bytes of a simulated task's arguments.
 const MAX_ARGUMENTS: usize = 64;
+/// Large values have 1 to [`SIZES`] times this many bytes. So few sizes make equal arguments common.
+pub const LARGE: u64 = 128;
+const SIZES: usize = 40;
 /// One in this many tasks is idempotent.
 const IDEMPOTENT: usize = 4;
 
@@ -49,6 +54,8 @@ pub struct Work {
     pub waits: f64,
     /// Mean duration of a client's connection, exponentially distributed.
     pub connection: Duration,
+    /// Share of arguments and of results that are large values. `limits.payload_bytes` must be below [`LARGE`].
+    pub large: f64,
 }
 
 impl Default for Work {
@@ -65,6 +72,7 @@ impl Default for Work {
             conflict: 0.3,
             waits: 0.2,
             connection: Duration::from_secs(20),
+            large: 0.0,
         }
     }
 }
@@ -88,7 +96,15 @@ impl Work {
         if self.mean.is_zero() || self.connection.is_zero() {
             return bound("task_s", "tasks and connections must last a while".to_owned());
         }
-        let ratios = [self.raise, self.crash, self.cancel, self.again, self.conflict, self.waits];
+        let ratios = [
+            self.raise,
+            self.crash,
+            self.cancel,
+            self.again,
+            self.conflict,
+            self.waits,
+            self.large,
+        ];
         if ratios.iter().any(|ratio| !(0.0..=1.0).contains(ratio)) {
             return bound("tasks", format!("{ratios:?}: shares lie in [0, 1]"));
         }
@@ -111,11 +127,22 @@ impl Work {
             })
         } else if draw < self.raise + self.crash {
             Report::Crashed(format!("imagined, attempt {}", token.0))
+        } else if let Some(size) = self.large_size(&mut chance) {
+            let body: Bytes = task.to_bytes().into_iter().cycle().take(size as usize).collect();
+            let mut naming = Naming::by_checksum(token.0.to_be_bytes());
+            naming.add(&body);
+            Report::Value(Payload { codec: Codec::Json, body, blob: Some(naming.name()) })
         } else {
             let body = Bytes::from(token.0.to_string());
             Report::Value(Payload::inline(Codec::Json, body))
         };
         (takes, report)
+    }
+
+    /// The size of the next value, if it is to be a large one.
+    pub fn large_size(&self, chance: &mut Chance) -> Option<u64> {
+        let is_large = self.large > 0.0 && unit(chance) < self.large;
+        is_large.then(|| LARGE * (1 + chance.below(SIZES) as u64))
     }
 }
 
@@ -152,15 +179,35 @@ pub fn task(
     })
 }
 
+/// The content of every large argument of this size.
+pub fn argument(size: u64) -> Bytes {
+    size.to_le_bytes().into_iter().cycle().take(size as usize).collect()
+}
+
+/// The task with large arguments in place of its own.
+pub fn enlarged(spec: &TaskSpec, size: u64) -> Arc<TaskSpec> {
+    Arc::new(TaskSpec { payload: Bytes::new(), blob: Some(name(&argument(size))), ..spec.clone() })
+}
+
+pub fn is_intact(blob: BlobRef, content: &[u8]) -> bool {
+    let mut naming = Naming::like(blob.id);
+    naming.add(content);
+    naming.name() == blob
+}
+
 /// A hash of the arguments, which identifies the content of a submission.
 pub fn content(spec: &TaskSpec) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(&spec.payload)
+    xxhash_rust::xxh3::xxh3_64(spec.blob.as_ref().map_or(&spec.payload[..], |blob| &blob.id.0))
 }
 
 /// An outcome in one word. Two outcomes are equal if their words are. For a value or an exception, the word contains
 /// the token of the attempt.
 pub fn word(outcome: &Outcome) -> String {
     match outcome {
+        Outcome::Value(Payload { blob: Some(blob), .. }) => {
+            let token = blob.id.0[8..].first_chunk().copied().map_or(0, u64::from_be_bytes);
+            format!("value:{token}")
+        }
         Outcome::Value(value) => format!("value:{}", String::from_utf8_lossy(&value.body)),
         Outcome::Failure(failure) if failure.traceback.starts_with(BECAUSE) => {
             format!("input failed:{}", failure.message)

@@ -9,10 +9,12 @@ use super::messages::Recorder;
 use super::network::{KEEP_ALIVE, RETRANSMISSION};
 use super::places::Place;
 use super::total_queue::Kind;
+use super::value_audit::ValueFigures;
 use crate::core::boundary::Change;
 use crate::core::ids::{NodeId, TaskId, Term, Token};
 use crate::core::record::{Record, RecordKind};
 use crate::core::tasks::command::Batch;
+use crate::node::blobs::local::Medium;
 use crate::node::clock::{Clock, START};
 use crate::node::faults::FaultTable;
 use crate::node::membership::founding::FoundingState;
@@ -124,6 +126,10 @@ pub struct Post {
     pub stores: Stores,
     /// The simulated disk and the storage on it; `None`: memory that never fails.
     pub disk: Option<(ImaginedDisk, Arc<Storage>)>,
+    /// Its copies of large values, which survive the node like its log.
+    pub medium: Medium,
+    /// Virtual time of its start.
+    pub started: Duration,
 }
 
 /// One row of the history.
@@ -143,6 +149,7 @@ struct Seen {
     trace: u64,
     messages: u64,
     task_bytes: u64,
+    values: ValueFigures,
 }
 
 /// What all nodes of a simulation share. Real nodes share nothing.
@@ -370,6 +377,11 @@ impl World {
         lock(&self.seen).task_bytes
     }
 
+    /// Gives access to the counts about large values.
+    pub(super) fn count_values<T>(&self, count: impl FnOnce(&mut ValueFigures) -> T) -> T {
+        count(&mut lock(&self.seen).values)
+    }
+
     /// Passes a fact to the invariants.
     pub fn note(&self, fact: Fact) {
         let at = self.elapsed();
@@ -393,11 +405,12 @@ impl World {
     }
 
     /// Passes an entry of the log to the invariants, if no node has applied it before.
-    pub(super) fn read(&self, entry: &Entry, changes: &[Change]) {
+    pub(super) fn read(&self, post: &Post, entry: &Entry, changes: &[Change]) {
         let index = entry.log_id.index();
         if self.read.fetch_max(index, SeqCst) >= index {
             return;
         }
+        super::value_audit::count_copies(self, post, changes);
         let batch = match &entry.payload {
             EntryPayload::Normal(encoded) => encoded.decode().unwrap_or_default(),
             EntryPayload::Blank | EntryPayload::Membership(_) => Batch::default(),

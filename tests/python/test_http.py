@@ -50,6 +50,12 @@ NAMES = (
     "commit_seconds",
     "payload_bytes",
     "log_dropped_total",
+    "values_missing",
+    "values_stored",
+    "values_lost",
+    "values_stored_bytes",
+    "values_limit_bytes",
+    "results_waiting",
 )
 CANARY = "canary-6f1d"
 

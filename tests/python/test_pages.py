@@ -27,6 +27,7 @@ NEEDED = {
     "steps.md": (),
     "streams.md": (),
     "tasks.md": (),
+    "values.md": (),
     "tracing.md": ("opentelemetry", "opentelemetry.sdk"),
     "integrations/joblib.md": ("joblib", "sklearn"),
     "integrations/dask.md": ("dask", "numpy"),

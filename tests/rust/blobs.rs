@@ -29,7 +29,7 @@ async fn an_offered_blob_reaches_a_majority_and_is_found() {
     let cluster = Cluster::start(3).await;
     let (mut connection, blob) = (connect(&cluster), name(b"for a majority"));
     assert_eq!(connection.share(offer(blob, String::new())).await.unwrap().holders, 0);
-    let region = Region::make(blob, b"for a majority").unwrap();
+    let region = Region::make(blob, [&b"for a majority"[..]]).unwrap();
     assert_eq!(connection.share(find(blob)).await.unwrap().place, "", "the node does not hold it");
     assert_eq!(connection.share(offer(blob, region.place())).await.unwrap().holders, 2);
     // Other tests of this process make regions too, but `region` keeps this one open.
@@ -40,7 +40,7 @@ async fn an_offered_blob_reaches_a_majority_and_is_found() {
 async fn after_a_refused_or_abandoned_request_the_next_gets_its_own_response() {
     let cluster = Cluster::start(1).await;
     let mut connection = connect(&cluster);
-    let region = Region::make(name(b"abandoned"), b"abandoned").unwrap();
+    let region = Region::make(name(b"abandoned"), [&b"abandoned"[..]]).unwrap();
     let taken = || offer(region.blob(), region.place());
     let too_large = BlobRef { size: u64::MAX, ..region.blob() };
     assert_eq!(connection.share(offer(too_large, String::new())).await, None);

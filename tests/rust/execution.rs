@@ -6,7 +6,7 @@ use hustings::core::ids::{SessionId, TaskId, Token};
 use hustings::core::task::Codec;
 use hustings::core::tasks::command::{Function, FunctionSource, Report, TaskSpec};
 use hustings::node::blobs::name;
-use hustings::node::blobs::region::Region;
+use hustings::node::blobs::region::{LEAST, Region};
 use hustings::node::runners::batch::RunnerEnd;
 use hustings::node::runners::frame::{self, Frame, PROTOCOL, RunResult};
 use hustings::node::runners::seat::Threads;
@@ -156,9 +156,6 @@ fn child() {
         socket.write_all(&out).expect("the node listens");
     };
     send(Frame::Ready { protocol: if mode == "stranger" { PROTOCOL + 1 } else { PROTOCOL } });
-    if mode == "near" {
-        send(Frame::CanMap);
-    }
     let mut batch = RunnerEnd::new([&io::stdout(), &io::stderr()]).expect("shared memory");
     send(batch.announcement());
     let (mut loads, mut next) = (0, None);
@@ -174,9 +171,16 @@ fn child() {
         let attempt = proto::Assignment::decode(run.assignment).expect("an attempt");
         let task = attempt.task.expect("a task");
         let mut answer = std::str::from_utf8(run.payload).expect("text").to_owned();
-        if !run.place.is_empty() {
+        if task.blob.is_some() {
             assert_eq!(answer, "");
-            answer = format!("mapped: {}", std::fs::read_to_string(run.place).expect("memory"));
+            send(Frame::Want { seq, index: 0, in_pieces: mode != "near" });
+            let body = frames.read_body().expect("an answer").expect("an answer");
+            let (way, content) = match frame::decode(body).expect("a frame") {
+                Frame::Place { place } => ("mapped", std::fs::read(place).expect("memory")),
+                Frame::Piece { body } => ("sent", body.to_vec()),
+                other => panic!("{other:?}"),
+            };
+            answer = format!("{way}: {}", name(&content).id);
         }
         match answer.as_str() {
             "exit 7" => std::process::exit(7),
@@ -197,8 +201,8 @@ fn child() {
             "loads" => answer = loads.to_string(),
             "trace" => answer = task.traceparent,
             "place" | "misplace" => {
-                let content = b"from memory";
-                let region = Region::make(name(content), content).expect("shared memory");
+                let content = if answer == "place" { &b"from memory"[..] } else { b"sent" };
+                let region = Region::make(name(content), [content]).expect("shared memory");
                 let place = if answer == "place" { region.place() } else { "/proc/1/fd/0".into() };
                 let (codec, blob) = (Codec::Json, region.blob());
                 send(Frame::Placed { seq, codec, blob, place: &place });
@@ -207,7 +211,8 @@ fn child() {
                     continue;
                 }
                 assert_eq!(frame::decode(body), Ok(Frame::Fetched { seq, is_whole: false }));
-                answer = "sent".to_owned();
+                send(Frame::Piece { body: content });
+                continue;
             }
             "huge" => answer = "x".repeat(LIMIT + frame::SLACK + 1),
             "grandchild" => {
@@ -253,15 +258,13 @@ async fn a_result_is_read_from_shared_memory_or_sent_if_that_fails() {
 
 #[tokio::test]
 async fn large_arguments_are_mapped_by_runners_that_can_and_sent_to_others() {
-    let region = Region::make(name(b"arguments"), b"arguments").expect("shared memory");
-    for (mode, expected) in [("near", "mapped: arguments"), ("", "arguments")] {
+    let content = vec![7; LEAST + 1];
+    let region = Region::make(name(&content), [&*content]).expect("shared memory");
+    for (mode, way) in [("near", "mapped"), ("", "sent")] {
         let mut bench = Bench::new(1, mode);
-        // The runner answers after it has sent `CanMap`.
-        bench.run(0, "first");
-        assert_eq!(bench.next().await.0, 0);
         let (payload, blob) = (region.content(), Some(region.blob()));
         bench.run_as(1, |spec| TaskSpec { payload, blob, ..spec });
-        assert_eq!(bench.next().await, (1, expected.into()));
+        assert_eq!(bench.next().await, (1, format!("{way}: {}", region.blob().id)));
     }
 }
 

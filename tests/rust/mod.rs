@@ -15,6 +15,7 @@ mod scenarios;
 mod security;
 mod simulated_faults;
 mod simulated_tasks;
+mod simulated_values;
 mod simulation;
 #[cfg(feature = "otel")]
 mod spans;

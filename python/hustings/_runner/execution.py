@@ -27,18 +27,15 @@ from types import (
     GeneratorType,
     TracebackType,
 )
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from .. import _core, exceptions, tracing
+from .. import _core, _mapped_pickle, exceptions, tracing
 from .._portable import PortableFunction, load
 from .._unpickling import check_version
 from ..errors import Retry, StreamUnreadError, TaskTimeoutError
 from ..names import class_names, find, unwrap
 from . import alarm, coroutine, messages, process
 from .limits import payload_limit, pickle_allowed, require_pickle, too_large
-
-if TYPE_CHECKING:
-    from mmap import mmap
 
 MAX_MESSAGE_BYTES = 4 << 10
 """Most bytes of an exception's text that travel."""
@@ -52,7 +49,12 @@ GENERATOR_FLAGS = 0x20 | 0x200
 NO_RETRY = -1
 """Told instead of the time until the next attempt."""
 
-Answer = tuple[bool, str, bytes, str, str, str, tuple[str, ...], "int | None"]
+REUSED_BYTES = 8 << 20
+"""Freed blocks of up to this size are used again by later tasks."""
+
+Body = bytes | list[bytes | memoryview]
+"""An encoded result, whole or in pieces."""
+Answer = tuple[bool, str, Body, str, str, str, tuple[str, ...], "int | None"]
 
 info: dict[str, Any] | None = None
 """The attempt that runs in this process: ``task_id``, ``attempt``, ``fencing_token``, ``key``,
@@ -136,7 +138,7 @@ def _import_reference(name: str, reference: str) -> Any:
 def call(
     fn: Callable[..., Any],
     codec: str,
-    payload: bytes,
+    payload: Any,
     attempt: dict[str, Any],
     outlet: Any = None,
 ) -> Answer:
@@ -151,12 +153,9 @@ def call(
         try:
             if isinstance(fn, PortableFunction):
                 fn = fn.enter()
-            encoded: bytes | mmap = payload
-            if mapped := attempt.get("mapped"):
-                from .memory import map_arguments
-
-                encoded = map_arguments(*mapped)
-            args, kwargs = decode_arguments(codec, encoded, attempt.get("shared"))
+            if type(payload) is not bytes:
+                _reuse_large_blocks()
+            args, kwargs = decode_arguments(codec, payload, attempt.get("shared"))
             if inputs := attempt.get("inputs"):
                 args, kwargs = put_inputs(args, kwargs, inputs)
             info, started_at = attempt, time.time()
@@ -181,6 +180,13 @@ def call(
         return describe_failure(exc, codec)
 
 
+@functools.cache
+def _reuse_large_blocks() -> None:
+    """glibc keeps twice as much free memory as the largest block that was freed; see mallopt(3).
+    Arguments and result together are more, so each task would pay for fresh pages."""
+    bytes(REUSED_BYTES)
+
+
 def answer_of(codec: str, value: Any) -> Answer:
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
@@ -190,7 +196,8 @@ def answer_of(codec: str, value: Any) -> Answer:
                 f"the function returned a generator, {value.__qualname__}, which is no result: "
                 "return a list, or make the function yield and submit it by stream()"
             )
-        return True, codec, encode_result(codec, value), "", "", "", (), None
+        body = _pickle_outcome(value) if codec == "pickle" else encode_result(codec, value)
+        return True, codec, body, "", "", "", (), None
     except TaskTimeoutError:
         raise
     except Exception as exc:
@@ -235,17 +242,12 @@ def _flush() -> None:
 
 
 def decode_arguments(
-    codec: str, payload: bytes | mmap, shared: list[tuple[str, int]] | None = None
+    codec: str, payload: Any, shared: list[Any] | None = None
 ) -> tuple[list[Any] | tuple[Any, ...], dict[str, Any]]:
     """The positional and keyword arguments in ``payload``, whose large buffers are ``shared``."""
     if codec == "pickle":
         require_pickle("arguments")
-        buffers = None
-        if shared:
-            from .memory import map_parts
-
-            buffers = map_parts(shared)
-        args, kwargs = load(payload, buffers)
+        args, kwargs = load(payload, shared)
         return args, kwargs
     if codec == "safe":
         args, kwargs = _core.safe_loads(payload)
@@ -266,7 +268,7 @@ def decode_arguments(
 def put_inputs(
     args: list[Any] | tuple[Any, ...],
     kwargs: dict[str, Any],
-    inputs: list[tuple[int, str, str, bytes]],
+    inputs: list[tuple[int, str, str, Any]],
 ) -> tuple[list[Any], dict[str, Any]]:
     """The arguments with the values of tasks that this one waited for: each with its position,
     counted from 1, or 0 and its name; its codec and its body."""
@@ -280,12 +282,12 @@ def put_inputs(
     return args, kwargs
 
 
-def decode_value(codec: str, body: bytes) -> Any:
+def decode_value(codec: str, body: Any) -> Any:
     """A value that a task returned."""
     if codec == "pickle":
         require_pickle("an argument")
-        return load(body)
-    return _core.safe_loads(body) if codec == "safe" else _DECODER.decode(body.decode())
+        return load(*_mapped_pickle.split(body))
+    return _core.safe_loads(body) if codec == "safe" else _DECODER.decode(str(body, "utf-8"))
 
 
 def _refuse_constant(name: str) -> Any:
@@ -313,10 +315,22 @@ def encode_result(codec: str, value: Any, what: str = "result") -> bytes:
     return body
 
 
-def _pickle(value: Any) -> bytes:
+def _pickle_outcome(value: Any) -> Body:
+    """Like ``encode_result``, but large buffers are not copied."""
+    require_pickle("result")
+    buffers = _mapped_pickle.LargeBuffers()
+    body = _pickle(value, buffers)
+    pieces = _mapped_pickle.join(body, buffers) if buffers else None
+    size = sum(map(len, pieces)) if pieces else len(body)
+    if size > payload_limit():
+        raise too_large(f"{size} bytes", payload_limit())
+    return pieces or body
+
+
+def _pickle(value: Any, buffers: _mapped_pickle.LargeBuffers | None = None) -> bytes:
     """Protocol 5; what other processes cannot import travels by value."""
     try:
-        body = pickle.dumps(value, 5)
+        body = pickle.dumps(value, 5, buffer_callback=buffers)
     except Exception:  # PicklingError, AttributeError, TypeError: "not by reference"
         pass
     else:
@@ -324,7 +338,9 @@ def _pickle(value: Any) -> bytes:
             return body
     from ..pickling import dumps_result
 
-    return dumps_result(value)
+    if buffers:
+        buffers.clear()
+    return dumps_result(value, buffers)
 
 
 _PLAIN = (type(None), bool, int, str)

@@ -378,6 +378,8 @@ def print_status(cluster: Cluster, as_json: bool) -> int:
     print(_wrap("tasks", ", ".join(counts) or "none yet"))
     if leader is not None and status["feature_level"] > 1 and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
+    if (store := status["store"]) and store["values"]:
+        print(_wrap("values", _values(store, now)))
     print("\n" + "\n".join(_member_lines(now)))
     if status["limits"]:
         print("\n" + "\n".join(_limit_lines(status)))
@@ -400,6 +402,16 @@ def _runs(schedules: list[Schedule]) -> str:
         words.append(f"next {name} at {at:%Y-%m-%d %H:%M:%S} UTC")
     words.append(f"{sum(s.runs for s in schedules)} created")
     words.append(f"{sum(s.skipped for s in schedules)} left out")
+    return ", ".join(words)
+
+
+def _values(store: Mapping[str, int], now: Snapshot) -> str:
+    """How full the store of large values is, and which copies are missing."""
+    sizes = f"{store['bytes'] / 2**20:,.1f} of {store['limit'] / 2**20:,.1f} MiB"
+    words = [f"{store['values']} stored", sizes]
+    words += [f"{m.missing_copies} missing on {m.name}" for m in now.members if m.missing_copies]
+    if store["lost"]:
+        words.append(f"{store['lost']} lost")
     return ", ".join(words)
 
 

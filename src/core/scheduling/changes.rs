@@ -9,6 +9,7 @@ use crate::core::scheduling::workers::WorkerState;
 use crate::core::tasks::command::{AssignCause, Command, Member, ReleaseCause, TaskSpec};
 use crate::core::tasks::live::{Holder, Live, spec_bytes};
 use crate::core::tasks::state::ClusterState;
+use crate::core::values::ValueChange;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +72,8 @@ impl Leader {
                 self.requeue_proposed(state, task, to);
                 self.release_abandoned(state, task, out);
             }
+            Change::Value(ValueChange::Stored { stamp, .. }) => self.end_upload(stamp),
+            Change::Value(ValueChange::Listing(_) | ValueChange::Replaced) => {}
             Change::PlaceFreed { key } => self.limited.touch(&key),
             Change::LimitChanged { before, after, changes } => {
                 self.limited.touch(&after.key);

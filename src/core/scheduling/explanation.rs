@@ -11,6 +11,7 @@ use crate::core::tasks::live::{Holder, Live};
 use crate::core::tasks::retention::Done;
 use crate::core::tasks::state::ClusterState;
 use crate::core::tasks::story::{StepKind, Story};
+use crate::core::values::table::Use;
 
 /// Queued tasks that are counted to find the position of a task.
 const MAX_COUNTED: usize = 10_000;
@@ -23,7 +24,7 @@ const MAX_FAILURES: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Explanation {
     /// One of `finished`, `running`, `assigned`, `proposed`, `delayed`, `blocked`, `limited`, `infeasible`,
-    /// `out_of_reach`, `no_node`, `full`, `queued` and `unknown`.
+    /// `out_of_reach`, `no_node`, `full`, `store_full`, `queued` and `unknown`.
     pub kind: &'static str,
     /// The explanation for people.
     pub sentence: String,
@@ -107,6 +108,12 @@ impl Question<'_> {
             ("attempt", Fact::Number(attempt.into())),
             ("since_s", Fact::Number(since)),
         ];
+        let mut waiting = worker.into_iter().flat_map(|worker| &worker.status.values.waiting);
+        if let Some((_, size)) = waiting.find(|(waiting, _)| *waiting == task) {
+            let what =
+                format!("it has ended on {name}, and its result of {size} bytes waits there");
+            return self.store_full(&what, facts);
+        }
         if let Some(copy) = live.copy {
             let other = self.name(copy.node);
             facts.push(("copy_node", Fact::Text(other.clone())));
@@ -135,6 +142,19 @@ impl Question<'_> {
             "it was given to {name} {since:.1} s ago, attempt {attempt}, and is not known to run: {state}"
         );
         Explanation { kind: "assigned", sentence, facts, ..Explanation::default() }
+    }
+
+    /// The task waits for room in the store of large values. `what` starts the sentence.
+    fn store_full(&self, what: &str, mut facts: Vec<(&'static str, Fact)>) -> Explanation {
+        let (store, limit) = (self.state.blobs(), self.leader.limits.blobs_bytes);
+        let (work, transit) = (store.bytes_for(Use::Work), store.bytes_for(Use::Transit));
+        let sentence = format!(
+            "{what} for room: unfinished tasks hold {work} bytes of large values, {transit} are being transferred, and \
+             the limit is {limit} (limits.blobs_bytes)"
+        );
+        facts.push(("stored_bytes", Fact::Number(store.bytes() as f64)));
+        facts.push(("limit_bytes", Fact::Number(limit as f64)));
+        Explanation { kind: "store_full", sentence, facts, ..Explanation::default() }
     }
 
     /// The task waits for other tasks.
@@ -170,6 +190,9 @@ impl Question<'_> {
                 }
             }
             Some(Place::Delayed(due)) => delayed(live, due.since(self.now).as_secs_f64()),
+            Some(_) if self.leader.values.holds_back(&live.spec) => {
+                self.store_full("it does not start while results of its function wait", Vec::new())
+            }
             Some(Place::Limited(lot)) => self.limited(live, *lot),
             Some(Place::Queued(spot)) => {
                 self.queued(live, self.leader.queue.ahead(*spot, MAX_COUNTED))

@@ -35,7 +35,8 @@ impl Leader {
         state: &ClusterState,
         out: &mut Vec<Effect>,
     ) {
-        if now < self.idle.next {
+        let needs_room = std::mem::take(&mut self.values.was_full) && state.lists_uploads();
+        if now < self.idle.next && !needs_room {
             return;
         }
         let all = state.functions().len();
@@ -51,13 +52,14 @@ impl Leader {
             idle.iter().map(|(h, at)| (*at, *h)).collect();
         by_age.sort_unstable();
         let excess = by_age.len().saturating_sub(self.config.limits.functions as usize);
-        // Clients rely on functions stored as blobs to stay for `KEPT`.
+        // Older clients rely on functions stored as blobs to stay for `KEPT`, so these go earlier only if the store is
+        // full.
         let is_stored = |hash| {
             let function = state.functions().get(hash);
             function.is_some_and(|f| matches!(f.source, FunctionSource::Stored(_)))
         };
         let goes = |place: usize, at: Moment, hash| {
-            now.since(at) >= KEPT || (place < excess && !is_stored(hash))
+            now.since(at) >= KEPT || if is_stored(hash) { needs_room } else { place < excess }
         };
         let by_age = by_age.iter().enumerate();
         let gone: Vec<FunctionHash> = by_age

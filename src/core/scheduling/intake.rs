@@ -10,6 +10,8 @@ use crate::core::scheduling::workers::WorkerState;
 use crate::core::tasks::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::core::tasks::live::spec_bytes;
 use crate::core::tasks::state::ClusterState;
+use crate::core::tasks::values::distinct_bytes;
+use crate::core::values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +91,7 @@ impl Leader {
         (brought, function_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
         spec: Arc<TaskSpec>,
     ) -> Result<Arc<TaskSpec>, Refusal> {
-        let limits = &self.config.limits;
+        let limits = &self.limits;
         let oldest_ms =
             self.log_clock.wall_ms(now).saturating_sub(limits.id_memory.as_millis() as u64);
         let may_renew = spec.given_id.as_ref().is_some_and(|given| given.renew);
@@ -98,6 +100,16 @@ impl Leader {
             return Err(Refusal::IdExpired);
         }
         let spec = if spec.own_options { self.with_own_options(&spec) } else { spec };
+        let spec = match spec.checksummed_result && state.level() < values::LEVEL {
+            true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
+            false => spec,
+        };
+        if spec.has_blobs() {
+            let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
+            if bytes > limit {
+                return Err(Refusal::ValuesTooLarge { bytes, limit });
+            }
+        }
         if spec.level() > state.level() {
             let (needs, level) = (spec.level(), state.level());
             // A new cluster rises to its feature level in a moment.
@@ -198,7 +210,7 @@ impl Leader {
         // its place already, and a delayed task needs none yet.
         let placed = state.knows(spec.id) || self.places.contains_key(&spec.id);
         let wanted = !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty();
-        let to = if wanted { self.place_at_once(&spec) } else { None };
+        let to = if wanted { self.place_at_once(state, &spec) } else { None };
         Command::Submit { spec, to }
     }
 
@@ -269,6 +281,7 @@ impl Leader {
         let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
         for task in tasks {
             if let Some(finished) = state.outcome(task) {
+                self.values.on_delivery(session, finished);
                 outcomes.push(finished.clone());
             } else if state.live().contains_key(&task) || self.places.contains_key(&task) {
                 self.follow(session, task);
@@ -312,6 +325,7 @@ impl Leader {
         let followers = self.followers.remove(&task).unwrap_or_default();
         let submitter = (!followers.contains(&session)).then_some(session);
         for session in followers.into_iter().chain(submitter) {
+            self.values.on_delivery(session, finished);
             out.push(Effect::Deliver { session, outcomes: vec![finished.clone()] });
         }
     }
@@ -338,7 +352,8 @@ impl Leader {
         }
     }
 
-    pub(super) fn on_session_closed(&mut self, session: SessionId) {
+    pub(super) fn on_session_closed(&mut self, now: Moment, session: SessionId) {
+        self.values.on_session_closed(now, session);
         self.followers.retain(|_, sessions| {
             sessions.retain(|s| *s != session);
             !sessions.is_empty()

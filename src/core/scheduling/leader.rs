@@ -13,7 +13,9 @@ use super::schedules::Schedules;
 use super::speculation::Copies;
 use super::thefts::Thefts;
 use super::unable::Unable;
+use super::values::ValueTracker;
 use crate::config::Config;
+use crate::config::Limits;
 use crate::core::Moment;
 use crate::core::boundary::{Assignment, Effect, Event, Refusal};
 use crate::core::chance::Chance;
@@ -22,9 +24,12 @@ use crate::core::record::{Record, RecordKind};
 use crate::core::registry::Code;
 use crate::core::scheduling::deadlines::{Deadlines, LogClock};
 use crate::core::scheduling::workers::{WorkerState, Workers};
+use crate::core::tasks::command::Member;
 use crate::core::tasks::command::{AssignCause, Command, ReleaseCause, Rules};
 use crate::core::tasks::live::spec_bytes;
 use crate::core::tasks::state::ClusterState;
+use crate::core::values;
+use crate::core::values::capacity::Capacity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +46,11 @@ const LOAD_RECORDED: usize = 64;
 pub struct Leader {
     pub(super) me: NodeId,
     pub(super) config: Arc<Config>,
+    /// The configured limits, fitted to the smallest voter.
+    pub(super) limits: Limits,
+    /// The rules that this leader found in the log or proposed last.
+    adopted: Option<Rules>,
+    pub(super) values: ValueTracker,
     /// Whether clients may send functions.
     pub(super) takes_code: bool,
     pub(super) term: Term,
@@ -111,6 +121,9 @@ impl Leader {
         Leader {
             me,
             reach: Reach::new(&config),
+            limits: config.limits.clone(),
+            adopted: None,
+            values: ValueTracker::default(),
             config,
             takes_code: true,
             term: 0,
@@ -221,6 +234,7 @@ impl Leader {
             self.log_clock.begin(now, state.clock_ms(), wall_ms, followed);
             self.on_gained(now, term, state, out);
             self.voters = voters;
+            self.adopt_rules(state, None, out);
             self.gathers_until = now.after(self.config.limits.worker_lease);
             return;
         }
@@ -251,7 +265,8 @@ impl Leader {
             Event::Acknowledged { session, tasks } => {
                 out.push(Effect::Propose(vec![Command::Acknowledge { session, tasks }]));
             }
-            Event::SessionClosed { session } => self.on_session_closed(session),
+            Event::Downloaded { session, tasks } => self.values.on_downloaded(now, session, &tasks),
+            Event::SessionClosed { session } => self.on_session_closed(now, session),
             Event::CancelAsked { request, tasks, kill } => {
                 self.on_cancel(now, state, request, tasks, kill, out);
             }
@@ -283,11 +298,8 @@ impl Leader {
             return;
         }
         self.check_timers(now, state, out);
-        if std::mem::take(&mut self.regrouped)
-            && let Some(level) = state.next_level(&self.voters)
-        {
-            let rules = self.rules(level);
-            out.push(Effect::Propose(vec![Command::Raise { level }, Command::Adopt(rules)]));
+        if std::mem::take(&mut self.regrouped) {
+            self.adopt_rules(state, state.next_level(&self.voters), out);
         }
         self.decide_cancellations(now, state, out);
         self.place_waiting(now, state, out);
@@ -358,10 +370,32 @@ impl Leader {
                 None => {}
             }
         }
+        self.adopted = state.rules().copied();
+    }
+
+    /// The limits that hold in the cluster while this node leads.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    pub(super) fn has_all_voters(&self, state: &ClusterState) -> bool {
+        self.voters.iter().all(|voter| state.members().contains_key(voter))
+    }
+
+    /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
+    fn adopt_rules(&mut self, state: &ClusterState, raise: Option<u32>, out: &mut Vec<Effect>) {
+        let votes = |member: &&Member| member.voter || self.voters.contains(&member.id);
+        let present = state.members().values().filter(votes).map(|member| member.capacity);
+        // A voter that is away may be the smallest one.
+        let logged = state.rules().filter(|_| !self.has_all_voters(state));
+        let capacity = present.chain(logged.map(|rules| rules.capacity));
+        let capacity = capacity.fold(Capacity::default(), Capacity::min);
+        self.limits = capacity.fit(&self.config.limits);
+        let rules = self.rules(raise.unwrap_or(state.level()), capacity);
         // Unchanged limits are not written again, because the first tasks would wait for that entry.
-        let rules = self.rules(state.level());
-        if state.rules() != Some(&rules) {
-            out.push(Effect::Propose(vec![Command::Adopt(rules)]));
+        if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
+            let raise = raise.map(|level| Command::Raise { level });
+            out.push(Effect::Propose(raise.into_iter().chain([Command::Adopt(rules)]).collect()));
         }
     }
 
@@ -372,8 +406,8 @@ impl Leader {
     }
 
     /// The limits for this feature level.
-    fn rules(&self, level: u32) -> Rules {
-        let limits = &self.config.limits;
+    fn rules(&self, level: u32, capacity: Capacity) -> Rules {
+        let (limits, lists_uploads) = (&self.limits, level >= values::LEVEL);
         let keeps = level >= 2;
         let since_2 = |bound| if keeps { bound } else { 0 };
         Rules {
@@ -388,6 +422,8 @@ impl Leader {
             failure_ttl_ms: since_2(limits.failure_ttl.as_millis() as u64),
             argument_bytes: since_2(limits.argument_bytes),
             queued_bytes: since_2(limits.queued_bytes),
+            blobs_bytes: if lists_uploads { limits.blobs_bytes } else { 0 },
+            capacity: if lists_uploads { capacity } else { Capacity::default() },
         }
     }
 
@@ -415,6 +451,7 @@ impl Leader {
             out.push(Effect::Propose(std::mem::take(&mut self.retry)));
         }
         self.forget_functions(now, state, out);
+        self.check_values(now, state, out);
         self.check_leases(now, out);
         self.check_terms(now, state, out);
         self.check_schedules(now, state, out);
@@ -464,6 +501,8 @@ impl Leader {
                         self.watch_attempt(now, live);
                     }
                 }
+                // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
+                Command::Value(_) => {}
                 other => self.retry.push(other),
             }
         }

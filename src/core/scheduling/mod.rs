@@ -26,6 +26,7 @@ pub mod stealing;
 mod survey;
 pub mod thefts;
 pub mod unable;
+mod values;
 pub mod workers;
 
 pub use leader::Leader;

@@ -9,7 +9,7 @@ use crate::core::Moment;
 use crate::core::boundary::Effect;
 use crate::core::ids::{NodeId, TaskId, Token};
 use crate::core::registry::Code;
-use crate::core::tasks::command::{AssignCause, Command, FunctionRef, Member, TaskSpec};
+use crate::core::tasks::command::{AssignCause, Command, Member, TaskSpec};
 use crate::core::tasks::live::Live;
 use crate::core::tasks::state::ClusterState;
 use std::cmp::Ordering;
@@ -36,7 +36,9 @@ impl Leader {
 
     pub(super) fn enqueue(&mut self, task: TaskId, live: &Live) {
         let charge = self.charge_of(&live.spec);
-        let rank = (live.spec.priority, live.spec.depth());
+        // A task with large inputs goes before others of its priority, because its end makes room in the store.
+        let rank =
+            (live.spec.priority, live.spec.depth() + u32::from(live.spec.has_large_inputs()));
         if let Some(limit) = &live.spec.limit {
             let lot = self.limited.push(task, rank, live.ready_ms, charge, &limit.key);
             self.places.insert(task, Place::Limited(lot));
@@ -99,14 +101,19 @@ impl Leader {
     }
 
     /// Reserves a node for a new submission, if no queued task could use it.
-    pub(super) fn place_at_once(&mut self, spec: &TaskSpec) -> Option<NodeId> {
+    pub(super) fn place_at_once(
+        &mut self,
+        state: &ClusterState,
+        spec: &TaskSpec,
+    ) -> Option<NodeId> {
         self.follow_nodes();
         let is_next = self.queue.is_hopeless() && self.limited.heads.is_hopeless();
-        if self.place_at.is_some() || !is_next || spec.limit.is_some() {
+        let must_queue = spec.limit.is_some() || self.values.holds_back(spec);
+        if self.place_at.is_some() || !is_next || must_queue {
             return None;
         }
         let charge = self.charge_of(spec);
-        let node = self.choose(&charge, &spec.function, false).ok()?;
+        let node = self.choose(state, &charge, spec, false).ok()?;
         self.reserve(node, spec.id, charge, None);
         Some(node)
     }
@@ -136,11 +143,11 @@ impl Leader {
             let able = self.pools.who_runs(&charge.code);
             let failing = self.unable.of(function).map(|_| function.clone());
             let like = (charge.needs.clone(), able, failing, is_limited);
-            if failed.contains(&like) {
+            if failed.contains(&like) || self.values.holds_back(&live.spec) {
                 self.queue_of(is_limited).park(spot, Parked::NoPlace);
                 continue;
             }
-            match self.choose(&charge, function, is_limited) {
+            match self.choose(state, &charge, &live.spec, is_limited) {
                 Ok(to) => {
                     let lane = match self.places.get(&task) {
                         Some(&Place::Limited(lot)) => self.limited.take(lot),
@@ -200,8 +207,9 @@ impl Leader {
 
     fn choose(
         &mut self,
+        state: &ClusterState,
         charge: &Charge,
-        function: &FunctionRef,
+        spec: &TaskSpec,
         is_limited: bool,
     ) -> Result<NodeId, Parked> {
         // In the queue of a node a task would keep a place of its limit from others.
@@ -210,8 +218,15 @@ impl Leader {
         let cap = self.config.limits.node_queue;
         let candidates =
             Candidates::new(&self.workers, pools, durations, charge, cap, self.queue.len())
-                .but(self.unable.of(function));
+                .but(self.unable.of(&spec.function));
         match policy.choose(&candidates, &mut self.chance) {
+            Some(node) if spec.has_blobs() && self.config.placement != Placement::Random => {
+                // An idle node that has more of the values on its machine saves their transfer.
+                let local_bytes = self.local_bytes(state, spec);
+                let chosen = self.workers.get(&node).map_or(0, &local_bytes);
+                let better = candidates.idle().filter(|worker| local_bytes(worker) > chosen);
+                Ok(better.max_by_key(|worker| local_bytes(worker)).map_or(node, |w| w.member.id))
+            }
             Some(node) => Ok(node),
             None if candidates.is_empty() => Err(Parked::NoOffer),
             None => Err(Parked::NoPlace),

@@ -361,6 +361,14 @@ impl Leader {
             ScheduleChange::Put(schedule, functions) => {
                 schedule.check()?;
                 Plan::new(&schedule.pace)?;
+                if schedule.task.has_blobs() && !state.lists_uploads() {
+                    return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
+                                must run this release"
+                        .into());
+                }
+                if schedule.task.blobs().any(|blob| state.lacks(blob)) {
+                    return Err("its large arguments are not stored; make the call again".into());
+                }
                 let known = state.schedules().get(&schedule.name);
                 if known.is_some_and(|known| known.schedule.declared_ms > 0) {
                     let name = &schedule.name;

@@ -183,7 +183,11 @@ impl Leader {
         let speed = worker.speed.ratio();
         let begun = worker.holds.note_running(now, &status.running, &self.durations, speed);
         worker.holds.note_paused(&status.paused);
+        let waiting_changed = worker.status.values.waiting != status.values.waiting;
         worker.status = status;
+        if waiting_changed {
+            self.throttle(state);
+        }
         for task in begun {
             if let Some(live) = state.live().get(&task) {
                 self.watch_attempt(now, live);

@@ -5,8 +5,9 @@ use super::live::{Live, fingerprint, fingerprint_as, spec_bytes};
 use super::state::ClusterState;
 use super::story::{Step, StepKind, Story};
 use crate::core::boundary::{Change, Refusal};
-use crate::core::ids::{FunctionHash, NodeId, TaskId, Token};
+use crate::core::ids::{FunctionHash, NodeId, SessionId, TaskId, Token};
 use crate::core::tasks::command::AssignCause;
+use crate::core::values::table::Use;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,14 @@ impl ClusterState {
         let asked = spec.asked_as();
         let fingerprint = fingerprint(spec);
         let mut met = self.meet_id(spec, fingerprint);
+        // Checked before the key, so that a refused task replaces no other. The run of a schedule has no client that
+        // could upload its values again, so it fails when it needs them.
+        if matches!(met, Met::Nothing)
+            && session != SessionId::default()
+            && self.lacks_value_of(spec)
+        {
+            met = Met::Refused(Refusal::MissingValue);
+        }
         if let (Met::Nothing, Some(dedup_key)) = (&met, &spec.dedup_key) {
             met = self.meet_key(spec, dedup_key, fingerprint, out);
         }
@@ -75,7 +84,7 @@ impl ClusterState {
             self.failures.note_retry(renews, task);
         }
         self.live_bytes += bytes;
-        spec.blobs().for_each(|blob| self.blobs.hold(Some(blob)));
+        spec.blobs().for_each(|blob| self.blobs.hold(blob, Use::Work));
         self.use_function(spec.function.hash);
         if let Some(dedup_key) = &spec.dedup_key {
             self.keys.insert(dedup_key.key.clone(), task);

@@ -8,6 +8,8 @@ pub use crate::core::task::{
     Codec, DEFAULT_PRIORITY, DedupKey, Failure, FunctionRef, OnDuplicate, Outcome, Payload, Report,
     TaskSpec, Timing,
 };
+use crate::core::values::ValueCommand;
+use crate::core::values::capacity::Capacity;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -132,6 +134,7 @@ pub enum Command {
     },
     /// A schedule is due.
     FireSchedule(Fire),
+    Value(ValueCommand),
 }
 
 impl Command {
@@ -153,6 +156,7 @@ impl Command {
                 member.name.len() + places + offers + 64
             }
             Command::PutSchedule { schedule, .. } => schedule.size(),
+            Command::Value(command) => command.size(),
             Command::FireSchedule(Fire { name, .. })
             | Command::DropSchedule { name }
             | Command::PauseSchedule { name, .. } => name.len() + 48,
@@ -226,6 +230,10 @@ pub struct Rules {
     pub argument_bytes: u64,
     /// Bytes of unfinished tasks.
     pub queued_bytes: u64,
+    /// Bytes of all large values. This field and the next are 0 below feature level 3.
+    pub blobs_bytes: u64,
+    /// The capacity of the smallest voter, to which the limits are fitted.
+    pub capacity: Capacity,
 }
 
 /// A function that a node registers or a client sends.
@@ -304,9 +312,16 @@ pub struct Member {
     pub level: u32,
     /// Resources besides slots, in thousandths.
     pub resources: BTreeMap<String, u64>,
+    /// Known for nodes that may vote.
+    pub capacity: Capacity,
 }
 
 impl Member {
+    /// The address without the port. Nodes with the same host are on one machine.
+    pub fn host(&self) -> &str {
+        self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
+    }
+
     pub fn address_for_clients(&self) -> &str {
         if self.client_address.is_empty() { &self.address } else { &self.client_address }
     }

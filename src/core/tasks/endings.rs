@@ -9,6 +9,7 @@ use super::story::{Step, StepKind};
 use crate::core::boundary::{Change, Finished, RequeueReason};
 use crate::core::ids::{NodeId, TaskId, Token};
 use crate::core::task::Retry;
+use crate::core::values::table::Use;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ impl ClusterState {
         output: &Bytes,
         out: &mut Vec<Change>,
     ) {
+        let is_listing = self.lists_uploads();
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
             out.push(self.stale(repeated, task, node, token));
@@ -67,11 +69,21 @@ impl ClusterState {
         }
         live.reported = token;
         let (_, attempt) = whose(live, token);
-        let said = output::append(&live.output, attempt, output);
+        let said = match live.output.is_empty() && attempt == 1 {
+            // Not copied, since the output may be kept on disk.
+            true => output.clone(),
+            false => output::append(&live.output, attempt, output),
+        };
         let bytes = self.live_bytes + said.len() as u64;
         self.live_bytes = bytes.saturating_sub(live.output.len() as u64);
         live.output = said;
         match report {
+            // The value was unlisted while its report was delayed. The task runs again, and that costs no retry.
+            Report::Value(value)
+                if value.blob.is_some_and(|blob| is_listing && !self.blobs.has(blob)) =>
+            {
+                self.requeue(task, token, RequeueReason::Stopped, Retry::default(), out);
+            }
             Report::Value(payload) => {
                 if live.copy.is_some() {
                     self.decide(task, token);
@@ -299,9 +311,6 @@ impl ClusterState {
             Outcome::NeverStarted(_) | Outcome::PastDeadline(_) => self.counters.expired += 1,
             Outcome::Lost(_) => self.counters.lost += 1,
         }
-        if let Outcome::Value(payload) = &outcome {
-            self.blobs.hold(payload.blob);
-        }
         let keeps = self.rules.is_some_and(|rules| rules.failures > 0);
         let failed = keeps && !matches!(outcome, Outcome::Value(_) | Outcome::Cancelled);
         let (spec, function) = (live.spec.clone(), live.spec.function.hash);
@@ -309,17 +318,14 @@ impl ClusterState {
         let from = live.holder.map(|holder| holder.node);
         let node = from.unwrap_or_default();
         let (attempts, output) = (live.attempt, std::mem::take(&mut live.output));
-        let steps = live.steps.take();
+        let (held, is_listing): (Vec<_>, _) = (live.blobs().collect(), self.lists_uploads());
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
-        self.retention.keep(finished.clone(), live, self.clock_ms);
+        self.retention.keep(finished.clone(), live, (self.clock_ms, is_listing), &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
         }
-        let applied = self.applied();
-        spec.blobs().for_each(|blob| self.blobs.release(applied, Some(blob)));
-        let steps = steps.iter().flat_map(|steps| steps.values());
-        steps.for_each(|step| self.blobs.release(applied, step.value.blob));
+        held.into_iter().for_each(|blob| self.blobs.release(blob, Use::Work));
         self.leave_function(function);
         out.push(Change::Finished { finished, session, from, token, loser });
     }

@@ -4,12 +4,12 @@
 //! them, have their own bound. They also make room for unfinished tasks: they use at most half of the space that those
 //! leave free. A task without its arguments is still listed, but cannot be run again from here.
 
-use super::blobs::Blobs;
 use super::command::Rules;
 use super::retention::Done;
 use super::snapshot::Records;
-use crate::core::ids::{FunctionHash, LogIndex, TaskId};
+use crate::core::ids::{FunctionHash, TaskId};
 use crate::core::task::{TaskSpec, id_bytes, task_id};
+use crate::core::values::table::{Use as ValueUse, ValueTable};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
 use bytes::Bytes;
@@ -48,7 +48,8 @@ pub struct Failures {
     /// Tasks with their arguments, by age.
     complete: BTreeSet<(u64, TaskId)>,
     argument_bytes: u64,
-    blob_bytes: u64,
+    /// Those of them with large arguments.
+    large: BTreeSet<(u64, TaskId)>,
     functions: BTreeMap<FunctionHash, Use>,
 }
 
@@ -66,11 +67,7 @@ impl FailedTask {
     }
 
     fn argument_bytes(&self) -> u64 {
-        self.spec.payload.len() as u64 + self.blob_bytes()
-    }
-
-    fn blob_bytes(&self) -> u64 {
-        self.spec.blobs().map(|blob| blob.size).sum()
+        self.spec.payload.len() as u64 + self.spec.blobs().map(|blob| blob.size).sum::<u64>()
     }
 
     fn to_proto(&self) -> pb::KeptFailure {
@@ -87,7 +84,10 @@ impl FailedTask {
         let spec = TaskSpec::from_proto(kept.task.ok_or("failure.task: missing")?);
         let retried_as = (!kept.retried_as.is_empty()).then(|| task_id(&kept.retried_as));
         Ok(FailedTask {
-            done: Arc::new(Done::from_proto(kept.finished.ok_or("failure.finished: missing")?)?),
+            done: Arc::new(Done::from_proto(
+                kept.finished.ok_or("failure.finished: missing")?,
+                &Bytes::copy_from_slice,
+            )?),
             spec: Arc::new(spec.map_err(|(_, text)| text)?),
             has_arguments: kept.has_arguments,
             node_name: kept.node_name,
@@ -114,9 +114,9 @@ impl Failures {
     }
 
     /// Keeps a task that has just failed.
-    pub(super) fn keep(&mut self, task: FailedTask, function_bytes: u64, blobs: &mut Blobs) {
+    pub(super) fn keep(&mut self, task: FailedTask, function_bytes: u64, blobs: &mut ValueTable) {
         if task.has_arguments {
-            task.spec.blobs().for_each(|blob| blobs.hold(Some(blob)));
+            task.spec.blobs().for_each(|blob| blobs.hold(blob, ValueUse::Spare));
         }
         self.insert(task, function_bytes);
     }
@@ -126,7 +126,9 @@ impl Failures {
         self.bytes += task.bytes();
         if task.has_arguments {
             self.argument_bytes += task.argument_bytes();
-            self.blob_bytes += task.blob_bytes();
+            if task.spec.has_blobs() {
+                self.large.insert(place);
+            }
             self.use_function(task.spec.function.hash, function_bytes);
             self.complete.insert(place);
         }
@@ -153,7 +155,7 @@ impl Failures {
     }
 
     /// Drops the arguments and keeps the rest of the task.
-    fn drop_arguments(&mut self, task: TaskId, index: LogIndex, blobs: &mut Blobs) {
+    fn drop_arguments(&mut self, task: TaskId, blobs: &mut ValueTable) {
         let Some(failed) = self.tasks.get_mut(&task).filter(|failed| failed.has_arguments) else {
             return;
         };
@@ -164,34 +166,34 @@ impl Failures {
         self.bytes = self.bytes - before.bytes() + failed.bytes();
         self.complete.remove(&(before.at_ms(), task));
         self.argument_bytes -= before.argument_bytes();
-        self.blob_bytes -= before.blob_bytes();
+        self.large.remove(&(before.at_ms(), task));
         self.leave_function(before.spec.function.hash);
-        before.spec.blobs().for_each(|blob| blobs.release(index, Some(blob)));
+        before.spec.blobs().for_each(|blob| blobs.release(blob, ValueUse::Spare));
     }
 
-    fn forget(&mut self, task: TaskId, index: LogIndex, blobs: &mut Blobs) {
-        self.drop_arguments(task, index, blobs);
+    fn forget(&mut self, task: TaskId, blobs: &mut ValueTable) {
+        self.drop_arguments(task, blobs);
         if let Some(failed) = self.tasks.remove(&task) {
             self.by_age.remove(&(failed.at_ms(), task));
             self.bytes -= failed.bytes();
         }
     }
 
-    /// Forgets what exceeds the limits. `index` and `now_ms` are those of the current entry; `live_bytes` is the size
+    /// Forgets what exceeds the limits. `now_ms` is the time of the current entry; `live_bytes` is the size
     /// of the unfinished tasks.
     pub(super) fn expire(
         &mut self,
-        (index, now_ms): (LogIndex, u64),
+        now_ms: u64,
         rules: &Rules,
         live_bytes: u64,
-        blobs: &mut Blobs,
+        blobs: &mut ValueTable,
     ) {
         let room = rules.argument_bytes.min(rules.queued_bytes.saturating_sub(live_bytes) / 2);
         for _ in 0..FORGET_PER_ENTRY {
             if self.argument_bytes > room
                 && let Some(&(_, oldest)) = self.complete.first()
             {
-                self.drop_arguments(oldest, index, blobs);
+                self.drop_arguments(oldest, blobs);
                 continue;
             }
             let Some(&(at_ms, oldest)) = self.by_age.first() else { return };
@@ -200,8 +202,24 @@ impl Failures {
             if !old && !crowded && self.bytes <= rules.failure_bytes {
                 return;
             }
-            self.forget(oldest, index, blobs);
+            self.forget(oldest, blobs);
         }
+    }
+
+    /// Drops the oldest large arguments that nothing else needs. Returns false if there are none.
+    pub(super) fn evict_arguments(&mut self, blobs: &mut ValueTable) -> bool {
+        let frees = |task: &TaskId| {
+            self.get(*task).is_some_and(|failed| failed.spec.blobs().any(|b| blobs.is_spare(b.id)))
+        };
+        let oldest = self.large.iter().map(|(_, task)| *task).find(frees);
+        oldest.map(|task| self.drop_arguments(task, blobs)).is_some()
+    }
+
+    /// True if the time of a failed task is over at `now_ms`.
+    pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
+        let is_old =
+            |(at_ms, _): &(u64, TaskId)| at_ms.saturating_add(rules.failure_ttl_ms) < now_ms;
+        self.by_age.first().is_some_and(is_old)
     }
 
     /// Notes that `task` runs `failed` again.
@@ -231,11 +249,6 @@ impl Failures {
 
     pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
-    }
-
-    /// Bytes of arguments that are stored as blobs.
-    pub fn blob_bytes(&self) -> u64 {
-        self.blob_bytes
     }
 }
 

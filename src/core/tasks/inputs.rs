@@ -7,6 +7,7 @@ use super::state::ClusterState;
 use crate::core::boundary::Change;
 use crate::core::ids::TaskId;
 use crate::core::task::Input;
+use crate::core::values::table::Use;
 use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -98,7 +99,7 @@ impl ClusterState {
             (input.has_come, has_news) = (true, true);
             if !input.is_order_only() {
                 input.value = Some(payload.clone());
-                self.blobs.hold(payload.blob);
+                payload.blob.into_iter().for_each(|blob| self.blobs.hold(blob, Use::Work));
             }
         }
         self.live_bytes += live.bytes() - before;

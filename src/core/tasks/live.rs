@@ -1,5 +1,6 @@
 //! Unfinished tasks, and counters of finished ones.
 
+use super::messages::{Keep, keep_arguments};
 use super::messages::{ids_from_proto, ids_to_proto};
 use super::steps::{StepResult, Steps};
 use super::story::Story;
@@ -104,7 +105,7 @@ impl Live {
         }
     }
 
-    pub(super) fn from_proto(task: pb::UnfinishedTask) -> Result<Self, String> {
+    pub(super) fn from_proto(task: pb::UnfinishedTask, keep: Keep<'_>) -> Result<Self, String> {
         let holder = |holder: pb::Holder| Holder {
             node: NodeId(holder.node),
             token: Token(holder.token),
@@ -113,9 +114,12 @@ impl Live {
         let spec = TaskSpec::from_proto(task.task.ok_or("unfinished.task: missing")?);
         let steps = task.steps.into_iter().map(StepResult::from_proto);
         let steps = steps.map(|step| step.map(|step| (step.number, step)));
-        let steps: BTreeMap<u32, StepResult> = steps.collect::<Result<_, _>>()?;
+        let mut steps: BTreeMap<u32, StepResult> = steps.collect::<Result<_, _>>()?;
+        steps.values_mut().for_each(|step| step.value.body = keep(&step.value.body));
+        let mut spec = spec.map_err(|(_, text)| text)?;
+        keep_arguments(&mut spec, keep);
         Ok(Live {
-            spec: Arc::new(spec.map_err(|(_, text)| text)?),
+            spec: Arc::new(spec),
             holder: task.holder.map(holder),
             copy: task.copy.map(holder),
             attempt: task.attempts,
@@ -127,7 +131,7 @@ impl Live {
             failures: task.failures,
             crashes: task.crashes,
             reported: Token(task.reported),
-            output: task.output,
+            output: keep(&task.output),
             fingerprint: task.fingerprint,
             steps: (!steps.is_empty()).then(|| Arc::new(steps)),
         })

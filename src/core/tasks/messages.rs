@@ -13,6 +13,8 @@ use crate::core::task::{
     Ended, Failure, Outcome, Payload, Report, TaskSpec, function_hash, function_hash_to_proto,
     id_bytes, task_id,
 };
+use crate::core::values::capacity::Capacity;
+use crate::core::values::{self, ValueCommand};
 use crate::proto::{self as pb, Message};
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
@@ -30,12 +32,15 @@ impl Batch {
         let level = |command: &Command| match command {
             Command::Submit { spec, .. } => spec.level(),
             Command::Complete { report, .. } => report.level(),
+            Command::PutSchedule { schedule, .. } if schedule.task.has_blobs() => values::LEVEL,
             Command::PutSchedule { schedule, .. } => schedule.task.level().max(2),
+            Command::Value(_) => values::LEVEL,
             Command::DropSchedule { .. }
             | Command::PauseSchedule { .. }
             | Command::FireSchedule(_)
             | Command::StoreStep { .. } => 2,
             Command::Raise { level } => *level,
+            Command::Adopt(rules) if rules.blobs_bytes > 0 => values::LEVEL,
             Command::Adopt(rules) if rules.failures > 0 => 2,
             _ => 1,
         };
@@ -58,12 +63,17 @@ impl Batch {
 
     /// Anything unknown is an error. A voter that skipped it would get a different state than the others.
     pub fn decode(encoded: Bytes) -> Result<Self, String> {
+        Batch::decode_into(encoded, &Bytes::copy_from_slice)
+    }
+
+    /// Like [`Batch::decode`]; the payloads are copied by `keep`.
+    pub fn decode_into(encoded: Bytes, keep: Keep<'_>) -> Result<Self, String> {
         // Decoding one command at a time reuses the memory of the one before.
         let batch = pb::SealedBatch::decode(encoded).map_err(|error| error.to_string())?;
         let mut commands = Vec::with_capacity(batch.commands.len());
         for command in batch.commands {
             let command = pb::Command::decode(command).map_err(|error| error.to_string())?;
-            commands.push(Command::from_proto(command)?);
+            commands.push(Command::from_proto(command, keep)?);
         }
         Ok(Batch { at_ms: batch.at_ms, commands })
     }
@@ -72,9 +82,15 @@ impl Batch {
 /// Precedes each command: the number of its field and the type "length-delimited".
 const COMMAND_KEY: u8 = 2 << 3 | 2;
 
-/// Copies `part`. A slice would keep the whole buffer of the entry in memory.
-fn detached(part: Bytes) -> Bytes {
-    Bytes::copy_from_slice(&part)
+/// Copies a payload to where it is kept. A slice would keep the whole buffer of its entry in memory.
+pub type Keep<'a> = &'a dyn Fn(&[u8]) -> Bytes;
+
+/// Copies the arguments of a task out of the buffer that they were decoded from.
+pub(super) fn keep_arguments(spec: &mut TaskSpec, keep: Keep<'_>) {
+    spec.payload = keep(&spec.payload);
+    for value in spec.inputs.iter_mut().filter_map(|input| input.value.as_mut()) {
+        value.body = keep(&value.body);
+    }
 }
 
 fn unknown<T>(what: &str) -> Result<T, String> {
@@ -144,17 +160,18 @@ impl Command {
                 C::PauseSchedule(pb::PauseSchedule { name, paused, due_ms })
             }
             Command::FireSchedule(fire) => C::FireSchedule(fire.to_proto()),
+            Command::Value(command) => C::Value(command.to_proto()),
         };
         pb::Command { command: Some(command) }
     }
 
-    fn from_proto(command: pb::Command) -> Result<Self, String> {
+    fn from_proto(command: pb::Command, keep: Keep<'_>) -> Result<Self, String> {
         use pb::command::Command as C;
         Ok(match command.command {
             Some(C::Submit(submit)) => {
                 let Some(task) = submit.task else { return unknown("submit.task") };
                 let mut spec = TaskSpec::from_proto(task).map_err(|(_, text)| text)?;
-                spec.payload = detached(spec.payload);
+                keep_arguments(&mut spec, keep);
                 let to = (submit.to_node != 0).then_some(NodeId(submit.to_node));
                 Command::Submit { spec: Arc::new(spec), to }
             }
@@ -172,13 +189,13 @@ impl Command {
             Some(C::Complete(complete)) => {
                 let Some(report) = complete.report else { return unknown("complete.report") };
                 let Ended { task, token, report, output, .. } = Ended::from_proto(report)?;
-                let (node, report) = (NodeId(complete.node), kept(report));
-                Command::Complete { task, token, node, report, output: detached(output) }
+                let (node, report) = (NodeId(complete.node), kept(report, keep));
+                Command::Complete { task, token, node, report, output: keep(&output) }
             }
             Some(C::StoreStep(store)) => {
                 let Some(step) = store.step else { return unknown("store_step.step") };
                 let mut step = StepResult::from_proto(step)?;
-                step.value.body = detached(step.value.body);
+                step.value.body = keep(&step.value.body);
                 let (task, token) = (task_id(&store.task_id)?, Token(store.token));
                 Command::StoreStep { task, token, step }
             }
@@ -215,7 +232,7 @@ impl Command {
             Some(C::PutSchedule(put)) => {
                 let Some(schedule) = put.schedule else { return unknown("put_schedule.schedule") };
                 let mut schedule = Schedule::from_proto(*schedule)?;
-                let payload = detached(schedule.task.payload.clone());
+                let payload = keep(&schedule.task.payload);
                 schedule.task = Arc::new(TaskSpec { payload, ..(*schedule.task).clone() });
                 Command::PutSchedule { schedule: Arc::new(schedule), due_ms: put.due_ms }
             }
@@ -224,19 +241,18 @@ impl Command {
                 Command::PauseSchedule { name, paused, due_ms }
             }
             Some(C::FireSchedule(fire)) => Command::FireSchedule(Fire::from_proto(fire)?),
+            Some(C::Value(command)) => Command::Value(ValueCommand::from_proto(command)?),
             None => return unknown("command"),
         })
     }
 }
 
 /// Copies the bytes of the report out of the buffer of the entry.
-fn kept(report: Report) -> Report {
+fn kept(report: Report, keep: Keep<'_>) -> Report {
     match report {
-        Report::Value(payload) => {
-            Report::Value(Payload { body: detached(payload.body), ..payload })
-        }
+        Report::Value(payload) => Report::Value(Payload { body: keep(&payload.body), ..payload }),
         Report::Failure(failure) => {
-            Report::Failure(Failure { pickled: detached(failure.pickled), ..failure })
+            Report::Failure(Failure { pickled: keep(&failure.pickled), ..failure })
         }
         // `NotLoaded` is never in the log. The others hold only text and numbers.
         other @ (Report::NotLoaded(_)
@@ -251,7 +267,7 @@ pub(super) fn session_id(bytes: &[u8]) -> Result<SessionId, String> {
         .ok_or_else(|| format!("session_id: {} bytes; it must be 16", bytes.len()))
 }
 
-pub(super) fn ids_to_proto<'t>(
+pub(crate) fn ids_to_proto<'t>(
     tasks: impl IntoIterator<Item = &'t TaskId, IntoIter: ExactSizeIterator>,
 ) -> Bytes {
     let tasks = tasks.into_iter();
@@ -260,7 +276,7 @@ pub(super) fn ids_to_proto<'t>(
     bytes.into()
 }
 
-pub(super) fn ids_from_proto(bytes: &[u8]) -> Result<Vec<TaskId>, String> {
+pub(crate) fn ids_from_proto(bytes: &[u8]) -> Result<Vec<TaskId>, String> {
     let (ids, torn) = bytes.as_chunks::<ID>();
     match torn {
         [] => Ok(ids.iter().map(|id| TaskId(u128::from_be_bytes(*id))).collect()),
@@ -320,6 +336,19 @@ impl Finished {
         }
     }
 
+    /// Copies the payloads out of the buffer that they were decoded from.
+    pub(super) fn kept(mut self, keep: Keep<'_>) -> Self {
+        self.output = keep(&self.output);
+        match &mut self.outcome {
+            Outcome::Value(Payload { body, .. })
+            | Outcome::Failure(Failure { pickled: body, .. }) => {
+                *body = keep(body);
+            }
+            _ => {}
+        }
+        self
+    }
+
     pub fn from_proto(outcome: pb::Outcome) -> Result<Self, String> {
         Ok(Finished {
             task: task_id(&outcome.task_id)?,
@@ -345,6 +374,8 @@ impl Rules {
             failure_ttl_ms: self.failure_ttl_ms,
             argument_bytes: self.argument_bytes,
             queued_bytes: self.queued_bytes,
+            blobs_bytes: self.blobs_bytes,
+            capacity: self.capacity.to_proto(),
         }
     }
 
@@ -361,7 +392,21 @@ impl Rules {
             failure_ttl_ms: rules.failure_ttl_ms,
             argument_bytes: rules.argument_bytes,
             queued_bytes: rules.queued_bytes,
+            blobs_bytes: rules.blobs_bytes,
+            capacity: Capacity::from_proto(rules.capacity),
         }
+    }
+}
+
+impl Capacity {
+    fn to_proto(self) -> Option<pb::Capacity> {
+        let Capacity { memory, storage } = self;
+        (self != Capacity::default()).then_some(pb::Capacity { memory, storage })
+    }
+
+    fn from_proto(capacity: Option<pb::Capacity>) -> Self {
+        let pb::Capacity { memory, storage } = capacity.unwrap_or_default();
+        Capacity { memory, storage }
     }
 }
 
@@ -380,7 +425,9 @@ impl Function {
     pub(super) fn from_proto(function: pb::Function) -> Result<Self, String> {
         let source = match function.source {
             Some(pb::function::Source::Reference(text)) => FunctionSource::Reference(text),
-            Some(pb::function::Source::Pickled(blob)) => FunctionSource::Pickled(detached(blob)),
+            Some(pb::function::Source::Pickled(body)) => {
+                FunctionSource::Pickled(Bytes::copy_from_slice(&body))
+            }
             Some(pb::function::Source::Stored(blob)) => {
                 FunctionSource::Stored(BlobRef::from_proto(&blob)?)
             }
@@ -407,6 +454,7 @@ impl Member {
             resources: resources_to_proto(&self.resources),
             client_address: self.client_address.clone(),
             level: self.level,
+            capacity: self.capacity.to_proto(),
         }
     }
 
@@ -425,6 +473,7 @@ impl Member {
             labels: labels_from_proto(member.labels),
             resources: resources_from_proto(member.resources),
             level: member.level,
+            capacity: Capacity::from_proto(member.capacity),
         }
     }
 }

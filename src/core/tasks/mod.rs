@@ -1,7 +1,6 @@
 //! The replicated state of all tasks: the commands of the log, and the code that applies them.
 
 mod acceptance;
-pub mod blobs;
 pub mod command;
 mod endings;
 pub mod failures;
@@ -15,11 +14,11 @@ pub mod output;
 pub mod renewal;
 pub mod retention;
 pub mod schedules;
-mod shared_map;
 mod snapshot;
 pub mod state;
 pub mod steps;
 pub mod story;
+pub mod values;
 
 #[cfg(test)]
 mod copy_tests;

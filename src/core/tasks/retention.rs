@@ -3,23 +3,26 @@
 //! An outcome is kept for `outcome_ttl_ms` even if its submitter has received it, because others can ask for it by its
 //! id. If space is short, outcomes go earlier: first those that were received, in that order, then the oldest.
 //!
+//! A small result reaches its client with the outcome, but a large one is downloaded afterwards. So these rules apply
+//! to a large result only once it is delivered. Large results take at most half of their store.
+//!
 //! An id that contains its creation time (UUIDv7) is remembered until it is `id_memory_ms` old or there are too many
 //! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
 //! runs a task twice. Other ids are remembered for `id_memory_ms` after their outcome is dropped, if there is space.
 
-use super::blobs::Blobs;
 use super::command::Rules;
 use super::live::Live;
-use super::messages::{ids_from_proto, ids_to_proto, session_id};
-use super::shared_map::SharedMap;
+use super::messages::{Keep, ids_from_proto, ids_to_proto, session_id};
 use super::snapshot::{Records, lists, pairs};
 use super::story::Story;
 use crate::core::boundary::Finished;
-use crate::core::ids::{LogIndex, SessionId, TaskId, Token};
+use crate::core::ids::{BlobRef, SessionId, TaskId, Token};
+use crate::core::shared_map::SharedMap;
 use crate::core::task::{Outcome, TaskSpec, id_bytes, task_id};
+use crate::core::values::table::{Use, ValueTable};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -36,6 +39,11 @@ pub struct Retention {
     by_age: SharedMap<(u64, TaskId), ()>,
     /// Tasks whose outcome the submitter has received, in that order.
     acknowledged: VecDeque<TaskId>,
+    /// Tasks whose large result a client may be downloading. They are in none of the other orders.
+    undelivered: BTreeSet<TaskId>,
+    /// The delivered large results: first those that were read, each kind by [`Done::place`]. And their bytes.
+    large: BTreeSet<(bool, u64, TaskId)>,
+    large_bytes: u64,
     /// Ids that contain their creation time, so their order is their age.
     dated: SharedMap<TaskId, u64>,
     /// Ids without a time.
@@ -66,6 +74,7 @@ pub struct Done {
     joined: Vec<TaskId>,
     fingerprint: u64,
     acknowledged: bool,
+    undelivered: bool,
     /// How long the outcome is kept, even if it was received; 0: as the rules say.
     keep_ms: u64,
 }
@@ -78,6 +87,17 @@ impl Done {
             0 => self.finished_ms,
             keep_ms => OWN_TIME + self.finished_ms.saturating_add(keep_ms),
         }
+    }
+
+    /// The large result, if there is one, and the kind of this reference to it.
+    pub(super) fn blob(&self) -> Option<(BlobRef, Use)> {
+        let Outcome::Value(value) = &self.finished.outcome else { return None };
+        let kind = match (self.undelivered, self.acknowledged) {
+            (true, _) => Use::Transit,
+            (false, false) => Use::Unread,
+            (false, true) => Use::Spare,
+        };
+        Some((value.blob?, kind))
     }
 
     /// Bytes besides the outcome.
@@ -98,13 +118,16 @@ impl Done {
             joined: ids_to_proto(&self.joined),
             fingerprint: self.fingerprint,
             acknowledged: self.acknowledged,
+            undelivered: self.undelivered,
             keep_ms: self.keep_ms,
         }
     }
 
-    pub(super) fn from_proto(task: pb::FinishedTask) -> Result<Self, String> {
+    pub(super) fn from_proto(task: pb::FinishedTask, keep: Keep<'_>) -> Result<Self, String> {
         Ok(Done {
-            finished: Arc::new(Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?),
+            finished: Arc::new(
+                Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?.kept(keep),
+            ),
             function: task.function_name,
             session: session_id(&task.session_id)?,
             token: Token(task.token),
@@ -115,6 +138,7 @@ impl Done {
             joined: ids_from_proto(&task.joined)?,
             fingerprint: task.fingerprint,
             acknowledged: task.acknowledged,
+            undelivered: task.undelivered,
             keep_ms: task.keep_ms,
         })
     }
@@ -150,14 +174,9 @@ impl Retention {
     }
 
     /// Reads a snapshot. Lists arrive in the order in which they were written.
-    pub(super) fn take(&mut self, record: Record) -> Result<(), String> {
+    pub(super) fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
         match record {
-            Record::Finished(task) => {
-                let done = Done::from_proto(task)?;
-                self.bytes += done.finished.size() as u64;
-                self.by_age.insert((done.place(), done.finished.task), ());
-                self.done.insert(done.finished.task, Arc::new(done));
-            }
+            Record::Finished(task) => self.insert(Done::from_proto(task, keep)?),
             Record::Dated(list) => {
                 pairs(&list)?.into_iter().for_each(|(task, print)| self.dated.insert(task, print));
             }
@@ -198,7 +217,12 @@ impl Retention {
         &self.done
     }
 
-    /// Bytes of the kept outcomes.
+    /// Tasks whose large result a client may be downloading.
+    pub fn undelivered(&self) -> &BTreeSet<TaskId> {
+        &self.undelivered
+    }
+
+    /// Bytes of the kept outcomes, without large results.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -228,9 +252,16 @@ impl Retention {
         task.time_ms().is_some_and(|made_ms| made_ms <= self.forgotten_ms)
     }
 
-    pub(super) fn keep(&mut self, finished: Arc<Finished>, live: Live, at_ms: u64) {
-        self.bytes += finished.size() as u64;
+    /// Keeps an outcome. `awaits_delivery`: a large result is protected until [`Retention::deliver`].
+    pub(super) fn keep(
+        &mut self,
+        finished: Arc<Finished>,
+        live: Live,
+        (at_ms, awaits_delivery): (u64, bool),
+        blobs: &mut ValueTable,
+    ) {
         let spec: &TaskSpec = &live.spec;
+        let is_large = matches!(&finished.outcome, Outcome::Value(value) if value.blob.is_some());
         let done = Done {
             function: spec.function.name.clone(),
             session: spec.session,
@@ -242,40 +273,116 @@ impl Retention {
             joined: live.joined,
             fingerprint: live.fingerprint,
             acknowledged: false,
+            undelivered: is_large && awaits_delivery,
             keep_ms: spec.keep_ms,
             finished,
         };
-        self.by_age.insert((done.place(), done.finished.task), ());
-        self.done.insert(done.finished.task, Arc::new(done));
+        if let Some((blob, kind)) = done.blob() {
+            blobs.hold(blob, kind);
+        }
+        self.insert(done);
+    }
+
+    fn insert(&mut self, done: Done) {
+        let task = done.finished.task;
+        self.bytes += done.finished.size() as u64;
+        if done.undelivered {
+            self.undelivered.insert(task);
+        } else {
+            self.by_age.insert((done.place(), task), ());
+            if let Some((blob, _)) = done.blob() {
+                self.large.insert((!done.acknowledged, done.place(), task));
+                self.large_bytes += blob.size;
+            }
+        }
+        self.done.insert(task, Arc::new(done));
+    }
+
+    fn remove(&mut self, task: TaskId) -> Option<Arc<Done>> {
+        let done = self.done.remove(&task)?;
+        self.bytes = self.bytes.saturating_sub(done.finished.size() as u64);
+        if done.undelivered {
+            self.undelivered.remove(&task);
+        } else {
+            self.by_age.remove(&(done.place(), task));
+            if let Some((blob, _)) = done.blob() {
+                self.large.remove(&(!done.acknowledged, done.place(), task));
+                self.large_bytes -= blob.size;
+            }
+        }
+        Some(done)
+    }
+
+    /// Changes the outcome of a large result, and with it the kind of its reference.
+    fn change_large(&mut self, task: TaskId, blobs: &mut ValueTable, change: fn(&mut Done)) {
+        let Some(mut done) = self.remove(task).map(Arc::unwrap_or_clone) else { return };
+        let before = done.blob();
+        change(&mut done);
+        if let (Some((blob, before)), Some((_, after))) = (before, done.blob()) {
+            blobs.hold(blob, after);
+            blobs.release(blob, before);
+        }
+        if done.acknowledged && !done.undelivered {
+            self.acknowledged.push_back(task);
+        }
+        self.insert(done);
     }
 
     /// Notes that the submitter has received the outcome. It is dropped earlier if space is short.
-    pub(super) fn acknowledge(&mut self, task: TaskId, session: SessionId) {
-        if let Some(done) = self.done.get_mut(&task)
-            && done.session == session
-            && !done.acknowledged
-            && done.keep_ms == 0
-        {
-            done.acknowledged = true;
-            self.acknowledged.push_back(task);
+    pub(super) fn acknowledge(&mut self, task: TaskId, session: SessionId, blobs: &mut ValueTable) {
+        let is_new =
+            |done: &&mut Done| done.session == session && !done.acknowledged && done.keep_ms == 0;
+        let Some(done) = self.done.get_mut(&task).filter(is_new) else { return };
+        if done.blob().is_some() {
+            return self.change_large(task, blobs, |done| done.acknowledged = true);
+        }
+        done.acknowledged = true;
+        self.acknowledged.push_back(task);
+    }
+
+    /// Ends the protection of a large result. One that exceeds the limits alone goes at once, and evicts no others.
+    pub(super) fn deliver(
+        &mut self,
+        task: TaskId,
+        now_ms: u64,
+        rules: &Rules,
+        blobs: &mut ValueTable,
+    ) {
+        let done = self.done.get(&task).filter(|done| done.undelivered);
+        let Some((blob, _)) = done.and_then(|done| done.blob()) else { return };
+        match blob.size > rules.outcome_bytes.min(rules.blobs_bytes / 2) {
+            true => self.forget_outcome(task, now_ms, blobs),
+            false => self.change_large(task, blobs, |done| done.undelivered = false),
         }
     }
 
-    /// Forgets what exceeds the limits. `index` and `now_ms` are those of the current entry.
-    pub(super) fn expire(
-        &mut self,
-        (index, now_ms): (LogIndex, u64),
-        rules: &Rules,
-        blobs: &mut Blobs,
-    ) {
+    /// Drops the oldest read result whose large value nothing else needs. Returns false if there is none.
+    pub(super) fn evict_read(&mut self, now_ms: u64, blobs: &mut ValueTable) -> bool {
+        let read = self.large.iter().take_while(|(is_unread, ..)| !is_unread);
+        let frees = |task: &TaskId| {
+            self.get(*task).and_then(Done::blob).is_some_and(|(blob, _)| blobs.is_spare(blob.id))
+        };
+        let oldest = read.map(|(.., task)| *task).find(frees);
+        oldest.map(|task| self.forget_outcome(task, now_ms, blobs)).is_some()
+    }
+
+    /// Forgets what exceeds the limits. `now_ms` is the time of the current entry.
+    pub(super) fn expire(&mut self, now_ms: u64, rules: &Rules, blobs: &mut ValueTable) {
         let mut budget = FORGET_PER_ENTRY;
         while budget > 0
             && let Some(task) = self.next_to_go(now_ms, rules)
         {
-            self.forget_outcome(task, (index, now_ms), blobs);
+            self.forget_outcome(task, now_ms, blobs);
             budget -= 1;
         }
         self.forget_ids(now_ms, rules, budget);
+    }
+
+    /// True if an outcome must go at `now_ms`.
+    pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
+        self.expired(now_ms, rules).is_some()
+            || self.excess_large(rules).is_some()
+            || (self.is_crowded(rules) && !self.by_age.is_empty())
     }
 
     /// The next outcome to drop, if any must go.
@@ -283,30 +390,40 @@ impl Retention {
         while self.acknowledged.front().is_some_and(|task| !self.done.contains_key(task)) {
             self.acknowledged.pop_front();
         }
+        let (&(_, oldest), ()) = self.by_age.first_key_value()?;
+        let due = self.expired(now_ms, rules).or_else(|| self.excess_large(rules));
+        due.or_else(|| {
+            self.is_crowded(rules).then(|| self.acknowledged.pop_front().unwrap_or(oldest))
+        })
+    }
+
+    /// An outcome whose time is over.
+    fn expired(&self, now_ms: u64, rules: &Rules) -> Option<TaskId> {
         let (&(place, oldest), ()) = self.by_age.first_key_value()?;
         if place < OWN_TIME && place.saturating_add(rules.outcome_ttl_ms) < now_ms {
             return Some(oldest);
         }
         let own = self.by_age.range((OWN_TIME, TaskId(0))..).next();
-        if let Some(((_, over), ())) = own.filter(|((place, _), ())| place - OWN_TIME < now_ms) {
-            return Some(*over);
-        }
-        let crowded = self.done.len() as u64 > rules.outcomes || self.bytes > rules.outcome_bytes;
-        crowded.then(|| self.acknowledged.pop_front().unwrap_or(oldest))
+        own.filter(|((place, _), ())| place - OWN_TIME < now_ms).map(|((_, over), ())| *over)
     }
 
-    fn forget_outcome(
-        &mut self,
-        task: TaskId,
-        (index, now_ms): (LogIndex, u64),
-        blobs: &mut Blobs,
-    ) {
-        let Some(done) = self.done.remove(&task) else { return };
-        self.by_age.remove(&(done.place(), task));
-        if let Outcome::Value(payload) = &done.finished.outcome {
-            blobs.release(index, payload.blob);
+    /// The first large result, if they take more than half of their store.
+    fn excess_large(&self, rules: &Rules) -> Option<TaskId> {
+        let is_over = rules.blobs_bytes > 0 && self.large_bytes > rules.blobs_bytes / 2;
+        self.large.first().filter(|_| is_over).map(|(.., task)| *task)
+    }
+
+    fn is_crowded(&self, rules: &Rules) -> bool {
+        // Below feature level 3, voters of an older release do not count large results.
+        let large = if rules.blobs_bytes > 0 { self.large_bytes } else { 0 };
+        self.by_age.len() as u64 > rules.outcomes || self.bytes + large > rules.outcome_bytes
+    }
+
+    fn forget_outcome(&mut self, task: TaskId, now_ms: u64, blobs: &mut ValueTable) {
+        let Some(done) = self.remove(task) else { return };
+        if let Some((blob, kind)) = done.blob() {
+            blobs.release(blob, kind);
         }
-        self.bytes = self.bytes.saturating_sub(done.finished.size() as u64);
         self.remember(task, done.fingerprint, now_ms);
         for &task in &done.joined {
             if let Some(alias) = self.aliases.remove(&task) {

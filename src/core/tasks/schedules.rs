@@ -8,14 +8,13 @@ use super::story::{Step, StepKind};
 use crate::core::boundary::Change;
 use crate::core::ids::{SessionId, TaskId, Token};
 use crate::core::task::{id_bytes, task_id};
+use crate::core::values::table::Use;
 use crate::proto as pb;
 use bytes::Bytes;
 use std::sync::Arc;
 
 /// Schedules of one cluster.
 pub const MAX_SCHEDULES: usize = 1_000;
-/// Bytes of a schedule's arguments. They are copied into the log, each snapshot and each run.
-pub const MAX_ARGUMENTS: usize = 64 << 10;
 /// Bounds of `every`, in milliseconds: one second and 366 days.
 const MIN_EVERY_MS: u64 = 1_000;
 const MAX_EVERY_MS: u64 = 366 * 24 * 3_600_000;
@@ -181,14 +180,6 @@ impl Schedule {
         if !self.task.inputs.is_empty() {
             return Err("the runs of a schedule wait for no other tasks; leave out after=".into());
         }
-        let size = self.task.payload.len();
-        if size > MAX_ARGUMENTS || self.task.blob.is_some() {
-            return Err(format!(
-                "the arguments of schedule {:?} are larger than {MAX_ARGUMENTS} bytes; store them and give each run \
-                 the place",
-                self.name
-            ));
-        }
         Ok(())
     }
 
@@ -267,6 +258,7 @@ impl ClusterState {
             }
         };
         self.use_function(schedule.task.function.hash);
+        schedule.task.blobs().for_each(|blob| self.hold_standing(blob));
         self.drop_schedule(&schedule.name);
         self.schedules.insert(schedule.name.clone(), next);
     }
@@ -276,6 +268,7 @@ impl ClusterState {
         self.schedule_changes += 1;
         if let Some(scheduled) = self.schedules.remove(name) {
             self.leave_function(scheduled.schedule.task.function.hash);
+            scheduled.schedule.task.blobs().for_each(|blob| self.blobs.release(blob, Use::Work));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::command::{Function, Member, Rules};
 use super::live::{Counters, Live};
-use super::messages::LEVEL;
+use super::messages::{Keep, LEVEL};
 use super::schedules::Scheduled;
 use super::state::ClusterState;
 use crate::core::ids::{NodeId, TaskId};
@@ -14,8 +14,8 @@ use bytes::Bytes;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-/// Bytes of the longest record. `limits.message_bytes` bounds what a message can add.
-const LONGEST: u64 = 128 << 20;
+/// Bytes of the longest record: a task with all its inputs and steps at the highest `limits.payload_bytes`.
+const LONGEST: u64 = 64 << 30;
 /// Ids in one record.
 pub(super) const IDS_PER_RECORD: usize = 4_096;
 
@@ -76,7 +76,7 @@ impl ClusterState {
             records.put(Record::Unfinished(live.to_proto()))?;
         }
         self.retention.write(&mut records)?;
-        self.blobs.write(&mut records)?;
+        self.blobs.to_proto().try_for_each(|held| records.put(Record::Blob(held)))?;
         for function in self.functions.values() {
             records.put(Record::Function(function.to_proto()))?;
         }
@@ -95,13 +95,19 @@ impl ClusterState {
     }
 
     pub fn decode(encoded: &mut dyn Read) -> Result<Self, String> {
+        ClusterState::decode_into(encoded, &Bytes::copy_from_slice)
+    }
+
+    /// Like [`ClusterState::decode`]; the payloads are copied by `keep`.
+    pub fn decode_into(encoded: &mut dyn Read, keep: Keep<'_>) -> Result<Self, String> {
         let mut state = match next(encoded)? {
             Some(Record::Head(head)) => ClusterState::begin(head)?,
             _ => return Err("it has no head".into()),
         };
         while let Some(record) = next(encoded)? {
-            state.take(record)?;
+            state.take(record, keep)?;
         }
+        state.count_references();
         Ok(state)
     }
 
@@ -115,6 +121,7 @@ impl ClusterState {
             expelled: self.expelled.iter().map(|node| node.0).collect(),
             forgotten_ms: self.retention.forgotten_ms(),
             schedule_changes: self.schedule_changes,
+            value_floor: self.blobs.floor(),
         }
     }
 
@@ -136,14 +143,15 @@ impl ClusterState {
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);
+        state.blobs.raise_floor(head.value_floor);
         Ok(state)
     }
 
-    fn take(&mut self, record: Record) -> Result<(), String> {
+    fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
         match record {
             Record::Head(_) => return Err("it has two heads".into()),
             Record::Unfinished(task) => {
-                let live = Live::from_proto(task)?;
+                let live = Live::from_proto(task, keep)?;
                 let id = live.spec.id;
                 self.live_bytes += live.bytes();
                 self.use_function(live.spec.function.hash);
@@ -182,14 +190,14 @@ impl ClusterState {
                 failures.take(kept, bytes_of)?;
             }
             Record::LimitedKey(known) => self.limited_keys.take_key(known)?,
-            Record::Blob(held) => self.blobs.take_held(&held)?,
-            Record::FreedBlob(freed) => self.blobs.take_freed(&freed)?,
+            Record::Blob(held) => self.blobs.take(&held)?,
+            Record::FreedBlob(_) => {}
             Record::Finished(_)
             | Record::Dated(_)
             | Record::Undated(_)
             | Record::Acknowledged(_)
             | Record::UndatedByAge(_)
-            | Record::Joined(_) => self.retention.take(record)?,
+            | Record::Joined(_) => self.retention.take(record, keep)?,
         }
         Ok(())
     }

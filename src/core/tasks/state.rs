@@ -1,6 +1,5 @@
 //! The state that every voter agrees on. Only [`ClusterState::apply`] changes it, as a pure function of the log.
 
-use super::blobs::Blobs;
 use super::command::{
     AssignCause, Batch, Command, Function, FunctionSource, Member, Outcome, Rules,
 };
@@ -9,10 +8,12 @@ use super::limits::LimitedKeys;
 use super::live::{Counters, Holder, Live};
 use super::retention::Retention;
 use super::schedules::Scheduled;
-use super::shared_map::SharedMap;
 use super::story::{Step, StepKind};
 use crate::core::boundary::{Change, Finished};
 use crate::core::ids::{FunctionHash, LogIndex, NodeId, TaskId, Token};
+use crate::core::shared_map::SharedMap;
+use crate::core::values;
+use crate::core::values::table::{Use, ValueTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ pub struct ClusterState {
     pub(super) children: BTreeMap<TaskId, BTreeSet<TaskId>>,
     pub(super) retention: Retention,
     pub(super) failures: Failures,
-    pub(super) blobs: Blobs,
+    pub(super) blobs: ValueTable,
     pub(super) functions: BTreeMap<FunctionHash, Arc<Function>>,
     /// How many unfinished tasks use each function, and below the bytes of all functions. Both are derived.
     pub(super) uses: BTreeMap<FunctionHash, u64>,
@@ -89,6 +90,11 @@ impl ClusterState {
         self.live_bytes
     }
 
+    /// Bytes of the unfinished tasks and of the outcomes, without large values.
+    pub fn payload_bytes(&self) -> u64 {
+        self.live_bytes + self.retention.bytes()
+    }
+
     pub fn retention(&self) -> &Retention {
         &self.retention
     }
@@ -98,8 +104,8 @@ impl ClusterState {
         &self.failures
     }
 
-    /// The blobs that tasks and outcomes refer to.
-    pub fn blobs(&self) -> &Blobs {
+    /// The large values that the voters keep.
+    pub fn blobs(&self) -> &ValueTable {
         &self.blobs
     }
 
@@ -147,7 +153,7 @@ impl ClusterState {
         if self.functions.insert(function.hash, function.clone()).is_none() {
             self.function_bytes += function.source.size() as u64;
             if let FunctionSource::Stored(blob) = function.source {
-                self.blobs.hold(Some(blob));
+                self.hold_standing(blob);
             }
         }
     }
@@ -159,7 +165,7 @@ impl ClusterState {
         let Some(function) = self.functions.remove(&hash) else { return };
         self.function_bytes -= function.source.size() as u64;
         if let FunctionSource::Stored(blob) = function.source {
-            self.blobs.release(self.applied, Some(blob));
+            self.blobs.release(blob, Use::Work);
         }
         if self.newest.get(&function.name) == Some(&hash) {
             self.newest.remove(&function.name);
@@ -203,17 +209,20 @@ impl ClusterState {
         debug_assert!(index > self.applied, "entries are applied once, in order");
         self.applied = index;
         self.clock_ms = self.clock_ms.max(batch.at_ms);
+        self.blobs.begin_entry(index, self.clock_ms);
         let mut changes = Vec::with_capacity(batch.commands.len() * 2);
         for (position, command) in batch.commands.iter().enumerate() {
             let token = Token::new(index, position);
             self.apply_one(token, command, &mut changes);
+            self.end_claims(command);
         }
         self.limited_keys.expire(self.clock_ms);
         if let Some(rules) = &self.rules {
-            let now = (index, self.clock_ms);
-            self.retention.expire(now, rules, &mut self.blobs);
-            self.failures.expire(now, rules, self.live_bytes, &mut self.blobs);
+            self.retention.expire(self.clock_ms, rules, &mut self.blobs);
+            self.failures.expire(self.clock_ms, rules, self.live_bytes, &mut self.blobs);
         }
+        self.evict_values();
+        changes.extend(self.blobs.take_changes().into_iter().map(Change::Value));
         changes
     }
 
@@ -238,7 +247,7 @@ impl ClusterState {
             Command::Expire { task, cause } => self.expire(*task, *cause, out),
             Command::Acknowledge { session, tasks } => {
                 for task in tasks {
-                    self.retention.acknowledge(*task, *session);
+                    self.retention.acknowledge(*task, *session, &mut self.blobs);
                 }
             }
             Command::Register(function) => {
@@ -266,9 +275,11 @@ impl ClusterState {
             Command::FireSchedule(fire) => self.fire_schedule(token, fire, out),
             Command::Adopt(rules) => {
                 let failures = if self.level() < 2 { 0 } else { rules.failures };
-                self.rules = Some(Rules { failures, ..*rules });
+                let blobs_bytes = if self.level() < values::LEVEL { 0 } else { rules.blobs_bytes };
+                self.rules = Some(Rules { failures, blobs_bytes, ..*rules });
             }
             Command::Raise { level } => self.raise(*level),
+            Command::Value(command) => self.apply_value(command, out),
             Command::Remove { node } => self.remove(*node, out),
             Command::Expel { node } => {
                 if !self.is_expelled(*node) {

@@ -6,6 +6,7 @@ use super::command::Payload;
 use super::live::Live;
 use super::state::ClusterState;
 use crate::core::ids::{TaskId, Token};
+use crate::core::values::table::Use;
 use crate::proto as pb;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,16 +57,19 @@ impl Live {
 }
 
 impl ClusterState {
-    /// Stores the result of a step. Ignored if the attempt was replaced. Of two attempts that run at the same time, the
-    /// first to finish the step counts.
+    /// Stores the result of a step. Ignored if the attempt was replaced, or its large value is not stored. Of two
+    /// attempts that run at the same time, the first to finish the step counts.
     pub(super) fn store_step(&mut self, task: TaskId, token: Token, step: &StepResult) {
+        if step.value.blob.is_some_and(|blob| self.lacks(blob)) {
+            return;
+        }
         let live = self.live.get_mut(&task).filter(|live| live.attempt_of(token).is_some());
         let Some(live) = live else { return };
         let steps = Arc::make_mut(live.steps.get_or_insert_default());
         if let std::collections::btree_map::Entry::Vacant(free) = steps.entry(step.number) {
             free.insert(step.clone());
             self.live_bytes += step.size() as u64;
-            self.blobs.hold(step.value.blob);
+            step.value.blob.into_iter().for_each(|blob| self.blobs.hold(blob, Use::Work));
         }
     }
 }

@@ -1,10 +1,8 @@
 //! Fetches functions that are too large for the log, once for all attempts that run them on this node.
 
-use super::carrier;
-use crate::core::ids::FunctionHash;
+use crate::core::ids::{BlobRef, FunctionHash};
 use crate::core::tasks::command::{Function, FunctionSource};
-use crate::error::Result;
-use crate::node::shared::Shared;
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::OnceCell;
@@ -34,15 +32,15 @@ impl Bodies {
     }
 
     /// The function with its content, which is fetched if necessary.
-    pub async fn fetch(
+    pub async fn load<E, F: Future<Output = Result<Bytes, E>>>(
         &self,
-        shared: &Arc<Shared>,
         function: &Arc<Function>,
-    ) -> Result<Arc<Function>> {
+        fetch: impl FnOnce(BlobRef) -> F,
+    ) -> Result<Arc<Function>, E> {
         let FunctionSource::Stored(blob) = function.source else { return Ok(function.clone()) };
         let cell = self.cell(function.hash, blob.size);
         let fetch = async {
-            let source = FunctionSource::Pickled(carrier::fetch(shared, blob).await?);
+            let source = FunctionSource::Pickled(fetch(blob).await?);
             let (name, hash) = (function.name.clone(), function.hash);
             Ok(Arc::new(Function { name, hash, source }))
         };

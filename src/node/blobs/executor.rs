@@ -1,222 +1,271 @@
 //! Runs attempts whose arguments or functions are blobs: fetches the blobs first, and uploads results that are too
 //! large for the log before they are reported.
 
+use super::Values;
 use super::bodies::Bodies;
-use super::carrier;
-use super::parts::Parts;
-use super::region::Region;
+use super::naming::name_in_steps;
+use super::transport::{Put, TransferError};
 use crate::core::boundary::{Assignment, Ended, Event, Progress};
 use crate::core::ids::{BlobRef, TaskId, Token};
-use crate::core::tasks::command::{Failure, Function, Payload, Report, TaskSpec};
-use crate::node::runners::Pool;
-use crate::node::shared::Shared;
+use crate::core::tasks::command::{Failure, Function, Payload, Report};
+use crate::core::values::Lease;
+use crate::core::values::uploads::{Denial, Purpose};
+use crate::node::client::lock;
 use crate::node::task_loop::{Input, TaskExecutor};
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::AbortHandle;
 
-/// How many attempts may wait in the pool, so that a runner with short tasks need not wait for the task loop.
-const STAGE: usize = 192;
+/// Pause before a transfer is tried again.
+const RETRY: Duration = Duration::from_millis(100);
+/// An attempt whose values cannot be fetched for this long is handed back, so that it does not hold its slot.
+const FETCH_PATIENCE: Duration = Duration::from_secs(10);
+/// Values of one attempt that are fetched at once.
+const FETCHED_AT_ONCE: usize = 4;
 
-/// The pool of runners, and the attempts whose blobs are being fetched.
+/// The runners, and the attempts whose blobs are being transferred.
+#[derive(Clone)]
 pub struct BlobExecutor {
-    shared: Arc<Shared>,
-    pool: Arc<Pool>,
-    fetching: Arc<Mutex<BTreeMap<Token, (TaskId, AbortHandle)>>>,
+    values: Arc<Values>,
+    runners: Arc<dyn TaskExecutor>,
+    transfers: Arc<Mutex<BTreeMap<Token, Transfer>>>,
     bodies: Arc<Bodies>,
-    parts: Arc<Parts>,
+}
+
+struct Transfer {
+    task: TaskId,
+    abort: AbortHandle,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Fetching,
+    Uploading,
+    /// The result of this size waits for room.
+    Waiting(u64),
 }
 
 impl BlobExecutor {
-    /// Creates the executor. It reports the ends of attempts in `pool` to the task loop.
+    /// Creates the executor. It reports the `ends` of the attempts in `runners` to the task loop.
     pub fn start(
-        shared: Arc<Shared>,
-        pool: Arc<Pool>,
+        values: Arc<Values>,
+        runners: Arc<dyn TaskExecutor>,
         mut ends: UnboundedReceiver<Ended>,
     ) -> Arc<Self> {
-        let (teller, parts) = (shared.clone(), Arc::<Parts>::default());
-        tokio::spawn(parts.clone().sweep(shared.clone()));
-        let used = parts.clone();
+        let (transfers, bodies) = Default::default();
+        let executor = BlobExecutor { values, runners, transfers, bodies };
+        let reporter = executor.clone();
         tokio::spawn(async move {
-            while let Some(end) = ends.recv().await {
-                used.let_go(end.token);
-                report(&teller, end);
+            loop {
+                let end = tokio::select! {
+                    biased;
+                    end = ends.recv() => end,
+                    () = reporter.values.inputs.closed() => None,
+                };
+                let Some(end) = end else { return };
+                reporter.report(end);
             }
         });
-        let (fetching, bodies) = Default::default();
-        Arc::new(BlobExecutor { shared, pool, fetching, bodies, parts })
+        Arc::new(executor)
+    }
+
+    /// Runs `transfer`, then `next` with its result, unless the attempt is killed or handed back meanwhile.
+    fn spawn<T: Send>(
+        &self,
+        (task, token): (TaskId, Token),
+        stage: Stage,
+        transfer: impl Future<Output = T> + Send + 'static,
+        next: impl FnOnce(&BlobExecutor, T) + Send + 'static,
+    ) {
+        let this = self.clone();
+        let mut transfers = lock(&self.transfers);
+        let spawned = tokio::spawn(async move {
+            let result = transfer.await;
+            // Locked until the runners have the attempt, so that a kill finds it in one place or the other.
+            let mut transfers = lock(&this.transfers);
+            if transfers.remove(&token).is_some() {
+                next(&this, result);
+            }
+        });
+        transfers.insert(token, Transfer { task, abort: spawned.abort_handle(), stage });
     }
 
     fn fetch_and_run(&self, assignment: Assignment, function: Arc<Function>) {
-        let (shared, pool, bodies) = (self.shared.clone(), self.pool.clone(), self.bodies.clone());
-        let (task, token) = (assignment.spec.id, assignment.token);
-        let (fetching, parts) = (self.fetching.clone(), self.parts.clone());
-        let mut waiting = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
-        let fetch = tokio::spawn(async move {
-            let fetched = self::fetch(&shared, (&bodies, &parts), &assignment, &function).await;
-            let mut waiting = fetching.lock().unwrap_or_else(PoisonError::into_inner);
-            if waiting.remove(&token).is_none() {
-                parts.let_go(token);
-                return; // The attempt was killed meanwhile.
-            }
-            drop(waiting);
-            match fetched {
-                Ok((spec, function)) => {
-                    pool.run(vec![(Assignment { spec, ..assignment }, function)]);
-                }
-                Err(report) => tell(&shared, Ended::without_start(task, token, report)),
-            }
+        let (this, (task, token)) = (self.clone(), (assignment.spec.id, assignment.token));
+        let fetch = async move {
+            let fetch = |blob| this.fetch(blob);
+            let function = this.bodies.load(&function, fetch).await?;
+            let mut spec = (*assignment.spec).clone();
+            let blobs = stream::iter(spec.blobs().collect::<Vec<_>>());
+            let contents: Vec<Bytes> =
+                blobs.map(fetch).buffered(FETCHED_AT_ONCE).try_collect().await?;
+            spec.blobs_mut().zip(contents).for_each(|((_, field), content)| *field = content);
+            Ok((Assignment { spec: Arc::new(spec), ..assignment }, function))
+        };
+        self.spawn((task, token), Stage::Fetching, fetch, move |this, fetched| match fetched {
+            Ok(attempt) => this.runners.run(vec![attempt]),
+            Err(report) => this.tell(Ended::without_start(task, token, report)),
         });
-        waiting.insert(token, (task, fetch.abort_handle()));
     }
-}
 
-/// Fetches the arguments of a task and the content of its function.
-async fn fetch(
-    shared: &Arc<Shared>,
-    (bodies, parts): (&Bodies, &Parts),
-    assignment: &Assignment,
-    function: &Arc<Function>,
-) -> Result<(Arc<TaskSpec>, Arc<Function>), Report> {
-    let function = bodies.fetch(shared, function).await.map_err(|error| {
-        Report::NotLoaded(Failure {
-            type_name: "hustings.errors.NoQuorumError".to_owned(),
-            message: format!("function {:?}: {error}", function.name),
-            traceback: String::new(),
-            pickled: Bytes::new(),
-            retry: Default::default(),
-        })
-    })?;
-    let spec = parts.find(shared, assignment.token, assignment.spec.clone()).await;
-    let spec = spec.map_err(|error| Report::Crashed(format!("its arguments: {error}")))?;
-    if !has_blobs(&spec) {
-        return Ok((spec, function));
-    }
-    let mut spec = (*spec).clone();
-    if let Some(blob) = spec.blob {
-        let content = fetch_argument(shared, blob).await?;
-        // A runner maps its arguments; a thread of this process reads the content itself.
-        spec.payload = if spec.in_thread { content } else { share(blob, content).await };
-    }
-    for value in spec.inputs.iter_mut().filter_map(|input| input.value.as_mut()) {
-        if let Some(blob) = value.blob.take() {
-            value.body = fetch_argument(shared, blob).await?;
+    /// The content of a value, or the report for an attempt that cannot have it.
+    async fn fetch(&self, blob: BlobRef) -> Result<Bytes, Report> {
+        let (values, clock) = (&self.values, &self.values.clock);
+        let end = clock.now().after(FETCH_PATIENCE);
+        loop {
+            let (fetched, is_late) = (values.fetch(blob).await, clock.now() >= end);
+            match fetched {
+                Ok(content) => return Ok(content),
+                Err(TransferError::Lost) => return Err(lost(blob)),
+                // Below feature level 3 no leader declares a value lost.
+                Err(TransferError::NotHere) if is_late => return Err(lost(blob)),
+                // The task has ended meanwhile.
+                Err(TransferError::Unlisted) => return Err(Report::Stopped),
+                Err(_) if is_late || values.is_stopped() => return Err(Report::Stopped),
+                Err(_) => clock.sleep(RETRY).await,
+            }
         }
     }
-    Ok((Arc::new(spec), function))
-}
 
-async fn fetch_argument(shared: &Arc<Shared>, blob: BlobRef) -> Result<Bytes, Report> {
-    let fetched = carrier::fetch(shared, blob).await;
-    fetched.map_err(|error| Report::Crashed(format!("its arguments: {error}")))
-}
-
-/// The same content in memory that runners can map, if possible.
-async fn share(blob: BlobRef, content: Bytes) -> Bytes {
-    let shared = match Region::find_open(blob.id) {
-        Some(region) => Some(region),
-        None => {
-            let content = content.clone();
-            let share = tokio::task::spawn_blocking(move || Region::share(blob, &content));
-            share.await.ok().flatten()
+    fn report(&self, end: Ended) {
+        let inline = self.values.config.limits.payload_bytes as usize;
+        match &end.report {
+            Report::Value(value) if value.body.len() > inline => {
+                let attempt = (end.task, end.token);
+                let upload = self.clone().upload(attempt, value.clone());
+                let next = move |this: &Self, report| this.tell(Ended { report, ..end });
+                self.spawn(attempt, Stage::Uploading, upload, next);
+            }
+            Report::Value(Payload { codec, body, blob: Some(_) }) => {
+                let value = Payload::inline(*codec, Bytes::copy_from_slice(body));
+                self.tell(Ended { report: Report::Value(value), ..end });
+            }
+            _ => self.tell(end),
         }
-    };
-    shared.map_or(content, |region| region.content())
+    }
+
+    /// Uploads a result, however long there is no leader or no room, and returns the report.
+    async fn upload(self, (task, token): (TaskId, Token), value: Payload) -> Report {
+        let (values, Payload { codec, body, blob }) = (&self.values, value);
+        let blob = match blob {
+            Some(blob) => blob,
+            None => name_in_steps(&body).await,
+        };
+        let put = (Put::Upload(Purpose::Result, Lease::ONCE), true);
+        while !values.is_stopped() {
+            match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
+                Ok(_) => {
+                    if values.peek(blob).is_none() {
+                        // The task that waits for this result prefers this machine.
+                        values.cache.insert(values.clock.now(), blob, body);
+                    }
+                    return Report::Value(Payload { codec, body: Bytes::new(), blob: Some(blob) });
+                }
+                Err(TransferError::Denied(Denial::TooLarge { limit, setting })) => {
+                    let text = format!(
+                        "the result is {} bytes, the limit is {limit} ({setting})",
+                        blob.size
+                    );
+                    return Report::Failure(Failure::final_error("PayloadTooLargeError", text));
+                }
+                Err(TransferError::Denied(Denial::Full(_) | Denial::Busy)) => {
+                    self.free_slot((task, token), blob.size);
+                }
+                Err(_) => {}
+            }
+            values.clock.sleep(RETRY).await;
+        }
+        Report::Stopped
+    }
+
+    /// Lets other tasks use the slot of an attempt whose result waits for room.
+    fn free_slot(&self, (task, token): (TaskId, Token), size: u64) {
+        let mut transfers = lock(&self.transfers);
+        if let Some(transfer) = transfers.get_mut(&token).filter(|t| t.stage == Stage::Uploading) {
+            transfer.stage = Stage::Waiting(size);
+            let paused = Event::AttemptPaused { task, token, paused: true };
+            let _ = self.values.inputs.send(Input::Core(paused));
+        }
+    }
+
+    fn tell(&self, end: Ended) {
+        // The send fails only while the node stops.
+        let _ = self.values.inputs.send(Input::Core(Event::AttemptEnded(end)));
+    }
 }
 
-/// True if some of the task's arguments are blobs.
-fn has_blobs(spec: &TaskSpec) -> bool {
-    let is_blob = |value: &Payload| value.blob.is_some();
-    spec.blob.is_some() || spec.inputs.iter().any(|x| x.value.as_ref().is_some_and(is_blob))
+fn lost(blob: BlobRef) -> Report {
+    let text = format!(
+        "a value of {} bytes that the task needs was lost together with all voters that had it; submit the task again",
+        blob.size
+    );
+    Report::Failure(Failure::final_error("TaskLostError", text))
 }
 
 impl TaskExecutor for BlobExecutor {
     fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
         let mut whole = Vec::with_capacity(attempts.len());
         for (assignment, function) in attempts {
-            let spec = &assignment.spec;
-            let is_whole = !has_blobs(spec) && spec.shared.is_empty();
-            match self.bodies.find(&function).filter(|_| is_whole) {
+            match self.bodies.find(&function).filter(|_| !assignment.spec.has_blobs()) {
                 Some(function) => whole.push((assignment, function)),
                 None => self.fetch_and_run(assignment, function),
             }
         }
-        self.pool.run(whole);
+        self.runners.run(whole);
     }
 
     fn take_progress(&self) -> Vec<(TaskId, Token, Progress)> {
-        self.pool.take_progress()
+        self.runners.take_progress()
     }
 
     fn take_back(&self, task: TaskId, token: Token) -> bool {
-        self.pool.take_back(task, token)
+        self.runners.take_back(task, token)
     }
 
     fn begun(&self) -> Vec<(TaskId, Token)> {
-        self.pool.begun()
+        let mut begun = self.runners.begun();
+        begun.extend(lock(&self.transfers).iter().map(|(token, transfer)| (transfer.task, *token)));
+        begun
     }
 
     fn runners(&self) -> usize {
-        self.pool.started()
+        self.runners.runners()
     }
 
     fn stage(&self) -> usize {
-        STAGE
+        self.runners.stage()
+    }
+
+    fn waiting_results(&self) -> Vec<(TaskId, u64)> {
+        let waiting = |transfer: &Transfer| match transfer.stage {
+            Stage::Waiting(size) => Some((transfer.task, size)),
+            Stage::Fetching | Stage::Uploading => None,
+        };
+        lock(&self.transfers).values().filter_map(waiting).collect()
     }
 
     fn hand_back(&self) {
-        let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
-        for (token, (task, fetch)) in std::mem::take(&mut *fetching) {
-            fetch.abort();
-            tell(&self.shared, Ended::without_start(task, token, Report::Stopped));
-        }
-        drop(fetching);
-        self.pool.hand_back();
+        lock(&self.transfers).retain(|token, transfer| {
+            // An upload that has room may still end in time.
+            let stays = transfer.stage == Stage::Uploading;
+            if !stays {
+                transfer.abort.abort();
+                self.tell(Ended::without_start(transfer.task, *token, Report::Stopped));
+            }
+            stays
+        });
+        self.runners.hand_back();
     }
 
     fn kill(&self, task: TaskId, token: Token) {
-        let waiting = self.fetching.lock().unwrap_or_else(PoisonError::into_inner).remove(&token);
-        match waiting {
-            None => self.pool.kill(task, token),
-            Some((_, fetch)) => {
-                fetch.abort();
-                self.parts.let_go(token);
-                let report = Report::Crashed("cancelled".into());
-                tell(&self.shared, Ended::without_start(task, token, report));
-            }
-        }
+        let transfer = lock(&self.transfers).remove(&token);
+        let Some(transfer) = transfer else { return self.runners.kill(task, token) };
+        transfer.abort.abort();
+        self.tell(Ended::without_start(task, token, Report::Crashed("cancelled".into())));
     }
-}
-
-fn report(shared: &Arc<Shared>, end: Ended) {
-    let inline = shared.config.limits.payload_bytes as usize;
-    match end.report {
-        Report::Value(Payload { codec, body, blob }) if body.len() > inline => {
-            let shared = shared.clone();
-            tokio::spawn(async move {
-                let blob = match blob {
-                    Some(blob) => blob,
-                    None => super::name_in_steps(&body).await,
-                };
-                let report = match carrier::upload(&shared, blob, body).await {
-                    Ok(()) => {
-                        Report::Value(Payload { codec, body: Bytes::new(), blob: Some(blob) })
-                    }
-                    Err(error) => Report::Crashed(format!("its result: {error}")),
-                };
-                tell(&shared, Ended { report, ..end });
-            });
-        }
-        Report::Value(Payload { codec, body, blob: Some(_) }) => {
-            let body = Bytes::copy_from_slice(&body);
-            tell(shared, Ended { report: Report::Value(Payload::inline(codec, body)), ..end });
-        }
-        _ => tell(shared, end),
-    }
-}
-
-fn tell(shared: &Shared, end: Ended) {
-    shared.tell(Input::Core(Event::AttemptEnded(end)));
 }

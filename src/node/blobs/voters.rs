@@ -1,97 +1,107 @@
 //! The other voters as places for blobs. A silent one must neither hold up tasks nor use up this node's connections.
 
+use super::transport::{Peer, Transfer, TransferError};
 use crate::core::ids::NodeId;
-use crate::error::{Error, Result};
 use crate::node::client::lock;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Maximum number of copies on their way to one voter. Each has a connection of its own.
 const COPIES_AT_ONCE: usize = 16;
 
 #[derive(Debug)]
-pub struct Voter {
-    pub id: NodeId,
-    pub address: String,
+pub(super) struct Voter {
+    pub peer: Peer,
     copies: Arc<Semaphore>,
     /// True if the last call got no answer.
     is_silent: AtomicBool,
 }
 
 impl Voter {
-    pub fn set_silent(&self, is_silent: bool) {
+    /// Notes the result of a call.
+    pub fn note<T>(&self, answer: &Transfer<T>) {
+        let is_silent = matches!(answer, Err(TransferError::Unavailable(_)));
         self.is_silent.store(is_silent, Ordering::Relaxed);
     }
 }
 
-/// The voters that this node knew last.
+/// The voters and the leader, as this node knew them last.
 #[derive(Debug, Default)]
-pub struct Voters(Mutex<Vec<Arc<Voter>>>);
+pub(super) struct Voters(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    others: Vec<Arc<Voter>>,
+    told: Vec<(NodeId, String)>,
+    leader: Option<Peer>,
+}
 
 impl Voters {
-    /// The `present` voters in the order in which to ask them: silent ones last. All others are forgotten.
-    pub fn in_order<'a>(
-        &self,
-        present: impl Iterator<Item = (NodeId, &'a str)>,
-    ) -> Vec<Arc<Voter>> {
+    pub fn set_told(&self, voters: Vec<(NodeId, String)>) {
+        lock(&self.0).told = voters;
+    }
+
+    pub fn set_leader(&self, id: NodeId, address: &str) {
+        lock(&self.0).leader = Some(Peer { id, address: address.to_owned() });
+    }
+
+    pub fn leader(&self) -> Option<Peer> {
+        lock(&self.0).leader.clone()
+    }
+
+    /// The voters other than `me`, silent ones last: those of `group`, or else those that the leader named.
+    pub fn others(&self, me: NodeId, group: Option<Vec<(NodeId, String)>>) -> Vec<Arc<Voter>> {
         let mut known = lock(&self.0);
-        let voter = |(id, address): (NodeId, &str)| {
-            let found = known.iter().find(|voter| voter.id == id && voter.address == address);
-            found.cloned().unwrap_or_else(|| {
+        let present = group.unwrap_or_else(|| known.told.clone());
+        let voter = |(id, address)| {
+            let peer = Peer { id, address };
+            known.others.iter().find(|voter| voter.peer == peer).cloned().unwrap_or_else(|| {
                 let copies = Arc::new(Semaphore::new(COPIES_AT_ONCE));
-                Arc::new(Voter { id, address: address.to_owned(), copies, is_silent: false.into() })
+                Arc::new(Voter { peer, copies, is_silent: false.into() })
             })
         };
-        *known = present.map(voter).collect();
-        known.sort_by_cached_key(|voter| voter.is_silent.load(Ordering::Relaxed));
-        known.clone()
+        known.others = present.into_iter().filter(|(id, _)| *id != me).map(voter).collect();
+        known.others.sort_by_cached_key(|voter| voter.is_silent.load(Ordering::Relaxed));
+        known.others.clone()
     }
 }
 
-/// Runs `copy` for each of the `others` until they and this node are a majority, and returns its size. Copies that have
-/// begun by then go on. A voter that got none fetches the blob when it finds it in the log.
-pub async fn copy_to_majority<F>(
+/// Runs `copy` for each of the `others` until they and this node are a majority, and returns those that have a copy.
+/// Copies that have begun by then go on. A voter that got none fetches the value when it finds it in the log.
+pub(super) async fn copy_to_majority<F>(
     others: Vec<Arc<Voter>>,
     copy: impl Fn(Arc<Voter>) -> F,
-) -> Result<u32>
+) -> Transfer<BTreeSet<NodeId>>
 where
-    F: Future<Output = Result<u32>> + Send + 'static,
+    F: Future<Output = Transfer<()>> + Send + 'static,
 {
-    let voters = others.len() as u32 + 1;
-    let need = voters / 2 + 1;
+    let need = others.len().div_ceil(2);
     let in_turn = |voter: Arc<Voter>| {
-        let (turn, copy) = (voter.copies.clone().acquire_owned(), copy(voter));
+        let (id, turn, copy) = (voter.peer.id, voter.copies.clone().acquire_owned(), copy(voter));
         async move {
             let turn = turn.await;
             let copying = tokio::spawn(async move {
                 let _turn = turn;
-                copy.await
+                copy.await.map(|()| id)
             });
-            copying.await
+            copying.await.unwrap_or_else(|error| Err(TransferError::Unavailable(error.to_string())))
         }
     };
     let mut copies: FuturesUnordered<_> = others.into_iter().map(in_turn).collect();
-    let (mut holders, mut problem, mut full) = (1, String::new(), None::<Duration>);
-    while holders < need {
+    let (mut holders, mut problem) = (BTreeSet::new(), String::new());
+    while holders.len() < need {
         match copies.next().await {
-            Some(Ok(Ok(_))) => holders += 1,
-            Some(Ok(Err(error))) => {
-                problem = error.to_string();
-                if let Error::QueueFull { retry_after, .. } = error {
-                    full = Some(retry_after);
-                }
-            }
-            Some(Err(error)) => problem = error.to_string(),
+            Some(Ok(voter)) => drop(holders.insert(voter)),
+            Some(Err(TransferError::Unavailable(text))) => problem = text,
+            Some(Err(_)) => problem = "a voter has no room, or is behind the log".to_owned(),
             None => {
-                let detail = format!("{holders} voters hold the blob, {need} must; {problem}");
-                return Err(match full {
-                    Some(retry_after) => Error::QueueFull { detail, retry_after },
-                    None => Error::NoQuorum { detail },
-                });
+                let (have, need) = (holders.len() + 1, need + 1);
+                let text = format!("{have} voters hold the blob, {need} must; {problem}");
+                return Err(TransferError::Unavailable(text));
             }
         }
     }
@@ -104,17 +114,22 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     fn two(voters: &Voters) -> Vec<Arc<Voter>> {
-        voters.in_order([(NodeId(1), "one:1"), (NodeId(2), "two:1")].into_iter())
+        let group = (1..=3).map(|id| (NodeId(id), format!("host:{id}"))).collect();
+        voters.others(NodeId(3), Some(group))
+    }
+
+    fn silence() -> Transfer<()> {
+        Err(TransferError::Unavailable("refused".into()))
     }
 
     #[test]
     fn a_silent_voter_is_asked_last_until_it_answers() {
         let voters = Voters::default();
         let first = two(&voters).remove(0);
-        first.set_silent(true);
-        assert_eq!(two(&voters)[0].id, NodeId(2));
-        first.set_silent(false);
-        assert_eq!(two(&voters)[0].id, NodeId(1));
+        first.note(&silence());
+        assert_eq!(two(&voters)[0].peer.id, NodeId(2));
+        first.note(&Ok(()));
+        assert_eq!(two(&voters)[0].peer.id, NodeId(1));
     }
 
     #[tokio::test]
@@ -123,23 +138,23 @@ mod tests {
         let copy = |voter: Arc<Voter>| {
             let begun = begun.clone();
             async move {
-                if voter.id == NodeId(1) {
+                if voter.peer.id == NodeId(1) {
                     begun.fetch_add(1, Ordering::Relaxed);
                     std::future::pending::<()>().await;
                 }
-                Ok(1)
+                Ok(())
             }
         };
         for _ in 0..10 * COPIES_AT_ONCE {
-            assert_eq!(copy_to_majority(two(&voters), copy).await.unwrap(), 2);
+            assert_eq!(copy_to_majority(two(&voters), copy).await.unwrap(), [NodeId(2)].into());
         }
         assert_eq!(begun.load(Ordering::Relaxed), COPIES_AT_ONCE);
     }
 
     #[tokio::test]
     async fn this_node_alone_is_no_majority() {
-        let refuse = |_| async { Err(Error::NoQuorum { detail: "refused".into() }) };
-        let error = copy_to_majority(two(&Voters::default()), refuse).await.unwrap_err();
-        assert!(error.to_string().contains("1 voters hold the blob, 2 must"), "{error}");
+        let error = copy_to_majority(two(&Voters::default()), |_| async { silence() }).await;
+        let expected = "1 voters hold the blob, 2 must; refused".to_owned();
+        assert_eq!(error, Err(TransferError::Unavailable(expected)));
     }
 }

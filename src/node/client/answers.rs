@@ -18,6 +18,8 @@ pub enum Answer {
     },
     /// It is unknown whether the task was accepted. The client may send it again with the same id.
     Open(TaskId),
+    /// The client must upload the values of the task again, and then send it again.
+    MissingValue(TaskId),
     /// The final outcome.
     Outcome(TaskId, Outcome),
     /// The cluster does not know the task.
@@ -32,6 +34,7 @@ pub fn of_submit(answer: SubmitResponse) -> Vec<Answer> {
         let refusal = rejection.refusal();
         Some(match wire::is_open(refusal) {
             true => Answer::Open(task),
+            false if refusal == Refusal::MissingBlob => Answer::MissingValue(task),
             false => Answer::Refused { task, conflict: refusal == Refusal::IdConflict },
         })
     });

@@ -2,137 +2,183 @@
 
 use super::exchange::{Fetch, settle_all};
 use super::handle::Settled;
-use super::{Client, Shared};
+use super::{Client, Shared, lock};
 use crate::core::ids::BlobRef;
 use crate::core::tasks::command::{Outcome, Payload};
+use crate::core::values::Lease;
+use crate::core::values::uploads::{Denial, Purpose};
 use crate::error::{Error, Result};
-use crate::node::blobs::region::{LEAST, OpenRegion, Region};
-use crate::node::blobs::{KNOB, name};
+use crate::node::blobs::name;
+use crate::node::blobs::region::{LEAST, Region};
+use crate::node::blobs::transport::{Put, TransferError};
 use crate::node::clock::Clock;
-use crate::node::rpc::blob_calls;
+use crate::node::rpc::blob_calls::BlobPeer;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tonic::{Code, Status};
 
-/// Arguments up to this size in bytes are stored in the log: the default of `limits.payload_bytes`.
-pub const INLINE: usize = 64 << 10;
-/// The highest possible value of `limits.blob_bytes`.
-pub const MAX_BLOB: usize = 1 << 30;
 /// Maximum number of concurrent downloads of results.
 pub(super) const FETCHED_AT_ONCE: usize = 4;
-/// How long the client looks for a voter that accepts or has a blob, and the pause between rounds.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long an upload looks for a leader, and the pause between rounds over the nodes.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 const ROUND: Duration = Duration::from_millis(100);
+/// The same if the upload can be left for later.
+const SHORT_PATIENCE: Duration = Duration::from_secs(1);
+/// When a client may try again if the store is full.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+static NO_CLUSTER: Bytes = Bytes::new();
 
-/// A blob that is ready for [`Client::put_blob`].
+/// A large value with its id.
+#[derive(Clone, Debug)]
 pub struct Upload {
-    blob: BlobRef,
-    pub(super) content: Bytes,
-    /// Voters on this machine read the content from here.
-    _region: Option<OpenRegion>,
+    pub blob: BlobRef,
+    pub content: Bytes,
+}
+
+impl Upload {
+    /// Hashes `content`, and copies it to shared memory if `is_shared`. That blocks, so it is not for the threads that
+    /// carry a client's other tasks.
+    pub fn new(content: Bytes, is_shared: bool) -> Self {
+        let blob = name(&content);
+        let region = is_shared.then(|| Region::make(blob, [&*content]).ok()).flatten();
+        Upload { blob, content: region.map_or(content, |region| region.content()) }
+    }
 }
 
 impl Client {
-    /// Downloads a large result.
+    /// Downloads a large result. Waits as long as there is no quorum.
     pub async fn get_blob(&self, blob: BlobRef) -> Result<Bytes> {
-        fetch(&self.shared, blob).await
+        fetch(&self.shared, blob, "a step").await
     }
 
-    /// Hashes and copies `content`. That blocks, so it is not for the threads that carry this client's other tasks.
-    pub fn prepare_blob(&self, content: Bytes) -> Result<Upload> {
-        if content.len() > MAX_BLOB {
-            return Err(too_large("the arguments", content.len(), MAX_BLOB, "limits.blob_bytes"));
-        }
-        let blob = name(&content);
+    /// Prepares an upload; see [`Upload::new`].
+    pub fn prepare_blob(&self, content: Bytes) -> Upload {
         let is_shared = content.len() > LEAST && self.shared.peers.are_near();
-        let _region = is_shared.then(|| Region::share(blob, &content)).flatten();
-        Ok(Upload { blob, content, _region })
+        Upload::new(content, is_shared)
     }
 
-    /// Uploads a blob to a majority of the voters. Afterwards tasks may refer to it.
-    pub async fn put_blob(&self, upload: &Upload) -> Result<BlobRef> {
+    /// Uploads a value for the next request that refers to it. Without a leader that is left for later where the
+    /// cluster will ask for the value, so that a large task is queued like a small one.
+    pub async fn put_blob(&self, upload: &Upload, lease: Lease) -> Result<()> {
         self.check_open()?;
-        self.shared.bring(upload.blob, upload.content.clone(), 0).await?;
-        Ok(upload.blob)
+        let can_wait = self.lists_uploads();
+        let patience = match can_wait {
+            true if self.connected_to().is_none() || self.leaderless().is_some() => Duration::ZERO,
+            true => SHORT_PATIENCE,
+            false => PATIENCE,
+        };
+        match self.shared.upload(upload, lease, patience).await {
+            Err(Error::NoQuorum { .. }) if can_wait => Ok(()),
+            uploaded => uploaded,
+        }
+    }
+
+    /// True if the cluster is known to refuse requests whose values it does not have.
+    pub fn lists_uploads(&self) -> bool {
+        self.shared.lists_uploads.load(Ordering::Relaxed)
+    }
+
+    /// Arguments and results up to this size in bytes travel in the log.
+    pub fn payload_limit(&self) -> usize {
+        self.shared.payload_limit.load(Ordering::Relaxed)
     }
 }
 
 impl Shared {
-    /// Uploads a blob to a majority of the voters, which keep it for at least `hold_s` seconds.
-    pub(super) async fn bring(&self, blob: BlobRef, content: Bytes, hold_s: u32) -> Result<()> {
-        let put = |address: String| {
-            let (content, dialler) = (content.clone(), self.peers.dialler());
-            let (nobody, how) = (Bytes::new(), (true, hold_s));
-            async move { blob_calls::put(dialler, &address, nobody, blob, content, how).await }
-        };
-        try_all(self, "the arguments", content.len(), put).await.map(drop)
+    pub(super) fn blob_peer<'a>(&'a self, address: &'a str) -> BlobPeer<'a> {
+        BlobPeer { dialler: self.peers.dialler(), address, cluster: &NO_CLUSTER }
     }
-}
 
-/// Tries all nodes in turn until one succeeds. A permanent refusal is returned at once.
-async fn try_all<T, F>(
-    shared: &Shared,
-    what: &str,
-    size: usize,
-    call: impl Fn(String) -> F,
-) -> Result<T>
-where
-    F: Future<Output = Result<T, Status>>,
-{
-    let clock = Clock::start();
-    let mut problem = String::new();
-    loop {
-        for address in shared.peers.candidates() {
-            match call(address.clone()).await {
-                Ok(done) => return Ok(done),
-                Err(status) if status.code() == Code::OutOfRange => {
-                    let limit = status.details().try_into().map_or(0, u64::from_be_bytes);
-                    let knob = [KNOB, "limits.blob_bytes"].into_iter();
-                    let knob = knob.min_by_key(|knob| !status.message().contains(knob));
-                    return Err(too_large(what, size, limit as usize, knob.unwrap_or(KNOB)));
+    /// Uploads a value to a majority of the voters. Waits while other transfers take the room, and for `patience`
+    /// while there is no leader.
+    pub(super) async fn upload(
+        &self,
+        upload: &Upload,
+        lease: Lease,
+        patience: Duration,
+    ) -> Result<()> {
+        let (Upload { blob, content }, put) = (upload, Put::Upload(Purpose::Argument, lease));
+        let (clock, mut problem) = (Clock::start(), String::new());
+        let mut answered = clock.now();
+        while !self.closing.is_closed() {
+            for address in self.peers.candidates() {
+                match self.blob_peer(&address).put(*blob, Some(content.clone()), put).await {
+                    Ok(receipt) => {
+                        self.lists_uploads.store(receipt.is_listed, Ordering::Relaxed);
+                        return Ok(());
+                    }
+                    Err(TransferError::Denied(Denial::TooLarge { limit, setting: knob })) => {
+                        let (what, size) = ("the arguments".to_owned(), content.len());
+                        return Err(Error::PayloadTooLarge {
+                            what,
+                            size,
+                            limit: limit as usize,
+                            knob,
+                        });
+                    }
+                    Err(TransferError::Denied(Denial::Full(detail))) => {
+                        return Err(Error::QueueFull { detail, retry_after: RETRY_AFTER });
+                    }
+                    Err(TransferError::Denied(Denial::Busy)) => {
+                        answered = clock.now().after(ROUND);
+                        break;
+                    }
+                    Err(TransferError::Unavailable(text)) => problem = text,
+                    Err(_) => problem = format!("{address} did not take it"),
                 }
-                Err(status) if status.code() == Code::ResourceExhausted => {
-                    let detail = format!("{address}: {}", status.message());
-                    return Err(Error::QueueFull { detail, retry_after: Duration::from_secs(1) });
-                }
-                Err(status) => problem = format!("{address}: {}", status.message()),
             }
+            if clock.now() >= answered.after(patience) {
+                return Err(Error::NoQuorum {
+                    detail: format!("waited for the arguments; {problem}"),
+                });
+            }
+            tokio::time::sleep(ROUND).await;
         }
-        if clock.now().since(crate::node::clock::START) > PATIENCE {
-            return Err(Error::NoQuorum { detail: format!("waited for {what}; {problem}") });
-        }
-        tokio::time::sleep(ROUND).await;
+        Err(Error::Stopped { what: "client".into() })
     }
-}
-
-fn too_large(what: &str, size: usize, limit: usize, knob: &'static str) -> Error {
-    Error::PayloadTooLarge { what: what.to_owned(), size, limit, knob }
 }
 
 /// Downloads a large result and settles the handles that wait for it.
 pub(super) async fn fetch_and_settle(shared: Arc<Shared>, wanted: Fetch) {
-    let Fetch { blob, codec, attempts, node, output, handles } = wanted;
-    let (count, fetched) = (handles.len(), fetch(&shared, blob).await);
+    let Fetch { task, blob, codec, attempts, node, output, handles } = wanted;
+    let (count, fetched) = (handles.len(), fetch(&shared, blob, &task.to_string()).await);
     let settled = || match &fetched {
         Ok(body) => {
-            let outcome = Outcome::Value(Payload::inline(codec, body.clone()));
+            let outcome = Outcome::Value(Payload { codec, body: body.clone(), blob: Some(blob) });
             Settled::Outcome { outcome, attempts, node, output: output.clone() }
         }
         Err(error) => Settled::Failed(error.clone()),
     };
+    lock(&shared.table).end_download(task);
+    shared.ids_ready.notify_one();
     settle_all(handles.into_iter().map(|handle| (handle, settled())).collect());
     shared.fetches.fetch_sub(count, Ordering::AcqRel);
 }
 
-async fn fetch(shared: &Arc<Shared>, blob: BlobRef) -> Result<Bytes> {
-    let get = |address: String| async move {
-        blob_calls::get(shared.peers.dialler(), &address, Bytes::new(), blob).await
-    };
+/// Downloads the result of `task`. An outage is waited out, as it is for an outcome that has not come yet.
+async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes> {
     let fetch = async {
-        let _room = shared.fetching.acquire().await;
-        try_all(shared, "a large result", blob.size as usize, get).await
+        let (_room, clock) = (shared.fetching.acquire().await, Clock::start());
+        let mut doubted = clock.now();
+        loop {
+            for address in shared.peers.candidates() {
+                match shared.blob_peer(&address).get(blob).await {
+                    Ok(content) => return Ok(content),
+                    Err(TransferError::Unlisted) => {
+                        return Err(Error::TaskNotFound { task: task.into() });
+                    }
+                    Err(TransferError::Lost) => return Err(Error::ValueLost { task: task.into() }),
+                    Err(TransferError::NotHere) => {}
+                    Err(_) => doubted = clock.now(),
+                }
+            }
+            // Below feature level 3 no leader declares a value lost.
+            if clock.now().since(doubted) > PATIENCE {
+                return Err(Error::ValueLost { task: task.into() });
+            }
+            tokio::time::sleep(ROUND).await;
+        }
     };
     tokio::select! { biased;
         _ = shared.closing.acquire() => Err(Error::Stopped { what: "client".into() }),

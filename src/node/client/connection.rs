@@ -1,5 +1,6 @@
 //! The connection of a client: keeps two streams open, moves them to the leader, and reconnects after errors.
 
+use super::attachments::upload_again;
 use super::blobs::fetch_and_settle;
 use super::exchange::{cancelled, session_bytes, settle_all};
 use super::found::{Found, Respondent, leader_in, leads};
@@ -51,11 +52,8 @@ pub(super) async fn run(shared: Arc<Shared>, first: Found) {
     let mut target = first;
     let mut backoff = Backoff::new();
     loop {
-        {
-            let mut table = lock(&shared.table);
-            table.heed_limit(target.payload_bytes);
-            table.restart();
-        }
+        shared.heed_limit(target.payload_bytes);
+        lock(&shared.table).restart();
         let heard = shared.heard.load(Ordering::Relaxed);
         let end = serve(&shared, &target).await;
         let useful = heard != shared.heard.load(Ordering::Relaxed);
@@ -103,7 +101,11 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
     let (ids, ids_queue) = mpsc::channel(STREAM_DEPTH);
     // Opens the Outcomes stream for this session even if there is nothing to follow yet.
     let session = session_bytes(shared.session);
-    let hello = OutcomesRequest { session_id: session, ..OutcomesRequest::default() };
+    let hello = OutcomesRequest {
+        session_id: session,
+        confirms_downloads: true,
+        ..OutcomesRequest::default()
+    };
     if ids.send(hello).await.is_err() {
         return End::Broken("the stream closed".into());
     }
@@ -166,7 +168,7 @@ async fn hear_outcomes(
 }
 
 async fn hear_answers(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     mut grpc: Grpc,
     batches: Request<ReceiverStream<SubmitRequest>>,
 ) -> End {
@@ -186,6 +188,9 @@ async fn hear_answers(
                     answered
                 };
                 settle_all(answered.settlements);
+                for id in answered.missing {
+                    tokio::spawn(upload_again(shared.clone(), id));
+                }
                 if answered.follow {
                     shared.ids_ready.notify_one();
                 }

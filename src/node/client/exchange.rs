@@ -1,5 +1,6 @@
 //! Builds the messages of a connection from the client's table and applies the answers to it.
 
+use super::attachments::Supply;
 use super::handle::{Handle, Settled};
 use super::table::{MAX_BODY, Stage, Table, hash_of};
 use super::wire;
@@ -22,6 +23,9 @@ const BATCH_IDS: usize = 4_096;
 /// Maximum number of acknowledgements to repeat after a reconnect.
 const REPEATED_ACKNOWLEDGEMENTS: usize = 8_192;
 
+/// How often the values of one task are uploaded again before its refusal is final.
+const MAX_UPLOADS: u8 = 10;
+
 /// Handles and their results. They are settled after the table is unlocked.
 pub(super) type Settlements = Vec<(Arc<Handle>, Settled)>;
 
@@ -33,6 +37,7 @@ pub(super) fn settle_all(settlements: Settlements) {
 
 /// A result that is too large for the stream, and the handles that wait for it.
 pub(super) struct Fetch {
+    pub task: TaskId,
     pub blob: BlobRef,
     pub codec: Codec,
     pub attempts: u32,
@@ -51,6 +56,8 @@ pub(super) struct Answered {
     pub deferred: bool,
     /// Some ids must be followed.
     pub follow: bool,
+    /// Tasks whose values must be uploaded again.
+    pub missing: Vec<TaskId>,
 }
 
 impl Table {
@@ -68,7 +75,15 @@ impl Table {
         while message.tasks.len() < BATCH_TASKS && size < BATCH_BYTES {
             let Some(id) = self.queue.pop_front() else { break };
             let Some(task) = self.queued(id) else { continue };
-            let length = task.payload.len() + task.function_name.len() + 64;
+            let inputs = task
+                .inputs
+                .iter()
+                .map(|input| input.value.as_ref().map_or(32, |v| v.body.len() + 96));
+            let length = task.payload.len()
+                + task.function_name.len()
+                + inputs.sum::<usize>()
+                + task.shared.len() * 48
+                + 64;
             let hash = hash_of(task);
             let body = hash.filter(|h| !self.functions_sent.contains(h)).and_then(|h| self.body(h));
             let body_length = body.map_or(0, |f| f.source.size() + f.name.len() + 32);
@@ -83,7 +98,7 @@ impl Table {
                 self.functions_sent.insert(hash);
             }
             size += length + body_length;
-            if length + body_length > MAX_BODY + BATCH_BYTES {
+            if body_length > 0 && length + body_length > MAX_BODY + BATCH_BYTES {
                 // Together they could exceed the receiver's limit, so the function's body is sent first, alone.
                 self.queue.push_front(id);
                 break;
@@ -106,7 +121,7 @@ impl Table {
 
     /// The next message for the Outcomes stream, if there is one.
     pub fn take_ids(&mut self, session: &Bytes) -> Option<proto::OutcomesRequest> {
-        if self.follow.is_empty() && self.acknowledge.is_empty() {
+        if self.follow.is_empty() && self.acknowledge.is_empty() && self.downloaded.is_empty() {
             return None;
         }
         let follow = take(&mut self.follow, BATCH_IDS);
@@ -118,6 +133,8 @@ impl Table {
             session_id: session.clone(),
             follow: wire::ids_bytes(&follow),
             acknowledge: wire::ids_bytes(&acknowledge),
+            confirms_downloads: false,
+            downloaded: wire::ids_bytes(&take(&mut self.downloaded, BATCH_IDS)),
         })
     }
 
@@ -164,8 +181,22 @@ impl Table {
             TaskId::from_bytes(&rejection.existing).filter(|_| refusal == Refusal::UnknownInput);
         let is_early = input.is_some_and(|input| self.entries.contains_key(&input));
         let Some(entry) = self.entries.get_mut(&id) else { return };
+        let supply = match (input.filter(|_| !is_early), &mut entry.task, &mut entry.attachments) {
+            (Some(input), Some(task), Some(kept)) => kept.supply(task, input, self.payload_limit),
+            _ => Supply::Impossible,
+        };
         match refusal {
-            _ if wire::is_open(refusal) || full_again || is_early => {
+            _ if supply == Supply::Done => {
+                entry.stage = Stage::Queued;
+                self.queue.push_back(id);
+                answered.requeued = true;
+            }
+            Refusal::MissingBlob if entry.uploads < MAX_UPLOADS => {
+                (entry.stage, entry.uploads) = (Stage::Uploading, entry.uploads + 1);
+                answered.missing.push(id);
+                self.forget_body(hash);
+            }
+            _ if wire::is_open(refusal) || full_again || is_early || supply == Supply::Later => {
                 entry.stage = Stage::Deferred;
                 entry.resent = true;
                 self.deferred.push(id);
@@ -221,11 +252,25 @@ impl Table {
             // Skip outcomes of a kind that this version does not know; a newer client may ask for them.
             let Ok(outcome) = Outcome::from_proto(outcome.result) else { continue };
             let entries = self.remove_all(id);
-            if let Outcome::Value(Payload { codec, blob: Some(blob), .. }) = outcome
-                && !entries.is_empty()
-            {
-                let handles = entries.into_iter().map(|entry| entry.handle).collect();
-                fetches.push(Fetch { blob, codec, attempts, node, output, handles });
+            if let Outcome::Value(Payload { codec, blob: Some(blob), .. }) = outcome {
+                // The result of a future that the script has dropped is not downloaded.
+                let is_wanted =
+                    |handle: &Arc<Handle>| Arc::strong_count(handle) > 1 || handle.is_watched();
+                let handles: Vec<_> =
+                    entries.into_iter().map(|e| e.handle).filter(is_wanted).collect();
+                *self.downloading.entry(id).or_default() += 1;
+                match handles.is_empty() {
+                    true => self.end_download(id),
+                    false => fetches.push(Fetch {
+                        task: id,
+                        blob,
+                        codec,
+                        attempts,
+                        node,
+                        output,
+                        handles,
+                    }),
+                }
                 continue;
             }
             for entry in entries {
@@ -252,6 +297,31 @@ impl Table {
         (settlements, fetches)
     }
 
+    pub fn end_download(&mut self, task: TaskId) {
+        match self.downloading.get_mut(&task) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                self.downloading.remove(&task);
+                self.downloaded.push(task);
+            }
+        }
+    }
+
+    /// Sends a task again whose values were uploaded, or fails it.
+    pub fn end_upload(&mut self, id: TaskId, failure: Option<Error>) -> Settlements {
+        let uploading = self.entries.get_mut(&id).filter(|entry| entry.stage == Stage::Uploading);
+        let Some(entry) = uploading else { return Vec::new() };
+        let Some(error) = failure else {
+            entry.stage = Stage::Queued;
+            self.queue.push_front(id);
+            return Vec::new();
+        };
+        let handle = entry.handle.clone();
+        self.remove(id);
+        self.answers.refuse(handle.clone());
+        vec![(handle, Settled::Failed(error))]
+    }
+
     /// Prepares for a new connection. Tasks without an answer are sent again with the same ids, in the order of
     /// submission. Accepted tasks are followed.
     pub fn restart(&mut self) {
@@ -264,6 +334,9 @@ impl Table {
                 follow.push((entry.order, entry.joined.unwrap_or(*id)));
                 continue;
             }
+            if entry.stage == Stage::Uploading {
+                continue;
+            }
             entry.resent |= entry.stage == Stage::Sent;
             entry.stage = Stage::Queued;
             again.push((entry.order, *id));
@@ -272,6 +345,8 @@ impl Table {
         follow.sort_unstable();
         self.queue = again.into_iter().map(|(_, id)| id).collect();
         self.follow = follow.into_iter().map(|(_, id)| id).collect();
+        // The leader protects a result from eviction only while it knows of the download.
+        self.follow.extend(self.downloading.keys());
         let repeated: Vec<TaskId> = self.acknowledged.drain(..).collect();
         self.acknowledge.extend(repeated);
     }
@@ -295,8 +370,10 @@ impl Table {
     pub fn cancel_queued(&mut self, ids: &[TaskId]) -> (Settlements, Vec<TaskId>) {
         let (mut settlements, mut rest) = (Vec::new(), Vec::new());
         for &id in ids {
-            let local =
-                self.entries.get(&id).is_some_and(|e| e.stage == Stage::Queued && !e.resent);
+            // The cluster has refused a task that waits for uploads, so it does not have it.
+            let local = self.entries.get(&id).is_some_and(|entry| {
+                entry.stage == Stage::Uploading || (entry.stage == Stage::Queued && !entry.resent)
+            });
             match local.then(|| self.remove(id)).flatten() {
                 Some(entry) => settlements.push((entry.handle, cancelled())),
                 None => rest.push(self.known_as(id)),

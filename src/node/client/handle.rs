@@ -97,7 +97,7 @@ impl Settled {
                 ..
             } => Phase::Expired,
             Settled::Outcome { outcome: Outcome::Lost(_), .. } => Phase::Quarantined,
-            Settled::Failed(Error::TaskNotFound { .. }) => Phase::Lost,
+            Settled::Failed(Error::TaskNotFound { .. } | Error::ValueLost { .. }) => Phase::Lost,
             Settled::Refused { .. } | Settled::Failed(_) => Phase::Rejected,
         }
     }
@@ -202,6 +202,11 @@ impl Handle {
     /// True once the cluster has accepted or refused the task.
     pub fn is_answered(&self) -> bool {
         self.accepted.load(Ordering::Acquire) == ACCEPTED || self.settled.get().is_some()
+    }
+
+    /// True if a callback or a queue waits for the handle.
+    pub(super) fn is_watched(&self) -> bool {
+        !lock(&self.watchers).list.is_empty()
     }
 
     /// Marks the outcome as read. Returns true the first time.

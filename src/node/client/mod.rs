@@ -11,6 +11,7 @@
 
 pub mod address;
 pub mod answers;
+mod attachments;
 mod blobs;
 mod cancel;
 mod completion;
@@ -32,7 +33,8 @@ mod watch;
 mod wire;
 pub mod words;
 
-pub use blobs::{INLINE, MAX_BLOB, Upload};
+pub use attachments::Attachments;
+pub use blobs::Upload;
 pub use completion::CompletionQueue;
 pub use control::MAX_LISTED;
 pub use handle::{Handle, MAX_WATCHERS, Phase, Settled};
@@ -54,6 +56,7 @@ pub mod messages {
 pub use crate::node::proto::change_schedule_request::Change as ScheduleChange;
 pub use crate::node::proto::{Refusal, Schedule, TaskSpec};
 
+use crate::config::Limits;
 use crate::core::ids::{FunctionHash, SessionId, TaskId};
 use crate::core::tasks::command::FunctionSource;
 use crate::error::{Error, Result};
@@ -134,7 +137,13 @@ struct Shared {
     /// Addresses whose history has arrived, or that do not answer.
     histories_read: Sender<BTreeSet<String>>,
     large_functions: LargeFunctions,
-    parts: parts::Parts,
+    parts: Arc<parts::Parts>,
+    /// The cluster's `limits.payload_bytes`.
+    payload_limit: AtomicUsize,
+    /// See [`Client::lists_uploads`].
+    lists_uploads: AtomicBool,
+    /// Held while the values of a refused task are uploaded again.
+    uploading_again: tokio::sync::Mutex<()>,
 }
 
 impl Shared {
@@ -161,13 +170,27 @@ impl Shared {
             records: Mutex::default(),
             histories_read: channel(BTreeSet::new()).0,
             large_functions: LargeFunctions::default(),
-            parts: parts::Parts::default(),
+            parts: Arc::default(),
+            payload_limit: AtomicUsize::new(Limits::default().payload_bytes as usize),
+            lists_uploads: AtomicBool::new(false),
+            uploading_again: tokio::sync::Mutex::default(),
             options,
         })
     }
 
+    /// Sets the maximum size of arguments in the log, if the connected node reported it.
+    fn heed_limit(&self, payload_bytes: Option<u64>) {
+        lock(&self.table).heed_limit(payload_bytes);
+        if let Some(bytes) = payload_bytes.filter(|bytes| *bytes > 0) {
+            self.payload_limit.store(bytes as usize, Ordering::Relaxed);
+        }
+    }
+
     /// Remembers the state of the quorum if the asked node knows no leader.
     fn note_leader(&self, status: &StatusResponse) {
+        if status.store.is_some_and(|store| store.limit > 0) {
+            self.lists_uploads.store(true, Ordering::Relaxed);
+        }
         let nobody = !found::leads(status) && status.leader_node == 0;
         *lock(&self.leaderless) = nobody.then(|| found::quorum_of(std::iter::once(status)));
     }
@@ -226,11 +249,13 @@ impl Client {
         };
         let found = found.map_err(|_| shared.nobody_answers(addresses))?;
         *lock(&shared.connected) = Some(found.address.clone());
-        lock(&shared.table).heed_limit(found.payload_bytes);
+        shared.heed_limit(found.payload_bytes);
         if shared.options.watch {
             tokio::spawn(watch::watch_members(shared.clone()));
         }
-        let task = tokio::spawn(connection::run(shared.clone(), found));
+        let (run, uncache) =
+            (connection::run(shared.clone(), found), parts::uncache_dropped(shared.clone()));
+        let task = tokio::spawn(async move { tokio::join!(run, uncache).0 });
         Ok(Client { shared, task: Mutex::new(Some(task)) })
     }
 
@@ -242,13 +267,23 @@ impl Client {
 
     /// Queues a task without blocking. A later refusal by the cluster settles the handle.
     pub fn try_submit(&self, task: TaskSpec, id: Option<TaskId>) -> Result<Submitted> {
+        self.try_submit_with(task, id, &mut None)
+    }
+
+    /// Like [`Client::try_submit`]. The `attachments` are taken if the task is queued.
+    pub fn try_submit_with(
+        &self,
+        task: TaskSpec,
+        id: Option<TaskId>,
+        attachments: &mut Option<Box<Attachments>>,
+    ) -> Result<Submitted> {
         table::check_task(&task)?;
         if id == Some(TaskId(0)) {
             return Err(Error::InvalidTaskId { problem: "0 is not an id".into() });
         }
         let mut table = lock(&self.shared.table);
         let idle = table.queue.is_empty();
-        let submitted = table.submit(task, id, &mut lock(&self.shared.identity))?;
+        let submitted = table.submit(task, id, attachments, &mut lock(&self.shared.identity))?;
         let queued = idle && !table.queue.is_empty();
         drop(table);
         if queued {

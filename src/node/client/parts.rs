@@ -1,62 +1,80 @@
-//! Large parts of arguments that many tasks share. They are uploaded once. The cluster keeps them as long as the script
-//! uses them or a task that refers to them is being submitted.
+//! Large parts of arguments that many tasks share. They are uploaded once, and the cluster caches them while the script
+//! uses them. If it drops one all the same, the next task that needs it uploads it again.
 
-use super::handle::Handle;
+use super::blobs::Upload;
 use super::peers::STATUS_TIMEOUT;
 use super::{Client, Shared, lock};
+use crate::core::ids::BlobRef;
+use crate::core::values::Lease;
 use crate::error::Result;
-use crate::node::blobs::region::OpenRegion;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The feature level that introduced shared parts.
 const LEVEL: u32 = 2;
-/// How long the cluster keeps a part without a renewal, in seconds.
-const HOLD_S: u32 = 10;
-/// Time between renewals.
-const RENEWED: Duration = Duration::from_secs(3);
+/// The cluster caches a part for 15 minutes after its last use, which matters if the script is killed.
+pub(super) const CACHED: Lease = Lease { claim: false, cache_ms: 900_000 };
+/// Parts that are dropped within this time share a message.
+const GATHER: Duration = Duration::from_millis(100);
+/// Parts in one message.
+const PER_MESSAGE: usize = 4_096;
 
-/// An uploaded part. The cluster keeps it at least until this is dropped.
+/// An uploaded part.
 #[derive(Debug)]
 pub struct SharedPart {
-    pub region: OpenRegion,
+    pub upload: Upload,
+    owner: Weak<Parts>,
 }
 
-/// A submitted task that is not accepted yet, and the parts that it refers to.
-type Submitted = (Arc<Handle>, Vec<Arc<SharedPart>>);
-
 /// The shared parts of one client.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Parts {
-    held: Mutex<Option<Vec<Weak<SharedPart>>>>,
-    on_their_way: Mutex<Vec<Submitted>>,
+    /// Number of [`SharedPart`]s for each value. The cluster has not been told of those with none.
+    uses: Mutex<BTreeMap<BlobRef, usize>>,
+    dropped: Notify,
     are_known: AtomicBool,
 }
 
+impl SharedPart {
+    /// A part that no cluster caches.
+    pub fn local(upload: Upload) -> Arc<Self> {
+        Arc::new(SharedPart { upload, owner: Weak::new() })
+    }
+}
+
+impl Drop for SharedPart {
+    fn drop(&mut self) {
+        let Some(parts) = self.owner.upgrade() else { return };
+        if let Some(count) = lock(&parts.uses).get_mut(&self.upload.blob) {
+            *count = count.saturating_sub(1);
+        }
+        parts.dropped.notify_one();
+    }
+}
+
 impl Client {
-    /// Uploads a part to a majority of the voters and renews it from now on. `None`: a node in the cluster is too old
-    /// for shared parts.
-    pub async fn share(&self, region: OpenRegion) -> Result<Option<Arc<SharedPart>>> {
+    /// Uploads a part to a majority of the voters. `None`: a node in the cluster is too old for shared parts.
+    pub async fn share(&self, upload: Upload) -> Result<Option<Arc<SharedPart>>> {
         self.check_open()?;
         if !self.is_at_level().await {
             return Ok(None);
         }
-        self.shared.bring(region.blob(), region.content(), HOLD_S).await?;
-        let part = Arc::new(SharedPart { region });
-        let mut held = lock(&self.shared.parts.held);
-        if held.is_none() {
-            tokio::spawn(renew(self.shared.clone()));
-        }
-        held.get_or_insert_default().push(Arc::downgrade(&part));
-        Ok(Some(part))
+        self.put_blob(&upload, CACHED).await?;
+        *lock(&self.shared.parts.uses).entry(upload.blob).or_default() += 1;
+        Ok(Some(Arc::new(SharedPart { upload, owner: Arc::downgrade(&self.shared.parts) })))
     }
 
     /// True if all nodes support shared parts. That never changes back.
     async fn is_at_level(&self) -> bool {
         let known = &self.shared.parts.are_known;
         // Nested tasks and shared parts have the same feature level.
-        if known.load(Ordering::Relaxed) || self.shared.options.door.is_some() {
+        if known.load(Ordering::Relaxed)
+            || self.lists_uploads()
+            || self.shared.options.door.is_some()
+        {
             return true;
         }
         let Some(address) = self.connected_to() else { return false };
@@ -65,29 +83,31 @@ impl Client {
         known.store(knows, Ordering::Relaxed);
         knows
     }
-
-    /// Keeps `parts` until the task that refers to them is accepted.
-    pub fn note_parts(&self, task: Arc<Handle>, parts: Vec<Arc<SharedPart>>) {
-        lock(&self.shared.parts.on_their_way).push((task, parts));
-    }
 }
 
-async fn renew(shared: Arc<Shared>) {
+/// Tells the cluster which parts it need not cache any more, until the client closes; then that holds for all of them.
+pub(super) async fn uncache_dropped(shared: Arc<Shared>) {
     loop {
-        tokio::select! { biased;
-            _ = shared.closing.acquire() => return,
-            () = tokio::time::sleep(RENEWED) => {}
-        }
-        lock(&shared.parts.on_their_way).retain(|(task, _)| !task.is_answered());
-        let parts: Vec<Arc<SharedPart>> = {
-            let mut held = lock(&shared.parts.held);
-            let held = held.get_or_insert_default();
-            held.retain(|part| part.strong_count() > 0);
-            held.iter().filter_map(Weak::upgrade).collect()
+        let dropped = async {
+            shared.parts.dropped.notified().await;
+            tokio::time::sleep(GATHER).await;
         };
-        for SharedPart { region } in parts.iter().map(|part| &**part) {
-            // A failed renewal is repeated in the next round, well before the cluster drops the part.
-            let _ = shared.bring(region.blob(), region.content(), HOLD_S).await;
+        let is_closed = tokio::select! { biased;
+            _ = shared.closing.acquire() => true,
+            () = dropped => false,
+        };
+        let unused: Vec<BlobRef> = {
+            let mut uses = lock(&shared.parts.uses);
+            uses.extract_if(.., |_, count| is_closed || *count == 0).map(|(blob, _)| blob).collect()
+        };
+        if let Some(address) = shared.peers.candidates().first() {
+            for some in unused.chunks(PER_MESSAGE) {
+                // If this fails, the parts stay cached until their time is over or the room is needed.
+                let _ = shared.blob_peer(address).uncache(some).await;
+            }
+        }
+        if is_closed {
+            return;
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The table of a client's unfinished tasks, limited in number and bytes.
 
+use super::attachments::Attachments;
 use super::flush::Answers;
 use super::handle::{Handle, Settled};
 use super::identity::Identity;
@@ -51,6 +52,8 @@ pub(super) enum Stage {
     Sent,
     /// In `deferred`: the cluster could neither accept nor refuse it.
     Deferred,
+    /// Refused for lack of a value, which is being uploaded.
+    Uploading,
     /// Stored by a majority.
     Accepted,
 }
@@ -59,6 +62,11 @@ pub(super) struct Entry {
     pub handle: Arc<Handle>,
     /// Kept until the task is accepted, so that it can be sent again.
     pub task: Option<Box<TaskSpec>>,
+    pub attachments: Option<Box<Attachments>>,
+    /// Bytes that both count against [`MAX_QUEUED_BYTES`].
+    cost: usize,
+    /// How often the values of the task were uploaded again.
+    pub uploads: u8,
     pub order: u64,
     pub stage: Stage,
     /// The task was sent more than once, so its outcome may have gone to an earlier connection.
@@ -91,6 +99,10 @@ pub(super) struct Table {
     pub acknowledge: Vec<TaskId>,
     /// The last acknowledged ids. They are repeated after a reconnect, since messages may have been lost.
     pub acknowledged: VecDeque<TaskId>,
+    /// Tasks whose large results are being downloaded, with the number of downloads.
+    pub downloading: BTreeMap<TaskId, usize>,
+    /// Tasks whose download the cluster has not been told the end of.
+    pub downloaded: Vec<TaskId>,
     functions: BTreeMap<FunctionHash, Sendable>,
     /// The keys of `functions`, oldest first.
     functions_by_age: VecDeque<FunctionHash>,
@@ -101,7 +113,7 @@ pub(super) struct Table {
     bytes: usize,
     next_order: u64,
     /// Maximum size of arguments in bytes that the cluster accepts; 0 if unknown.
-    payload_limit: usize,
+    pub payload_limit: usize,
     /// Number of threads that wait for space.
     pub waiting: u32,
     /// Why no more tasks are accepted.
@@ -165,11 +177,6 @@ impl Table {
         self.functions.get(&hash).map(|known| &known.function)
     }
 
-    /// Sends the function again with the next task that needs it.
-    pub fn send_again(&mut self, hash: FunctionHash) {
-        self.functions_sent.remove(&hash);
-    }
-
     /// Changes the number of unaccepted tasks that need the task's function.
     fn count_use(&mut self, task: &TaskSpec, by: i64) {
         if let Some(known) = hash_of(task).and_then(|hash| self.functions.get_mut(&hash)) {
@@ -183,6 +190,7 @@ impl Table {
         &mut self,
         task: TaskSpec,
         id: Option<TaskId>,
+        attachments: &mut Option<Box<Attachments>>,
         identity: &mut Identity,
     ) -> Result<Submitted> {
         if let Some(error) = &self.closed {
@@ -205,9 +213,8 @@ impl Table {
             return Ok(Submitted::Full(Box::new(task)));
         }
         let handle = Arc::new(Handle::new(id));
-        self.bytes += cost(&task);
         self.count_use(&task, 1);
-        self.insert(id, handle.clone(), Some(Box::new(task)), digest);
+        self.insert(id, handle.clone(), Some(Box::new(task)), attachments.take(), digest);
         self.queue.push_back(id);
         Ok(Submitted::Queued(handle))
     }
@@ -251,7 +258,7 @@ impl Table {
             ));
         }
         let handle = Arc::new(Handle::of_another(id));
-        self.insert(id, handle.clone(), None, None);
+        self.insert(id, handle.clone(), None, None, None);
         self.follow.push(id);
         Ok((handle, true))
     }
@@ -266,6 +273,7 @@ impl Table {
         id: TaskId,
         handle: Arc<Handle>,
         task: Option<Box<TaskSpec>>,
+        attachments: Option<Box<Attachments>>,
         digest: Option<u128>,
     ) {
         let order = self.next_order;
@@ -274,8 +282,23 @@ impl Table {
         self.answers.expect(usize::from(task.is_some()));
         let (resent, sent_early, body_resent) = (false, false, false);
         let joined = None;
-        let entry =
-            Entry { handle, task, order, stage, resent, sent_early, body_resent, joined, digest };
+        let attached = attachments.as_ref().map_or(0, |attachments| attachments.bytes());
+        let cost = task.as_ref().map_or(0, |task| task.payload.len() + attached + OVERHEAD);
+        self.bytes += cost;
+        let entry = Entry {
+            handle,
+            task,
+            attachments,
+            cost,
+            uploads: 0,
+            order,
+            stage,
+            resent,
+            sent_early,
+            body_resent,
+            joined,
+            digest,
+        };
         self.entries.insert(id, entry);
     }
 
@@ -287,9 +310,10 @@ impl Table {
         }
         entry.handle.accept();
         // The content is no longer needed for sending the task again.
+        entry.attachments = None;
+        self.bytes = self.bytes.saturating_sub(std::mem::take(&mut entry.cost));
         if let Some(task) = entry.task.take() {
             self.count_use(&task, -1);
-            self.bytes = self.bytes.saturating_sub(cost(&task));
         }
     }
 
@@ -332,8 +356,8 @@ impl Table {
         }
         if let Some(task) = &entry.task {
             self.count_use(task, -1);
-            self.bytes = self.bytes.saturating_sub(cost(task));
         }
+        self.bytes = self.bytes.saturating_sub(entry.cost);
         if self.finished_order.len() >= MAX_FINISHED
             && let Some(oldest) = self.finished_order.pop_front()
         {
@@ -394,10 +418,6 @@ fn check_name(name: &str) -> Result<()> {
 /// The hash of the task's function, if it has one.
 pub(super) fn hash_of(task: &TaskSpec) -> Option<FunctionHash> {
     FunctionHash::from_bytes(&task.function_hash)
-}
-
-fn cost(task: &TaskSpec) -> usize {
-    task.payload.len() + OVERHEAD
 }
 
 /// Distinguishes submissions with the same id.

@@ -13,6 +13,9 @@ use std::time::Duration;
 /// Longest wait until the removal is committed.
 const FORGOTTEN: Duration = Duration::from_secs(5);
 
+/// Longest wait for missing copies of large values. The caller asks again until its own timeout.
+const COPIES: Duration = Duration::from_secs(2);
+
 /// Checks whether the leader would remove `node`. Returns a warning about the remaining group, if there is one.
 pub async fn check(shared: &Arc<Shared>, node: NodeId) -> Result<Option<String>> {
     let consensus = leading(shared)?;
@@ -55,6 +58,11 @@ pub async fn remove(shared: &Arc<Shared>, node: NodeId) -> Result<Option<String>
         let to = consensus.transfer_leader(None, "removal").await?;
         let detail = format!("leadership went to {to} first; ask again");
         return Err(Error::NoQuorum { detail });
+    }
+    if tokio::time::timeout(COPIES, shared.values.await_spare(node)).await.is_err() {
+        let detail =
+            "the other voters are still fetching large values from it; see `hustings status`";
+        return Err(Error::NoQuorum { detail: detail.to_owned() });
     }
     let warning = consensus.unseat(node).await?;
     shared.tell(Input::Core(Event::RemovalAsked { node }));

@@ -2,6 +2,7 @@
 
 use super::replica::let_go;
 use super::types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, position};
+use crate::node::storage::spill::{LOG_IN_MEMORY, Spill};
 use crate::node::storage::{Journal, Recovered};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
@@ -46,6 +47,17 @@ pub fn size_of_entry(entry: &Entry) -> u64 {
     }
 }
 
+/// Moves the bytes of an entry out of memory if the log has `log_bytes` already.
+pub fn spill_entry(mut entry: Entry, log_bytes: u64, spill: &Spill) -> Entry {
+    if log_bytes > LOG_IN_MEMORY
+        && let EntryPayload::Normal(batch) = &mut entry.payload
+        && let Some(bytes) = spill.write(&batch.bytes)
+    {
+        batch.bytes = bytes;
+    }
+    entry
+}
+
 /// Refuses entries that this version cannot apply. Otherwise this voter would count for the majority and fail later.
 fn check_levels(entries: &[Entry]) -> io::Result<()> {
     entries.iter().try_for_each(|entry| match &entry.payload {
@@ -61,15 +73,16 @@ fn check_levels(entries: &[Entry]) -> io::Result<()> {
 pub struct LogStore {
     inner: Arc<Mutex<Inner>>,
     journal: Option<Journal>,
+    spill: Spill,
 }
 
 impl LogStore {
     /// A log with the entries found on disk; new ones also go to `journal`.
-    pub fn recovered(found: Recovered, journal: Journal) -> Self {
+    pub fn recovered(found: Recovered, journal: Journal, spill: Spill) -> Self {
         let Recovered { entries, vote, committed, purged } = found;
         let mut inner = Inner { vote, committed, purged, ..Inner::default() };
         entries.into_iter().for_each(|entry| inner.insert(entry));
-        LogStore { inner: Arc::new(Mutex::new(inner)), journal: Some(journal) }
+        LogStore { inner: Arc::new(Mutex::new(inner)), journal: Some(journal), spill }
     }
 
     /// Size of all entries in bytes.
@@ -206,7 +219,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         check_levels(&entries)?;
         {
             let mut inner = self.lock();
-            entries.iter().for_each(|entry| inner.insert(entry.clone()));
+            for entry in &entries {
+                let kept = spill_entry(entry.clone(), inner.bytes, &self.spill);
+                inner.insert(kept);
+            }
         }
         match &self.journal {
             Some(journal) => journal.append(entries, flushed),

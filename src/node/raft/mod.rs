@@ -25,6 +25,7 @@ pub mod view;
 pub mod watch;
 
 pub use replica::Replica;
+pub(crate) use replica::let_go;
 pub use state_machine::{ReplicatedState, State};
 pub use types::Voter;
 pub use view::View;

@@ -48,7 +48,7 @@ pub(super) fn aside<T>(work: impl FnOnce() -> T) -> T {
 
 /// Drops a large value in the background. Freeing all commands of a log takes a tenth of a second, during which
 /// openraft could do nothing else.
-pub(super) fn let_go<T: Send + 'static>(large: T) {
+pub(crate) fn let_go<T: Send + 'static>(large: T) {
     match Handle::try_current() {
         Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => {
             runtime.spawn_blocking(move || drop(large));

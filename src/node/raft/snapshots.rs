@@ -3,6 +3,7 @@
 use super::replica::{aside, let_go};
 use super::state_machine::{State, lock};
 use super::types::SnapshotMeta;
+use crate::node::storage::spill::Spill;
 use crate::node::storage::{Draft, PIECE, Shelf, SnapshotFile};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
@@ -136,13 +137,15 @@ fn decode_file<T>(
 pub struct Snapshots {
     last: Arc<Mutex<Option<(SnapshotMeta, SnapshotData)>>>,
     shelf: Option<Shelf>,
+    /// Where the state keeps payloads that do not stay in memory.
+    pub(super) spill: Spill,
 }
 
 impl Snapshots {
     /// Snapshots on `shelf`; `newest` was found there.
-    pub fn on(shelf: Shelf, newest: Option<(SnapshotMeta, SnapshotFile)>) -> Self {
+    pub fn on(shelf: Shelf, newest: Option<(SnapshotMeta, SnapshotFile)>, spill: Spill) -> Self {
         let last = newest.map(|(meta, file)| (meta, SnapshotData::File(file, shelf.clone())));
-        Snapshots { last: Arc::new(Mutex::new(last)), shelf: Some(shelf) }
+        Snapshots { last: Arc::new(Mutex::new(last)), shelf: Some(shelf), spill }
     }
 
     pub fn last(&self) -> Option<(SnapshotMeta, SnapshotData)> {
@@ -173,10 +176,12 @@ impl Snapshots {
         let data = match &self.shelf {
             None => SnapshotData::Memory(Held::of(state).into()),
             Some(shelf) => {
+                let spill = self.spill.clone();
                 let write = move |shelf: &Shelf| {
-                    let mut out = BufWriter::with_capacity(PIECE, shelf.begin()?);
-                    state.encode(&mut out)?;
-                    Ok(out.into_inner()?.finish())
+                    let mut writer =
+                        spill.trimming(BufWriter::with_capacity(PIECE, shelf.begin()?));
+                    state.encode(&mut writer)?;
+                    Ok(writer.out.into_inner()?.finish())
                 };
                 SnapshotData::File(shelf.run(write).await?, shelf.clone())
             }

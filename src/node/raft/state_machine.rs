@@ -8,10 +8,13 @@ use crate::core::boundary::Change;
 use crate::core::ids::{LogIndex, Term};
 use crate::core::tasks::command::Batch;
 use crate::core::tasks::state::ClusterState;
+use crate::core::values::ValueChange;
 use crate::error::{Error, Result};
+use crate::node::storage::spill::Spill;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -120,7 +123,7 @@ impl StateMachine {
             applied,
         };
         if let Some((meta, data)) = machine.snapshots.last() {
-            let state = data.decode_now(|encoded| State::decode(encoded));
+            let state = data.decode_now(|encoded| decode_state(encoded, &machine.snapshots.spill));
             let problem = |error: io::Error| Error::Consensus { problem: error.to_string() };
             machine.restore(&meta, state.map_err(problem)?);
         }
@@ -162,7 +165,10 @@ impl StateMachine {
                 let unreadable = |text| {
                     io::Error::other(format!("entry {} cannot be applied: {text}", id.index()))
                 };
-                let batch = encoded.decode().map_err(unreadable)?;
+                let state_bytes = self.state.lock().payload_bytes();
+                let keep = |content: &[u8]| self.snapshots.spill.keep(content, state_bytes);
+                encoded.check_level().map_err(unreadable)?;
+                let batch = Batch::decode_into(encoded.bytes, &keep).map_err(unreadable)?;
                 self.state.lock().apply(id.index(), &batch)
             }
             EntryPayload::Membership(membership) => {
@@ -176,6 +182,13 @@ impl StateMachine {
         self.progress.advance(super::types::position(Some(&id)));
         Ok(id.index())
     }
+}
+
+fn decode_state(encoded: &mut dyn Read, spill: &Spill) -> Result<State, String> {
+    let bytes = Cell::new(0);
+    let keep =
+        |content: &[u8]| spill.keep(content, bytes.replace(bytes.get() + content.len() as u64));
+    State::decode_into(encoded, &keep)
 }
 
 /// Ignores that another thread panicked. A panic inside `apply` stops Raft on this node, but readers may still use the
@@ -240,12 +253,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         data: SnapshotData,
     ) -> Result<(), io::Error> {
-        let state = data.decode(|encoded| State::decode(encoded)).await?;
+        let spill = self.snapshots.spill.clone();
+        let state = data.decode(move |encoded| decode_state(encoded, &spill)).await?;
         self.snapshots.keep(meta.clone(), data).await?;
         self.progress.restart_growth();
         let index = super::types::position(meta.last_log_id.as_ref()).1;
-        let _ = self.applied.send((index, Vec::new()));
         self.restore(meta, state);
+        let _ = self.applied.send((index, vec![Change::Value(ValueChange::Replaced)]));
         Ok(())
     }
 

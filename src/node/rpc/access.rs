@@ -77,6 +77,8 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.BlobService/Put", MEMBER),
     row("hustings.v1.BlobService/Get", MEMBER),
     row("hustings.v1.BlobService/Share", MEMBER),
+    row("hustings.v1.BlobService/Uncache", MEMBER),
+    row("hustings.v1.BlobService/CheckCopies", PEER),
     row("hustings.v1.ClientService/Submit", SCRIPT),
     row("hustings.v1.ClientService/Outcomes", SCRIPT),
     row("hustings.v1.ClientService/Pull", SCRIPT),

@@ -1,212 +1,260 @@
-//! The client side of blob transfers: in pieces, on a separate connection, with a checksum.
+//! The client side of blob transfers: in pieces, on a separate connection, checked against the id.
 
 use super::blob_connection::BlobConnection;
+use super::blob_wire::{self, collect, error_in, pieces};
 use super::dialling::{Dialler, FRAME};
-use crate::core::ids::BlobRef;
-use crate::node::blobs::Naming;
+use super::fault_injector::FaultInjector;
+use crate::core::ids::{BlobRef, LogIndex};
 use crate::node::blobs::region::Region;
+use crate::node::blobs::transport::{Peer, Put, Receipt, Transfer, TransferError, ValueTransport};
 use crate::node::proto as pb;
 use crate::node::proto::share_request::Request;
-use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt, stream};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-/// Size of one piece in bytes.
-pub const PIECE: usize = 256 << 10;
 /// From this size in bytes, a blob is offered before it is sent.
 const OFFERED: u64 = 1 << 20;
-/// Maximum memory in bytes to reserve for a blob before its content comes.
-const RESERVED: u64 = 16 << 20;
 /// Connection timeout for a nearby node.
 const CONNECT: Duration = Duration::from_secs(1);
-/// Base timeout of a transfer; the time for its bytes at [`SLOWEST`] is added.
-const LEAST: Duration = Duration::from_secs(5);
-/// Lowest accepted transfer rate in bytes per second.
-const SLOWEST: u64 = 4 << 20;
+/// A transfer fails if no piece moves for this long, plus the time for its bytes at [`SLOWEST`]: the other node may
+/// have to read, write or pass on the whole blob before it answers. A slow link alone never fails a transfer.
+const SILENCE: Duration = Duration::from_secs(10);
+const SLOWEST: u64 = 256 << 10;
+/// A frozen node is noticed sooner, because it does not answer pings.
+const PING_EVERY: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of a call without content.
+const QUESTION: Duration = Duration::from_secs(2);
 const WINDOW: u32 = 4 << 20;
 
-/// Why a call failed.
-pub type CallError = Status;
-
-/// The timeout for transferring `blob`.
-pub fn patience(blob: BlobRef) -> Duration {
-    LEAST + Duration::from_millis(blob.size * 1_000 / SLOWEST)
+/// The node at an address, and the cluster of the caller; empty for a client.
+#[derive(Clone, Copy)]
+pub struct BlobPeer<'a> {
+    pub dialler: &'a Dialler,
+    pub address: &'a str,
+    pub cluster: &'a Bytes,
 }
 
-/// Reads a blob reference from a message.
-pub fn blob_in(blob: &pb::Blob) -> Result<BlobRef, Status> {
-    BlobRef::from_proto(blob).map_err(Status::invalid_argument)
-}
-
-/// Splits `content` into pieces without copying.
-pub fn pieces(content: Bytes) -> impl Iterator<Item = Bytes> + Send {
-    let count = content.len().div_ceil(PIECE);
-    (0..count).map(move |i| content.slice(i * PIECE..((i + 1) * PIECE).min(content.len())))
-}
-
-/// Joins the pieces and checks that they are `blob`.
-pub async fn collect(
-    blob: BlobRef,
-    mut pieces: impl Stream<Item = Result<Bytes, Status>> + Unpin,
-) -> Result<Bytes, Status> {
-    let mut content = BytesMut::with_capacity(blob.size.min(RESERVED) as usize);
-    let mut naming = Naming::default();
-    while let Some(piece) = pieces.next().await {
-        let piece = piece?;
-        if (content.len() + piece.len()) as u64 > blob.size {
-            let text = format!("blob: more than the {} bytes that were announced", blob.size);
-            return Err(Status::data_loss(text));
-        }
-        content.extend_from_slice(&piece);
-        naming.add(&piece);
-        // Many pieces may have come already; other tasks of the node go on between them.
-        tokio::task::yield_now().await;
-    }
-    let (content, name) = (content.freeze(), naming.name());
-    if name != blob {
-        let text = format!(
-            "blob: {} bytes with hash {} came, {} bytes with {} were announced",
-            name.size, name.id, blob.size, blob.id
-        );
-        return Err(Status::data_loss(text));
-    }
-    Ok(content)
-}
-
-/// True if the voter has no room for more blobs now.
-pub fn is_full(status: &Status) -> bool {
-    status.code() == Code::ResourceExhausted
-}
-
-/// True if the voter did not answer, or cannot serve now.
-pub fn is_silent(status: &Status) -> bool {
-    matches!(status.code(), Code::DeadlineExceeded | Code::Unavailable)
-}
-
-/// Stores `content` on the voter at `address` for at least `hold_s` seconds. With `spread`, a majority has it when this
-/// returns. It is offered first if it is very large, since the voter may have it already, or if the voter can read it
-/// from shared memory.
-pub async fn put(
-    dialler: &Dialler,
-    address: &str,
-    cluster: Bytes,
-    blob: BlobRef,
-    content: Bytes,
-    (spread, hold_s): (bool, u32),
-) -> Result<u32, Status> {
-    let how = (spread, hold_s);
-    let is_shared = || dialler.is_near(address) && Region::find_open(blob.id).is_some();
-    if (blob.size >= OFFERED || is_shared())
-        && let Some(holders) = offer(dialler, address, cluster.clone(), blob, how).await?
-    {
-        return Ok(holders);
-    }
-    let head = pb::PutHead { spread, hold_s, ..head_of(cluster, blob) };
-    let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
-    let rest = pieces(content).map(|piece| pb::PutRequest { head: None, piece });
-    let messages = stream::iter(std::iter::once(first).chain(rest));
-    let put = async move |connection: &mut BlobConnection| connection.service.put(messages).await;
-    transfer(dialler, address, blob, put).await.map(|answer| answer.into_inner().holders)
-}
-
-fn head_of(cluster: Bytes, blob: BlobRef) -> pb::PutHead {
-    pb::PutHead { cluster_id: cluster, blob: Some(blob.to_proto()), ..Default::default() }
-}
-
-/// Offers a blob to the voter at `address` without its content. `None`: the content must be sent.
-pub async fn offer(
-    dialler: &Dialler,
-    address: &str,
-    cluster: Bytes,
-    blob: BlobRef,
-    (spread, hold_s): (bool, u32),
-) -> Result<Option<u32>, Status> {
-    let region = Region::find_open(blob.id);
-    let place = region.as_ref().map(|region| region.place()).unwrap_or_default();
-    let head = pb::PutHead { spread, hold_s, offer: true, place, ..head_of(cluster, blob) };
-    let near = dialler.is_near(address);
-    let put = async move |connection: &mut BlobConnection| {
-        if near && let Some(answer) = connection.share(Request::Offer(head.clone())).await {
-            return Ok((answer.holders > 0).then_some(answer.holders));
-        }
-        let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
-        match connection.service.put(stream::iter([offer])).await {
-            Ok(answer) => Ok(Some(answer.into_inner().holders)),
-            // No error, so that the content takes the same connection. An older node reads an offer as a blob without
-            // content and refuses it.
-            Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::DataLoss) => {
-                Ok(None)
+impl BlobPeer<'_> {
+    /// Sends a blob. It is offered first if it is very large, since the node may have it already, or if the node can
+    /// read it from shared memory. Without `content` it is only offered.
+    pub async fn put(self, blob: BlobRef, content: Option<Bytes>, put: Put) -> Transfer<Receipt> {
+        let head = blob_wire::head_out(self.cluster.clone(), blob, put);
+        let region = Region::find_open(blob.id);
+        let is_shared = region.is_some() && self.dialler.is_near(self.address);
+        if content.is_none() || blob.size >= OFFERED || is_shared {
+            let place = region.as_ref().map(|region| region.place()).unwrap_or_default();
+            let offer = pb::PutHead { offer: true, place, ..head.clone() };
+            if let Some(receipt) = self.offer(blob, offer).await? {
+                return Ok(receipt);
             }
-            Err(status) => Err(status),
         }
-    };
-    transfer(dialler, address, blob, put).await
+        let content = content.ok_or(TransferError::NeedsContent)?;
+        let moved = Arc::<AtomicU64>::default();
+        let counter = moved.clone();
+        let rest = pieces(content).map(move |piece| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            pb::PutRequest { head: None, piece }
+        });
+        let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
+        let messages = stream::iter(std::iter::once(first).chain(rest));
+        let put =
+            async move |connection: &mut BlobConnection| connection.service.put(messages).await;
+        let pb::PutResponse { holders, is_listed } =
+            self.transfer(patience(blob), &moved, put).await?.into_inner();
+        Ok(Receipt { holders, is_listed })
+    }
+
+    /// `None`: the content must be sent.
+    async fn offer(self, blob: BlobRef, head: pb::PutHead) -> Transfer<Option<Receipt>> {
+        let near = self.dialler.is_near(self.address);
+        let put = async move |connection: &mut BlobConnection| {
+            if near && let Some(answer) = connection.share(Request::Offer(head.clone())).await {
+                let pb::ShareResponse { holders, is_listed, .. } = answer;
+                return Ok((holders > 0).then_some(Receipt { holders, is_listed }));
+            }
+            let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
+            match connection.service.put(stream::iter([offer])).await.map(|a| a.into_inner()) {
+                Ok(pb::PutResponse { holders, is_listed }) => {
+                    Ok(Some(Receipt { holders, is_listed }))
+                }
+                // No error, so that the content takes the same connection. An older node reads an offer as a blob
+                // without content and refuses it.
+                Err(status)
+                    if matches!(status.code(), Code::FailedPrecondition | Code::DataLoss) =>
+                {
+                    Ok(None)
+                }
+                Err(status) => Err(status),
+            }
+        };
+        self.transfer(patience(blob), &AtomicU64::default(), put).await
+    }
+
+    /// Fetches the content of `blob` from the node, or from its memory if that is on this machine.
+    pub async fn get(self, blob: BlobRef) -> Transfer<Bytes> {
+        let (near, moved) = (self.dialler.is_near(self.address), AtomicU64::default());
+        let cluster_id = self.cluster.clone();
+        let request = pb::GetRequest { cluster_id, blob: Some(blob.to_proto()), near };
+        let get = async |connection: &mut BlobConnection| {
+            if near
+                && let Some(answer) = connection.share(Request::Find(request.clone())).await
+                && let Some(region) = Region::open(&answer.place, blob)
+            {
+                return Ok(region.content());
+            }
+            let service = &mut connection.service;
+            let mut answers = service.get(request.clone()).await?.into_inner();
+            let mut first = answers.message().await?.unwrap_or_default();
+            if let Some(region) = Region::open(&first.place, blob) {
+                return Ok(region.content());
+            }
+            if near && !first.place.is_empty() {
+                // This process may not read that memory, so the content must be sent.
+                let request = pb::GetRequest { near: false, ..request.clone() };
+                answers = service.get(request).await?.into_inner();
+                first = answers.message().await?.unwrap_or_default();
+            }
+            let rest = answers.map(|answer| {
+                moved.fetch_add(1, Ordering::Relaxed);
+                answer.map(|answer| answer.piece)
+            });
+            collect(blob, Box::pin(stream::iter([Ok(first.piece)]).chain(rest))).await
+        };
+        self.transfer(patience(blob), &moved, get).await
+    }
+
+    /// Tells the leader that these blobs need not be cached any more.
+    pub async fn uncache(self, blobs: &[BlobRef]) -> Transfer<()> {
+        let blobs = blobs.iter().map(|blob| blob.to_proto()).collect();
+        let request = pb::UncacheRequest { blobs, cluster_id: self.cluster.clone() };
+        let call =
+            async move |connection: &mut BlobConnection| connection.service.uncache(request).await;
+        self.transfer(QUESTION, &AtomicU64::default(), call).await.map(drop)
+    }
+
+    async fn is_complete(self, index: LogIndex) -> Transfer<bool> {
+        let request = pb::CheckCopiesRequest { cluster_id: self.cluster.clone(), index };
+        let call = async move |to: &mut BlobConnection| to.service.check_copies(request).await;
+        Ok(self.transfer(QUESTION, &AtomicU64::default(), call).await?.into_inner().is_complete)
+    }
+
+    /// Makes a call, over an idle connection if there is one. It fails if `moved` stays the same for `patience`.
+    async fn transfer<T>(
+        self,
+        patience: Duration,
+        moved: &AtomicU64,
+        call: impl AsyncFnOnce(&mut BlobConnection) -> Result<T, Status>,
+    ) -> Transfer<T> {
+        let BlobPeer { dialler, address, .. } = self;
+        let mut connection = match dialler.spare.take(address) {
+            Some(connection) => connection,
+            None => BlobConnection::new(self.dial().await.map_err(|s| error_in(address, &s))?),
+        };
+        let stalled = async {
+            loop {
+                let seen = moved.load(Ordering::Relaxed);
+                tokio::time::sleep(patience).await;
+                if moved.load(Ordering::Relaxed) == seen {
+                    return;
+                }
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = call(&mut connection) => answer.map_err(|status| error_in(address, &status)),
+            () = stalled => Err(TransferError::Unavailable(format!("{address}: silent for {patience:?}"))),
+        };
+        if !matches!(answer, Err(TransferError::Unavailable(_))) {
+            dialler.spare.keep(address, connection);
+        }
+        answer
+    }
+
+    async fn dial(self) -> Result<Channel, Status> {
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
+            .map_err(|error| Status::invalid_argument(error.to_string()))?
+            .connect_timeout(CONNECT + self.dialler.way(self.address))
+            .http2_keep_alive_interval(PING_EVERY)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .initial_stream_window_size(WINDOW)
+            .initial_connection_window_size(WINDOW)
+            .max_frame_size(FRAME);
+        let channel = self.dialler.connect(&endpoint).await;
+        channel.map_err(|error| Status::unavailable(error.to_string()))
+    }
 }
 
-/// Fetches the content of `blob` from the node at `address`, or from its memory if that is on this machine.
-pub async fn get(
-    dialler: &Dialler,
-    address: &str,
-    cluster: Bytes,
-    blob: BlobRef,
-) -> Result<Bytes, Status> {
-    let near = dialler.is_near(address);
-    let request = pb::GetRequest { cluster_id: cluster, blob: Some(blob.to_proto()), near };
-    let get = async move |connection: &mut BlobConnection| {
-        if near
-            && let Some(answer) = connection.share(Request::Find(request.clone())).await
-            && let Some(region) = Region::open(&answer.place, blob)
-        {
-            return Ok(region.content());
-        }
-        let service = &mut connection.service;
-        let mut answers = service.get(request.clone()).await?.into_inner();
-        let mut first = answers.message().await?.unwrap_or_default();
-        if let Some(region) = Region::open(&first.place, blob) {
-            return Ok(region.content());
-        }
-        if near && !first.place.is_empty() {
-            // This process may not read that memory, so the content must be sent.
-            let request = pb::GetRequest { near: false, ..request };
-            answers = service.get(request).await?.into_inner();
-            first = answers.message().await?.unwrap_or_default();
-        }
-        let rest = answers.map(|answer| answer.map(|answer| answer.piece));
-        collect(blob, Box::pin(stream::iter([Ok(first.piece)]).chain(rest))).await
-    };
-    transfer(dialler, address, blob, get).await
+fn patience(blob: BlobRef) -> Duration {
+    SILENCE + Duration::from_secs(blob.size / SLOWEST)
 }
 
-/// Calls the node at `address`, over an idle connection if there is one.
-async fn transfer<T>(
-    dialler: &Dialler,
-    address: &str,
-    blob: BlobRef,
-    call: impl AsyncFnOnce(&mut BlobConnection) -> Result<T, Status>,
-) -> Result<T, Status> {
-    let mut connection = match dialler.spare.take(address) {
-        Some(connection) => connection,
-        None => BlobConnection::new(dial(dialler, address).await?),
-    };
-    let most = patience(blob);
-    let answer = tokio::time::timeout(most, call(&mut connection)).await;
-    let answer = answer.unwrap_or_else(|_| {
-        let text = format!("a blob of {} bytes was not transferred within {most:?}", blob.size);
-        Err(Status::deadline_exceeded(text))
-    })?;
-    dialler.spare.keep(address, connection);
-    Ok(answer)
+/// Moves values between nodes over gRPC.
+#[derive(Clone)]
+pub struct GrpcValueTransport {
+    pub dialler: Dialler,
+    pub injector: FaultInjector,
+    /// The id of the cluster, once it is known.
+    pub cluster: Arc<OnceLock<Bytes>>,
 }
 
-async fn dial(dialler: &Dialler, address: &str) -> Result<Channel, Status> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Status::invalid_argument(error.to_string()))?
-        .connect_timeout(CONNECT + dialler.way(address))
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(WINDOW)
-        .max_frame_size(FRAME);
-    let channel = dialler.connect(&endpoint).await;
-    channel.map_err(|error| Status::unavailable(error.to_string()))
+impl GrpcValueTransport {
+    /// Makes a call to `peer`, unless an injected fault loses it.
+    fn call<T, F>(
+        &self,
+        peer: &Peer,
+        call: impl FnOnce(Dialler, String, Bytes) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Transfer<T>>
+    where
+        F: Future<Output = Transfer<T>> + Send,
+    {
+        let (GrpcValueTransport { dialler, injector, cluster }, peer) =
+            (self.clone(), peer.clone());
+        async move {
+            match cluster.get() {
+                Some(cluster) if injector.speak(peer.id).await => {
+                    call(dialler, peer.address, cluster.clone()).await
+                }
+                _ => Err(TransferError::Unavailable(format!("{} does not answer", peer.address))),
+            }
+        }
+        .boxed()
+    }
+}
+
+impl ValueTransport for GrpcValueTransport {
+    fn put(
+        &self,
+        to: &Peer,
+        blob: BlobRef,
+        content: Option<Bytes>,
+        put: Put,
+    ) -> BoxFuture<'static, Transfer<Receipt>> {
+        self.call(to, move |dialler, address, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster }
+                .put(blob, content, put)
+                .await
+        })
+    }
+
+    fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>> {
+        self.call(from, move |dialler, address, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster }.get(blob).await
+        })
+    }
+
+    fn is_complete(&self, voter: &Peer, index: LogIndex) -> BoxFuture<'static, Option<bool>> {
+        let asked = self.call(voter, move |dialler, address, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster }
+                .is_complete(index)
+                .await
+        });
+        asked.map(Result::ok).boxed()
+    }
 }

@@ -1,10 +1,12 @@
 //! Serves `blob.proto`.
 
-use super::blob_calls::{blob_in, collect, pieces};
+use super::blob_calls::BlobPeer;
+use super::blob_wire::{blob_in, collect, error_out, pieces, put_in};
 use crate::core::ids::{BlobRef, ClusterId};
-use crate::error::Error;
-use crate::node::blobs::carrier;
+use crate::core::values::ValueCommand;
+use crate::core::values::uploads::Denial;
 use crate::node::blobs::region::Region;
+use crate::node::blobs::transport::{Receipt, Transfer, TransferError};
 use crate::node::proto as pb;
 use crate::node::proto::blob_service_server::BlobService;
 use crate::node::shared::Shared;
@@ -13,80 +15,66 @@ use futures::{Stream, StreamExt, stream};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
-/// Concurrent uploads from clients and workers that are copied to other voters. Each may be in memory as a whole.
-const SPREAD_AT_ONCE: usize = 4;
-/// Concurrent uploads from other voters. The limit is separate: otherwise two voters that copy to each other could
-/// deadlock.
-const KEPT_AT_ONCE: usize = 4;
-/// Concurrent downloads.
-const GIVEN_AT_ONCE: usize = 16;
+/// MiB of blobs that are in memory only to be passed on, for uploads and for downloads each. A larger blob is alone.
+const PASSING_MIB: u32 = 128;
+/// Blobs in one `Uncache` command.
+const UNCACHED_PER_COMMAND: usize = 4_096;
 
 #[derive(Clone)]
 pub struct Blobs {
     shared: Arc<Shared>,
-    spreading: Arc<Semaphore>,
-    keeping: Arc<Semaphore>,
+    receiving: Arc<Semaphore>,
     giving: Arc<Semaphore>,
 }
 
 impl Blobs {
     pub fn new(shared: Arc<Shared>) -> Self {
-        let room = |at_once| Arc::new(Semaphore::new(at_once));
-        let (spreading, keeping) = (room(SPREAD_AT_ONCE), room(KEPT_AT_ONCE));
-        Blobs { shared, spreading, keeping, giving: room(GIVEN_AT_ONCE) }
+        let room = || Arc::new(Semaphore::new(PASSING_MIB as usize));
+        Blobs { shared, receiving: room(), giving: room() }
     }
 
-    /// Reads the blob reference and checks that the caller belongs to `cluster`, which is empty for clients.
-    fn check(&self, cluster: &[u8], blob: Option<&pb::Blob>) -> Result<BlobRef, Status> {
+    /// Checks that the caller belongs to `cluster`, which is empty for clients.
+    fn check_cluster(&self, cluster: &[u8]) -> Result<(), Status> {
         let ours = self.shared.standing().cluster;
-        if !cluster.is_empty() && ClusterId::from_bytes(cluster) != ours {
-            return Err(Status::failed_precondition("cluster_id: another cluster"));
+        match cluster.is_empty() || ClusterId::from_bytes(cluster) == ours {
+            true => Ok(()),
+            false => Err(Status::failed_precondition("cluster_id: another cluster")),
         }
-        let blob = blob_in(blob.ok_or_else(|| Status::invalid_argument("blob: missing"))?)?;
-        let limit = self.shared.config.limits.blob_bytes;
-        if blob.size > limit {
-            let text = format!("{} bytes, the limit is {limit} (limits.blob_bytes)", blob.size);
-            let limit = Bytes::copy_from_slice(&limit.to_be_bytes());
-            return Err(Status::with_details(Code::OutOfRange, text, limit));
-        }
-        Ok(blob)
     }
 
-    /// Checks an upload and waits for its turn.
-    async fn admit(&self, head: &pb::PutHead) -> Result<(BlobRef, OwnedSemaphorePermit), Status> {
-        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
-        if head.cluster_id.is_empty() {
-            self.shared.blobs.check_room(blob).map_err(|error| refusal(&error))?;
-        }
-        Ok((blob, take(if head.spread { &self.spreading } else { &self.keeping }).await?))
+    fn check(&self, cluster: &[u8], blob: Option<&pb::Blob>) -> Result<BlobRef, Status> {
+        self.check_cluster(cluster)?;
+        blob_in(blob.ok_or_else(|| Status::invalid_argument("blob: missing"))?)
     }
 
-    /// Returns the number of voters that hold the blob now.
     async fn store(
         &self,
         head: &pb::PutHead,
         blob: BlobRef,
-        content: Bytes,
-    ) -> Result<u32, Status> {
-        let holders = match head.spread {
-            true => carrier::spread(&self.shared, blob, content, head.hold_s).await,
-            false => carrier::keep(&self.shared, blob, content, head.hold_s).await.map(|()| 1),
-        };
-        holders.map_err(|error| refusal(&error))
+        receive: impl Future<Output = Transfer<Option<Bytes>>>,
+    ) -> Transfer<Receipt> {
+        let limit = self.shared.config.limits.blob_bytes;
+        if blob.size > limit {
+            return Err(TransferError::Denied(Denial::TooLarge {
+                limit,
+                setting: "limits.blob_bytes",
+            }));
+        }
+        // The leader bounds its own uploads, and with them the copies.
+        let is_forwarded = head.cluster_id.is_empty() && !self.shared.leads();
+        let _room = if is_forwarded { take(&self.receiving, blob).await } else { None };
+        self.shared.values.put(blob, (put_in(head), head.cluster_id.is_empty()), receive).await
     }
 
-    /// Like [`Blobs::store`], for a blob that is here already or in shared memory. `None`: the content must be sent.
-    async fn take_offer(&self, head: &pb::PutHead) -> Result<Option<u32>, Status> {
-        let (blob, _room) = self.admit(head).await?;
-        if let Some(holders) = carrier::renew(&self.shared, blob, head.hold_s, head.spread).await {
-            return Ok(Some(holders));
-        }
-        let here = self.shared.blobs.get(blob.id).await.map_err(|error| refusal(&error))?;
-        match here.or_else(|| Some(Region::open(&head.place, blob)?.content())) {
-            Some(content) => self.store(head, blob, content).await.map(Some),
-            None => Ok(None),
+    /// Takes a blob that is here already or in shared memory. `None`: the content must be sent.
+    async fn take_offer(&self, head: &pb::PutHead) -> Result<Option<Receipt>, Status> {
+        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
+        let open = async { Ok(Region::open(&head.place, blob).map(|region| region.content())) };
+        match self.store(head, blob, open).await {
+            Err(TransferError::NeedsContent) => Ok(None),
+            stored => stored.map(Some).map_err(|error| error_out(blob, error)),
         }
     }
 
@@ -94,11 +82,13 @@ impl Blobs {
         let mut response = pb::ShareResponse::default();
         match request.request.ok_or_else(|| Status::invalid_argument("request: missing"))? {
             pb::share_request::Request::Offer(head) => {
-                response.holders = self.take_offer(&head).await?.unwrap_or(0);
+                if let Some(Receipt { holders, is_listed }) = self.take_offer(&head).await? {
+                    (response.holders, response.is_listed) = (holders, is_listed);
+                }
             }
             pb::share_request::Request::Find(find) => {
-                let id = self.check(&find.cluster_id, find.blob.as_ref())?.id;
-                let region = Region::find_open(id).filter(|_| self.shared.blobs.holds(id));
+                let blob = self.check(&find.cluster_id, find.blob.as_ref())?;
+                let region = self.shared.values.peek(blob).and_then(|_| Region::find_open(blob.id));
                 response.place = region.map(|region| region.place()).unwrap_or_default();
             }
         }
@@ -106,9 +96,10 @@ impl Blobs {
     }
 }
 
-async fn take(room: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
-    let taken = room.clone().acquire_owned().await;
-    taken.map_err(|_| Status::unavailable("this node is stopping"))
+/// Waits until `blob` fits into `room`.
+async fn take(room: &Arc<Semaphore>, blob: BlobRef) -> Option<OwnedSemaphorePermit> {
+    let mib = blob.size.div_ceil(1 << 20).min(PASSING_MIB.into());
+    room.clone().acquire_many_owned(mib as u32).await.ok()
 }
 
 #[tonic::async_trait]
@@ -120,16 +111,23 @@ impl BlobService for Blobs {
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap_or_default();
         let head = first.head.ok_or_else(|| Status::invalid_argument("head: missing"))?;
-        let holders = if head.offer {
-            let taken = self.take_offer(&head).await?;
-            taken.ok_or_else(|| Status::failed_precondition("it is not here: send its content"))?
+        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
+        let Receipt { holders, is_listed } = if head.offer {
+            self.take_offer(&head)
+                .await?
+                .ok_or_else(|| error_out(blob, TransferError::NeedsContent))?
         } else {
-            let (blob, _room) = self.admit(&head).await?;
             let rest = requests.map(|request| request.map(|request| request.piece));
-            let all = stream::iter([Ok(first.piece)]).chain(rest);
-            self.store(&head, blob, collect(blob, Box::pin(all)).await?).await?
+            let all = Box::pin(stream::iter([Ok(first.piece)]).chain(rest));
+            let mut broken = None;
+            let receive = async {
+                let content = collect(blob, all).await.map_err(|status| broken = Some(status));
+                content.map(Some).map_err(|()| TransferError::NeedsContent)
+            };
+            let stored = self.store(&head, blob, receive).await;
+            stored.map_err(|error| broken.unwrap_or_else(|| error_out(blob, error)))?
         };
-        Ok(Response::new(pb::PutResponse { holders }))
+        Ok(Response::new(pb::PutResponse { holders, is_listed }))
     }
 
     type ShareStream = Pin<Box<dyn Stream<Item = Result<pb::ShareResponse, Status>> + Send>>;
@@ -153,38 +151,60 @@ impl BlobService for Blobs {
         request: Request<pb::GetRequest>,
     ) -> Result<Response<Self::GetStream>, Status> {
         let request = request.into_inner();
-        let blob = self.check(&request.cluster_id, request.blob.as_ref())?;
-        let room = take(&self.giving).await?;
-        let mut content = self.shared.blobs.get(blob.id).await.map_err(|error| refusal(&error))?;
-        if content.is_none() && request.cluster_id.is_empty() {
+        let (blob, values) =
+            (self.check(&request.cluster_id, request.blob.as_ref())?, &self.shared.values);
+        let is_read = values.peek(blob).is_none() && values.local.holds(blob);
+        let room = if is_read { take(&self.giving, blob).await } else { None };
+        let content = match request.cluster_id.is_empty() {
             // A task on this node can ask no other node itself.
-            content = carrier::fetch_once(&self.shared, blob).await.ok();
-        }
-        let Some(content) = content else {
-            return Err(Status::not_found(format!("{} does not hold it", self.shared.me.name)));
+            true if !values.local.holds(blob) => values.fetch(blob).await,
+            _ => values.get(blob).await,
         };
+        let content = content.map_err(|error| error_out(blob, error))?;
         let region = Region::find_open(blob.id);
         let place = region.as_ref().map(|region| region.place()).unwrap_or_default();
         let first = pb::GetResponse { place, piece: Bytes::new() };
-        let content = if request.near && region.is_some() { Bytes::new() } else { content };
-        let rest = pieces(content).map(|piece| pb::GetResponse { piece, place: String::new() });
-        let answers = std::iter::once(first).chain(rest).map(move |answer| {
+        let is_mapped = request.near && region.is_some();
+        let rest = pieces(if is_mapped { Bytes::new() } else { content });
+        let rest = rest.map(|piece| pb::GetResponse { piece, place: String::new() });
+        let answers = stream::iter(std::iter::once(first).chain(rest));
+        // The stream stays open until the caller has opened the region and drops it.
+        let end = stream::pending().take(usize::from(is_mapped));
+        let answers = answers.chain(end).map(move |answer| {
             let _held = (&room, &region);
             Ok(answer)
         });
-        Ok(Response::new(Box::pin(stream::iter(answers))))
+        Ok(Response::new(Box::pin(answers)))
     }
-}
 
-fn refusal(error: &Error) -> Status {
-    let text = error.to_string();
-    match error {
-        Error::QueueFull { .. } => Status::resource_exhausted(text),
-        Error::PayloadTooLarge { limit, .. } => {
-            let limit = Bytes::copy_from_slice(&(*limit as u64).to_be_bytes());
-            Status::with_details(Code::OutOfRange, text, limit)
+    async fn uncache(
+        &self,
+        request: Request<pb::UncacheRequest>,
+    ) -> Result<Response<pb::UncacheResponse>, Status> {
+        let blobs = request.get_ref().blobs.iter().map(blob_in).collect::<Result<Vec<_>, _>>()?;
+        let shared = &self.shared;
+        self.check_cluster(&request.get_ref().cluster_id)?;
+        let propose =
+            |some: &[BlobRef]| shared.values.propose(ValueCommand::Uncache(some.to_vec()));
+        if !blobs.chunks(UNCACHED_PER_COMMAND).all(propose) {
+            let leader = shared.leader().filter(|leader| leader.node != shared.me.id);
+            let leader = leader.filter(|_| request.get_ref().cluster_id.is_empty());
+            let leader = leader.ok_or_else(|| Status::unavailable("this node knows no leader"))?;
+            let (dialler, cluster) = (&shared.dialler, &shared.cluster_bytes());
+            let passed =
+                BlobPeer { dialler, address: &leader.address, cluster }.uncache(&blobs).await;
+            passed.map_err(|_| Status::unavailable("the leader does not answer"))?;
         }
-        Error::NoQuorum { .. } => Status::unavailable(text),
-        _ => Status::internal(text),
+        Ok(Response::new(pb::UncacheResponse {}))
+    }
+
+    async fn check_copies(
+        &self,
+        request: Request<pb::CheckCopiesRequest>,
+    ) -> Result<Response<pb::CheckCopiesResponse>, Status> {
+        let pb::CheckCopiesRequest { cluster_id, index } = request.into_inner();
+        self.check_cluster(&cluster_id)?;
+        let is_complete = self.shared.values.local.with(|copies, _| copies.is_complete(index));
+        Ok(Response::new(pb::CheckCopiesResponse { is_complete }))
     }
 }

@@ -82,9 +82,11 @@ pub(super) async fn read_wishes(
             break;
         };
         let ids = wire::session_id(&request.session_id).and_then(|session| {
-            Ok((session, wire::task_ids(&request.follow)?, wire::task_ids(&request.acknowledge)?))
+            let lists = [&request.follow, &request.acknowledge, &request.downloaded];
+            let [follow, acknowledge, downloaded] = lists.map(|list| wire::task_ids(list));
+            Ok((session, follow?, acknowledge?, downloaded?))
         });
-        let (session, follow, acknowledge) = match ids {
+        let (session, follow, acknowledge, downloaded) = match ids {
             Ok(ids) => ids,
             Err(status) => {
                 let _ = outbox.try_send(Err(status));
@@ -94,6 +96,9 @@ pub(super) async fn read_wishes(
         if open != Some(session) {
             open = Some(session);
             shared.tell(Input::OutcomesOpened(session, stream, outbox.clone()));
+        }
+        if request.confirms_downloads || !downloaded.is_empty() {
+            shared.tell(Input::Core(Event::Downloaded { session, tasks: downloaded }));
         }
         if !follow.is_empty() {
             shared.tell(Input::Core(Event::Followed { session, tasks: follow }));

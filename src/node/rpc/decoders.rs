@@ -1,7 +1,7 @@
 //! Lists all decoders of external bytes, for fuzzers and for the test that damages valid input. A decoder must return
 //! on any input.
 
-use super::{blob_calls, intake, upstream, wire, wire_raft};
+use super::{blob_wire, intake, upstream, wire, wire_raft};
 use crate::config::Limits;
 use crate::core::boundary::Ended;
 use crate::core::ids::SessionId;
@@ -132,7 +132,7 @@ fn heartbeat(bytes: &[u8]) -> bool {
 
 fn blob(bytes: &[u8]) -> bool {
     let piece = pb::PutRequest::decode(bytes).is_ok();
-    piece | pb::Blob::decode(bytes).is_ok_and(|blob| blob_calls::blob_in(&blob).is_ok())
+    piece | pb::Blob::decode(bytes).is_ok_and(|blob| blob_wire::blob_in(&blob).is_ok())
 }
 
 /// Also applies the entry: no entry may crash a voter, because it would crash all of them.

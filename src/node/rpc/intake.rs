@@ -86,7 +86,10 @@ pub fn spec_in(
         given.renews = None;
     }
     for input in &mut task.inputs {
-        (input.has_come, input.value) = (false, None);
+        // A client may supply a value that the cluster has dropped.
+        let value = input.value.take().filter(|_| input.has_come && !input.is_order_only());
+        input.has_come &= value.is_some() || input.is_order_only();
+        input.value = value;
     }
     task.check(limits, allow_pickle, Clock::wall_us() / 1_000)?;
     Ok(task)

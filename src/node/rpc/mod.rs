@@ -7,6 +7,7 @@ mod beats;
 pub mod blob_calls;
 pub mod blob_connection;
 pub mod blob_service;
+pub mod blob_wire;
 pub mod client_service;
 mod client_streams;
 pub mod decoders;

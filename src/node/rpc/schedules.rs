@@ -84,6 +84,7 @@ fn is_written(change: &ScheduleChange) -> Box<dyn Fn(&ClusterState) -> bool + Se
                     known.pace == wanted.pace
                         && (known.catch_up, known.overlap) == (wanted.catch_up, wanted.overlap)
                         && known.task.payload == wanted.task.payload
+                        && known.task.blobs().eq(wanted.task.blobs())
                         && known.task.function.name == wanted.task.function.name
                 })
             })

@@ -187,6 +187,7 @@ fn look(task_loop: &mut TaskLoop) -> Seen {
             running: post.status.running.len() as u32,
             load: Some(wire::load_out(&post.status.load)),
             draining: post.status.draining,
+            missing_copies: post.status.values.missing,
         },
         // Only the leader receives the status of all nodes; the others show what the log contains.
         None => pb::MemberStatus {
@@ -205,11 +206,17 @@ fn look(task_loop: &mut TaskLoop) -> Seen {
             steals: task_loop.leader.leads().then(|| steals(task_loop.leader.thefts())),
             limits: state.limited_keys().busiest(MAX_LIMITS).into_iter().map(limit_out).collect(),
             limited_keys: state.limited_keys().len() as u64,
+            store: state.rules().map(|_| store_status(&state)),
             ..Default::default()
         },
         leader: task_loop.heard_leader(),
         draining: task_loop.worker.is_draining(),
     }
+}
+
+pub fn store_status(state: &ClusterState) -> pb::StoreStatus {
+    let (table, limit) = (state.blobs(), state.rules().map_or(0, |rules| rules.blobs_bytes));
+    pb::StoreStatus { values: table.len() as u64, bytes: table.bytes(), limit, lost: table.lost() }
 }
 
 fn limit_out(known: &LimitedKey) -> pb::LimitStatus {

@@ -8,7 +8,6 @@ use crate::core::tasks::command::{Batch, Command};
 use crate::core::tasks::needs::check_word;
 use crate::core::tasks::state::ClusterState;
 use crate::core::tasks::steps::{MAX_STEPS, StepResult};
-use crate::node::client::INLINE;
 use crate::node::proto as pb;
 use crate::node::shared::Shared;
 use std::sync::Arc;
@@ -16,6 +15,9 @@ use tonic::Status;
 
 /// The feature level of steps.
 const LEVEL: u32 = 2;
+
+/// Clients of feature level 2 send results up to this size in the log, whatever `limits.payload_bytes` is.
+const LEGACY_INLINE: u64 = 64 << 10;
 
 /// The question of an attempt.
 pub struct Asked {
@@ -55,7 +57,12 @@ impl Asked {
             return pb::StepsResponse { replaced: true, ..Default::default() };
         };
         if let Some(step) = &self.store {
-            let counts = live.steps_from(step.number).next().filter(|counts| *counts != step);
+            let Some(counts) =
+                live.steps_from(step.number).next().filter(|s| s.number == step.number)
+            else {
+                return pb::StepsResponse { missing_blob: true, ..Default::default() };
+            };
+            let counts = Some(counts).filter(|counts| *counts != step);
             let steps = counts.map(StepResult::to_proto).into_iter().collect();
             return pb::StepsResponse { steps, ..Default::default() };
         }
@@ -63,7 +70,7 @@ impl Asked {
         for step in live.steps_from(self.from) {
             bytes += step.size();
             if bytes > room && !steps.is_empty() {
-                return pb::StepsResponse { steps, more: true, replaced: false };
+                return pb::StepsResponse { steps, more: true, ..Default::default() };
             }
             steps.push(step.to_proto());
         }
@@ -85,7 +92,14 @@ pub async fn serve(
             let text = "steps need feature level 2: all nodes must run this release";
             return Err(Status::invalid_argument(text));
         }
-        check_room(step, state.lock().live_bytes(), limits.queued_bytes)?;
+        let (taken, most) = {
+            let state = state.lock();
+            (
+                state.live_bytes(),
+                state.rules().map_or(limits.queued_bytes, |rules| rules.queued_bytes),
+            )
+        };
+        check_room(step, limits.payload_bytes.max(LEGACY_INLINE), taken, most)?;
     }
     match asked.command() {
         Some(command) => {
@@ -104,9 +118,9 @@ pub async fn serve(
     Ok(answer)
 }
 
-fn check_room(step: &StepResult, taken: u64, most: u64) -> Result<(), Status> {
-    if step.value.body.len() > INLINE {
-        let text = format!("a result of more than {INLINE} bytes must be sent as a blob");
+fn check_room(step: &StepResult, inline: u64, taken: u64, most: u64) -> Result<(), Status> {
+    if step.value.body.len() as u64 > inline {
+        let text = format!("a result of more than {inline} bytes must be sent as a blob");
         return Err(Status::invalid_argument(text));
     }
     if taken + step.size() as u64 > most {

@@ -86,7 +86,15 @@ pub fn follow(
     tokio::spawn(async move {
         let limits = shared.config.limits.clone();
         let mut messages = std::pin::pin!(messages);
-        while let Some(message) = messages.next().await {
+        let mut start = Vec::new();
+        while let Some(mut message) = messages.next().await {
+            start.extend_from_slice(&message.start);
+            if !message.rest.is_empty() {
+                start.extend_from_slice(&message.rest);
+                let whole = bytes::Bytes::from(std::mem::take(&mut start));
+                let Ok(whole) = prost::Message::decode(whole) else { break };
+                message = whole;
+            }
             shared.tell(Input::FromUpstream(stream, words(message, &limits)));
         }
         shared.tell(Input::UpstreamClosed(stream));

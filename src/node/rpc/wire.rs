@@ -10,6 +10,7 @@ use crate::core::tasks::command::Member;
 use crate::core::tasks::needs;
 pub use crate::core::tasks::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
 use crate::core::tasks::schedules::Schedule;
+use crate::core::values::ValueStatus;
 use crate::error::Error;
 use crate::node::proto as pb;
 use bytes::Bytes;
@@ -104,6 +105,16 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             let text =
                 format!("{what} needs feature level {needs}, the cluster is at {level}: {remedy}");
             (pb::Refusal::Invalid, text)
+        }
+        Refusal::MissingValue => {
+            let text = "a large value of the task is not stored any more; upload it and submit the task again";
+            (pb::Refusal::MissingBlob, text.to_owned())
+        }
+        Refusal::ValuesTooLarge { bytes, limit } => {
+            let text = format!(
+                "its large values are {bytes} bytes, the limit is {limit} (limits.blobs_bytes)"
+            );
+            (pb::Refusal::PayloadTooLarge, text)
         }
         Refusal::Conflict => {
             (pb::Refusal::IdConflict, "the id exists with another function or payload".to_owned())
@@ -208,6 +219,7 @@ pub fn status_out(status: &NodeStatus) -> pb::NodeStatus {
         paused: task_ids_out(&status.paused),
         draining: status.draining,
         progress: status.progress.iter().map(progress_out).collect(),
+        values: (status.values != ValueStatus::default()).then(|| status.values.to_proto()),
     }
 }
 
@@ -221,6 +233,8 @@ pub fn status_in(status: pb::NodeStatus) -> Result<NodeStatus, Status> {
         paused: task_ids(&status.paused)?,
         draining: status.draining,
         round_trip: Duration::ZERO,
+        values: ValueStatus::from_proto(status.values.unwrap_or_default())
+            .map_err(Status::invalid_argument)?,
         progress: status.progress.into_iter().map(progress_in).collect::<Result<_, Status>>()?,
     })
 }

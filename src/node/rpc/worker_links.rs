@@ -5,11 +5,15 @@ use super::wire;
 use crate::core::boundary::{Assignment, Ended, Event, NodeStatus};
 use crate::core::ids::{FunctionHash, NodeId, TaskId, Term};
 use crate::core::tasks::command::{Function, Member};
+use crate::core::tasks::live::spec_bytes;
+use crate::core::values;
 use crate::node::clock::Clock;
 use crate::node::proto as pb;
 use crate::node::rpc::worker_transport::{End, WorkerTransport};
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::OptionFuture;
+use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,12 +159,38 @@ async fn serve(
             first.settled = wire::task_ids_out(&std::mem::take(&mut settled));
             settled_due = None;
         }
-        for request in requests {
+        for request in requests.into_iter().flat_map(|request| split(request, speaker, member)) {
             if outbox.send(request).is_err() {
                 return End::Broken;
             }
         }
     }
+}
+
+/// Splits a message that is too long, as that of a task with many inputs may be.
+fn split(
+    request: pb::AssignTaskRequest,
+    speaker: &Speaker,
+    to: &Member,
+) -> Vec<pb::AssignTaskRequest> {
+    let is_long = request
+        .assignments
+        .iter()
+        .any(|one| one.task.as_ref().is_some_and(|t| !t.inputs.is_empty()))
+        && request.encoded_len() > speaker.message_bytes;
+    if !is_long || to.knows() < values::LEVEL {
+        return vec![request];
+    }
+    let (mut rest, mut pieces) = (Bytes::from(request.encode_to_vec()), Vec::new());
+    let blank = || pb::AssignTaskRequest { term: speaker.term, ..Default::default() };
+    while rest.len() > speaker.message_bytes / 2 {
+        pieces.push(pb::AssignTaskRequest {
+            start: rest.split_to(speaker.message_bytes / 2),
+            ..blank()
+        });
+    }
+    pieces.push(pb::AssignTaskRequest { rest, ..blank() });
+    pieces
 }
 
 fn hello(speaker: &Speaker, member: &Member) -> pb::AssignTaskRequest {
@@ -217,7 +247,7 @@ fn encode(
                 }
             }
             for assignment in &assignments {
-                let size = assignment.spec.payload.len();
+                let size = spec_bytes(&assignment.spec) as usize;
                 if bytes > 0 && bytes + size > full {
                     requests.push(blank());
                     bytes = 0;

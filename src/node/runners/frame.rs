@@ -3,13 +3,15 @@
 //! ```text
 //!   u32 length of the rest | u8 kind | fixed fields | variable fields, each u32 length + bytes      (little endian)
 //!
-//!   runner ── Ready, CanMap ──▶ node    once, after its interpreter has started
+//!   runner ── Ready ──▶ node            once, after its interpreter has started
 //!   runner ── CanBatch ──▶ node         once; Run and Done may then also lie in shared memory, see `batch.rs`
 //!   node ── Load, Run ──▶ runner        Load only if the runner does not have the function yet
+//!   runner ── Want ──▶ node             for each large value of the run
+//!   node ── Place, or Pieces ──▶ runner the answer: where the value is in shared memory, or its content
 //!   runner ── Loading ──▶ node          before and after it loads a function, if the run has a timeout
 //!   runner ── Done ──▶ node             exactly one for each Run, in order
 //!   runner ── Placed ──▶ node           instead of Done: the value is in shared memory
-//!   node ── Fetched ──▶ runner          the answer; if the node could not read it there, Done follows
+//!   node ── Fetched ──▶ runner          the answer; if the node could not read it there, Pieces follow
 //!
 //!   runner ── Waiting, Item ──▶ node    from a generator: it waits for its reader; it yielded an item
 //!   node ── Taken ──▶ runner            whenever the reader has received more items
@@ -22,14 +24,16 @@ use crate::proto::{self as pb, Message};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 12;
+pub const PROTOCOL: u16 = 13;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub const CACHED_FUNCTIONS: usize = 1024;
 const CACHED_BYTES: usize = 256 << 20;
 /// Maximum size of a frame without its payload: fixed fields, names, an exception's message and traceback.
 pub const SLACK: usize = 128 << 10;
-/// Maximum size of a pickled function for runners, independent of the payload limit.
+/// The longest payload in a frame from a runner: the highest `limits.stream_bytes`.
+const MAX_ITEM: usize = 16 << 20;
+/// Maximum size of a pickled function in the log.
 pub const MAX_FUNCTION: usize = 2 << 20;
 
 const READY: u8 = 1;
@@ -44,8 +48,10 @@ const DONE_NOT_LOADED: u8 = 9;
 const LOADING: u8 = 10;
 const PLACED: u8 = 11;
 const FETCHED: u8 = 12;
-const CAN_MAP: u8 = 13;
 const CAN_BATCH: u8 = 14;
+const WANT: u8 = 15;
+const PLACE: u8 = 16;
+const PIECE: u8 = 17;
 
 /// The size of a runner's function cache, counted by both ends.
 #[derive(Debug, Default)]
@@ -75,9 +81,7 @@ pub enum Frame<'a> {
         /// The runner's [`PROTOCOL`].
         protocol: u16,
     },
-    /// The runner can map memory of the node. Sent after `Ready`, which versions with other protocols must understand.
-    CanMap,
-    /// The runner has memory for batches.
+    /// The runner has memory for batches. Sent after `Ready`, which versions with other protocols must understand.
     CanBatch {
         /// Its file descriptor in the runner.
         descriptor: u64,
@@ -85,6 +89,23 @@ pub enum Frame<'a> {
     /// A function that the next runs refer to.
     Load(Load<'a>),
     Run(Run<'a>),
+    /// The runner needs a large value of its run.
+    Want {
+        /// The number of the run.
+        seq: u64,
+        /// The position among the blobs of the task.
+        index: u64,
+        /// The runner cannot map the value.
+        in_pieces: bool,
+    },
+    /// Where the wanted value can be mapped until the runner's next frame; empty: nowhere.
+    Place {
+        place: &'a str,
+    },
+    /// The next bytes of a value that cannot be shared.
+    Piece {
+        body: &'a [u8],
+    },
     /// The runner loads the function first. Loading does not count towards the timeout.
     Loading {
         /// The number of the run.
@@ -190,10 +211,8 @@ pub struct Run<'a> {
     pub hash: FunctionHash,
     /// The attempt and its task without the arguments, as an `Assignment` of `proto/`.
     pub assignment: &'a [u8],
-    /// The arguments, unless they are at `place`.
+    /// The arguments, unless they are a blob.
     pub payload: &'a [u8],
-    /// Where the runner can map the task's blob of arguments, or empty.
-    pub place: &'a str,
     /// The GPUs of the attempt, separated by commas.
     pub gpus: &'a str,
 }
@@ -258,14 +277,12 @@ impl From<FrameError> for io::Error {
     }
 }
 
-/// Maximum length of a frame to a runner, for payloads of at most `payload_limit` bytes.
-pub fn to_runner_limit(payload_limit: usize) -> usize {
-    payload_limit.max(MAX_FUNCTION).saturating_add(SLACK)
-}
+/// Maximum length of a frame to a runner. The cluster's limits have bounded the function and the inputs already.
+pub const TO_RUNNER_LIMIT: usize = u32::MAX as usize;
 
 /// Maximum length of a frame from a runner, for payloads of at most `payload_limit` bytes.
 pub fn to_node_limit(payload_limit: usize) -> usize {
-    payload_limit.saturating_add(SLACK)
+    payload_limit.min(MAX_ITEM) + SLACK
 }
 
 /// Appends `frame` to `out`. After an error, `out` is unchanged.
@@ -278,7 +295,18 @@ pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), 
             w.u8(READY);
             w.raw(&protocol.to_le_bytes());
         }
-        Frame::CanMap => w.u8(CAN_MAP),
+        Frame::Want { seq, index, in_pieces } => {
+            w.head(WANT, [*seq, *index]);
+            w.u64(u64::from(*in_pieces));
+        }
+        Frame::Place { place } => {
+            w.u8(PLACE);
+            w.var(place.as_bytes());
+        }
+        Frame::Piece { body } => {
+            w.u8(PIECE);
+            w.var(body);
+        }
         Frame::CanBatch { descriptor } => {
             w.u8(CAN_BATCH);
             w.u64(*descriptor);
@@ -300,7 +328,6 @@ pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), 
             w.raw(&run.hash.0.to_le_bytes());
             w.var(run.assignment);
             w.var(run.payload);
-            w.var(run.place.as_bytes());
             w.var(run.gpus.as_bytes());
         }
         Frame::Loading { seq, is_over } => w.head(LOADING, [*seq, u64::from(*is_over)]),
@@ -342,7 +369,13 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
     let mut r = Reader(body);
     let frame = match r.u8("kind")? {
         READY => Frame::Ready { protocol: u16::from_le_bytes(r.array("protocol")?) },
-        CAN_MAP => Frame::CanMap,
+        WANT => Frame::Want {
+            seq: r.u64("seq")?,
+            index: r.u64("index")?,
+            in_pieces: r.flag("kind of transfer")?,
+        },
+        PLACE => Frame::Place { place: r.text("place")? },
+        PIECE => Frame::Piece { body: r.var("piece")? },
         CAN_BATCH => Frame::CanBatch { descriptor: r.u64("descriptor")? },
         LOAD => Frame::Load(Load {
             hash: r.hash()?,
@@ -358,7 +391,6 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
             hash: r.hash()?,
             assignment: r.var("assignment")?,
             payload: r.var("payload")?,
-            place: r.text("place")?,
             gpus: r.text("gpus")?,
         }),
         DONE_VALUE => Frame::Done {

@@ -11,7 +11,6 @@ const LIMIT: usize = 4096;
 fn samples() -> Vec<Frame<'static>> {
     vec![
         Frame::Ready { protocol: PROTOCOL },
-        Frame::CanMap,
         Frame::CanBatch { descriptor: 7 },
         Frame::Load(Load {
             hash: FunctionHash(u128::MAX - 7),
@@ -28,10 +27,12 @@ fn samples() -> Vec<Frame<'static>> {
             hash: FunctionHash(3),
             assignment: &[10, 0, 16, 7],
             payload: b"{\"args\": [1]}",
-            place: "/proc/7/fd/9",
             gpus: "0,3",
         }),
         Frame::Loading { seq: 3, is_over: true },
+        Frame::Want { seq: 9, index: 2, in_pieces: true },
+        Frame::Place { place: "/proc/7/fd/9" },
+        Frame::Piece { body: b"piece" },
         Frame::Placed {
             seq: 4,
             codec: Codec::Safe,

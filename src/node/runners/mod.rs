@@ -14,6 +14,7 @@
 
 mod backoff;
 pub mod batch;
+mod executor;
 pub mod frame;
 mod gpus;
 mod output;
@@ -26,6 +27,7 @@ mod slot;
 pub mod stream;
 pub mod streams;
 mod turns;
+mod values;
 
 use crate::core::Moment;
 use crate::core::boundary::{Assignment, Ended, Event, Progress};

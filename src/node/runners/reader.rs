@@ -7,10 +7,10 @@ use super::roster::RunnerId;
 use super::runner::Runner;
 use super::stream::FrameReader;
 use super::streams::Outflow;
+use super::values::Handover;
 use super::{Act, Inner};
 use crate::core::boundary::{Ended, Progress};
 use crate::core::tasks::command::{Failure, Payload, Report};
-use crate::node::blobs::region::Region;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -85,6 +85,7 @@ impl Inner {
         let hearing = Hearing::new(&runner.socket, pipes, bound, node, ear);
         let mut frames = FrameReader::new(hearing, limit);
         let mut outflow = Outflow::new(&self.streams, runner);
+        let mut values = Handover::new(runner, self.options.payload_limit);
         let problem = loop {
             let body = match frames.read_body() {
                 Ok(Some(body)) => body,
@@ -108,25 +109,24 @@ impl Inner {
             let ended = match frame {
                 Ok(Frame::Done { seq, result }) => Some((seq, report(&result))),
                 Ok(Frame::Placed { seq, codec, blob, place }) => {
-                    let (size, most) = (blob.size, self.options.payload_limit);
-                    if size > most as u64 {
-                        break format!(
-                            "a result of {size} bytes, the limit is {most} (limits.blob_bytes)"
-                        );
+                    match values.take(seq, codec, blob, place) {
+                        Ok(ended) => ended,
+                        Err(problem) => break problem,
                     }
-                    let region = Region::open(place, blob);
-                    runner.confirm(seq, region.is_some());
-                    region.map(|region| {
-                        let (body, blob) = (region.content(), Some(blob));
-                        (seq, Report::Value(Payload { codec, body, blob }))
-                    })
                 }
+                Ok(Frame::Piece { body }) => match values.take_piece(body) {
+                    Ok(ended) => ended,
+                    Err(problem) => break problem,
+                },
                 Ok(Frame::Ready { protocol }) => {
                     self.update(|roster, now, acts| roster.on_ready(now, id, protocol, acts));
                     None
                 }
-                Ok(Frame::CanMap) => {
-                    self.lock().on_can_map(id);
+                Ok(Frame::Want { seq, index, in_pieces }) => {
+                    let spec = self.lock().spec_in(id, seq);
+                    if let Err(problem) = values.give(spec.as_deref(), index, in_pieces) {
+                        break problem;
+                    }
                     None
                 }
                 Ok(Frame::CanBatch { descriptor }) => {
@@ -154,7 +154,11 @@ impl Inner {
                     None
                 }
                 Ok(
-                    Frame::Load(_) | Frame::Run(_) | Frame::Taken { .. } | Frame::Fetched { .. },
+                    Frame::Load(_)
+                    | Frame::Run(_)
+                    | Frame::Taken { .. }
+                    | Frame::Fetched { .. }
+                    | Frame::Place { .. },
                 ) => {
                     break "it sent a request".to_owned();
                 }
@@ -162,6 +166,7 @@ impl Inner {
             };
             if let Some((seq, report)) = ended {
                 outflow.close();
+                values.end_run();
                 let heard = (report, frames.source_mut().take_output());
                 let patience = self.finish((id, seq), heard, held);
                 frames.source_mut().set_patience(patience);

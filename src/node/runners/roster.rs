@@ -68,7 +68,6 @@ enum Phase {
 /// All slots, waiting attempts and timers.
 pub(super) struct Roster {
     slots: usize,
-    payload_limit: usize,
     start_limit: Duration,
     phase: Phase,
     runners: BTreeMap<RunnerId, Slot>,
@@ -94,7 +93,6 @@ impl Roster {
     pub(super) fn new(options: &PoolOptions, pool: Weak<Inner>) -> Self {
         Roster {
             slots: options.slots.max(1),
-            payload_limit: options.payload_limit,
             start_limit: if options.sets_up() { SET_UP_LIMIT } else { START_LIMIT },
             phase: Phase::Open,
             runners: BTreeMap::new(),
@@ -121,8 +119,7 @@ impl Roster {
     ) {
         for (assignment, function) in attempts {
             let in_thread = self.threads.takes(&assignment);
-            let (gpus, arguments) = Default::default();
-            let job = Job { assignment, function, in_thread, gpus, arguments };
+            let job = Job { assignment, function, in_thread, gpus: Default::default() };
             if self.phase != Phase::Open {
                 // No crash: the task may come here again and again until the leader misses this node.
                 acts.push(job.end_unbegun(Report::Stopped));
@@ -187,13 +184,6 @@ impl Roster {
                 }
             }
             None => {}
-        }
-    }
-
-    /// The runner can map memory of this process.
-    pub(super) fn on_can_map(&mut self, id: RunnerId) {
-        if let Some(slot) = self.runners.get_mut(&id) {
-            slot.can_map = true;
         }
     }
 
@@ -424,7 +414,7 @@ impl Roster {
         self.watch_idle(now, acts);
     }
 
-    fn begin(&mut self, now: Moment, id: RunnerId, mut job: Job, acts: &mut Vec<Act>) {
+    fn begin(&mut self, now: Moment, id: RunnerId, job: Job, acts: &mut Vec<Act>) {
         let seq = self.number();
         let slot = self.runners.get_mut(&id);
         let Some((slot, host)) = slot.and_then(|slot| slot.host.clone().map(|host| (slot, host)))
@@ -434,18 +424,14 @@ impl Roster {
         self.gpus.take(&job.gpus);
         let send = match host {
             Host::Thread(seat) => Act::Hand(seat, Work::new(seq, job.clone())),
-            Host::Process(runner) => {
-                let limit = frame::to_runner_limit(self.payload_limit);
-                job.arguments = slot.can_map.then(|| job.find_arguments()).flatten();
-                match slot.encode(&job, seq, limit) {
-                    Ok(frames) => Act::Send(runner, frames),
-                    Err(error) => {
-                        self.idle.push(id);
-                        self.gpus.give_back(&job.gpus);
-                        return acts.push(job.end_unbegun(job.too_large(&error)));
-                    }
+            Host::Process(runner) => match slot.encode(&job, seq, frame::TO_RUNNER_LIMIT) {
+                Ok(frames) => Act::Send(runner, frames),
+                Err(error) => {
+                    self.idle.push(id);
+                    self.gpus.give_back(&job.gpus);
+                    return acts.push(job.end_unbegun(job.too_large(&error)));
                 }
-            }
+            },
         };
         let in_thread = job.in_thread;
         slot.begun += 1;

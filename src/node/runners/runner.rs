@@ -101,11 +101,15 @@ impl Runner {
         }
     }
 
-    /// Answers [`Frame::Placed`].
-    pub(super) fn confirm(self: &Arc<Self>, seq: u64, is_whole: bool) {
-        let mut out = Vec::new();
-        if frame::encode(&Frame::Fetched { seq, is_whole }, frame::SLACK, &mut out).is_ok() {
-            self.send(&out);
+    /// Sends a frame, and blocks while the socket is full. For the runner's own reader thread.
+    pub(super) fn send_blocking(&self, frame: &Frame<'_>) {
+        let mut unsent = self.unsent.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_sending = unsent.is_some();
+        // Pieces and places are far below the limit.
+        let _ = frame::encode(frame, frame::TO_RUNNER_LIMIT, unsent.get_or_insert_default());
+        drop(unsent);
+        if !is_sending {
+            self.send_rest();
         }
     }
 

@@ -13,7 +13,6 @@ use crate::core::boundary::{Assignment, Ended, Progress};
 use crate::core::ids::{FunctionHash, TaskId, Token};
 use crate::core::task::TOO_LARGE_CLASSES;
 use crate::core::tasks::command::{Failure, Function, Report};
-use crate::node::blobs::region::{OpenRegion, Region};
 use crate::proto::Message;
 use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
@@ -32,8 +31,6 @@ pub(super) struct Job {
     pub(super) in_thread: bool,
     /// The attempt's GPUs, set when it begins.
     pub(super) gpus: Given,
-    /// The arguments, if the runner maps them; set when it begins.
-    pub(super) arguments: Option<OpenRegion>,
 }
 
 /// Where the attempts of a slot run.
@@ -80,8 +77,6 @@ pub(super) struct Slot {
     /// `None` until the process exists.
     pub(super) host: Option<Host>,
     pub(super) ready: bool,
-    /// True if the process can map memory of this one.
-    pub(super) can_map: bool,
     /// The permit to start; held until the runner is ready.
     pub(super) turn: Option<Turn>,
     pub(super) busy: Option<Busy>,
@@ -117,21 +112,20 @@ impl Job {
         limit: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), frame::FrameError> {
-        let place = self.arguments.as_ref().map(|region| region.place());
         let mut told = self.assignment.to_proto();
         // The arguments have their own field, to avoid a second copy.
         let payload = told.task.as_mut().map(|task| std::mem::take(&mut task.payload));
-        let payload = payload.filter(|_| place.is_none()).unwrap_or_default();
+        let payload = payload.filter(|_| self.assignment.spec.blob.is_none()).unwrap_or_default();
+        // The runner asks for large values one by one.
+        let inputs = told.task.iter_mut().flat_map(|task| &mut task.inputs);
+        for value in inputs.filter_map(|input| input.value.as_mut()).filter(|v| v.blob.is_some()) {
+            value.body = Bytes::new();
+        }
         let assignment = told.encode_to_vec();
         let (assignment, payload) = (assignment.as_slice(), payload.as_ref());
-        let (place, gpus) = (place.as_deref().unwrap_or_default(), self.gpus.names.as_str());
-        let run = Run { seq, hash: self.function.hash, assignment, payload, place, gpus };
+        let gpus = self.gpus.names.as_str();
+        let run = Run { seq, hash: self.function.hash, assignment, payload, gpus };
         frame::encode(&Frame::Run(run), limit, out)
-    }
-
-    /// The arguments in memory that other processes can map, if they are there.
-    pub(super) fn find_arguments(&self) -> Option<OpenRegion> {
-        Region::find_open(self.assignment.spec.blob?.id)
     }
 
     /// The GPUs that the attempt needs, in thousandths.
@@ -164,7 +158,7 @@ impl Job {
             type_name: "hustings.PayloadTooLargeError".into(),
             retry: self.assignment.spec.retry_after(&TOO_LARGE_CLASSES),
             message: format!(
-                "the arguments or the body of {name:?} do not fit to its runner: {error}; raise limits.payload_bytes"
+                "the arguments or the body of {name:?} do not fit to its runner: {error}; pass fewer inputs"
             ),
             traceback: String::new(),
             pickled: Bytes::new(),
@@ -195,7 +189,8 @@ impl Slot {
         limit: usize,
     ) -> Result<Vec<u8>, frame::FrameError> {
         let hash = job.function.hash;
-        let sent = if job.arguments.is_none() { job.assignment.spec.payload.len() } else { 0 };
+        let spec = &job.assignment.spec;
+        let sent = if spec.blob.is_none() { spec.payload.len() } else { 0 };
         let mut out = Vec::with_capacity(sent + FIELDS);
         let is_known = self.loaded.contains(&hash);
         if !is_known {

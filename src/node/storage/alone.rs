@@ -103,7 +103,8 @@ fn refuse(disk: &dyn Disk, problem: &str) -> Error {
 
 /// Reads a disk in the present format; also returns the open log.
 fn read(disk: &dyn Disk, identity: &Identity) -> Result<(Stopped, Engine)> {
-    let (engine, log) = Engine::open(disk, identity.store, &Arc::new(Health::default()))?;
+    let (engine, log) =
+        Engine::open(disk, identity.store, &Arc::new(Health::default()), &Default::default())?;
     let snapshot = shelf::newest(disk, identity.store)?.map(|(meta, _)| meta);
     Ok((Stopped::of(disk, identity, &log, snapshot.as_ref())?, engine))
 }

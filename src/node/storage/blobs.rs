@@ -1,16 +1,28 @@
-//! Stores blobs as files beside the log. A file is written under a temporary name, synced, then renamed. Readers check
-//! the hash.
+//! Stores blobs as files beside the log. A file is written under a temporary name, synced, then renamed. Reading checks
+//! the content against its id.
 
-use super::disk::{Pace, UNFINISHED, read_all, replace};
+use super::disk::{Disk, Open, Pace, UNFINISHED};
 use super::{Owner, Storage, failed};
 use crate::core::ids::{BlobId, BlobRef};
 use crate::error::{Error, Result};
+use crate::node::blobs::collector::{CollectError, Collector, PIECE};
 use bytes::Bytes;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 /// Prefix of the blobs' file names.
 pub const BLOB: &str = "blob-";
+
+/// Bytes that are written between two syncs. A sync of gigabytes would hold up those of the log.
+const SYNCED: usize = 16 << 20;
+
+/// The result of reading a blob's file.
+#[derive(Debug)]
+pub enum BlobRead {
+    Intact(Bytes),
+    Damaged { path: String, problem: String },
+}
 
 fn file_of(id: BlobId) -> String {
     format!("{BLOB}{id}")
@@ -25,6 +37,41 @@ fn id_of(name: &str) -> Option<BlobId> {
     Some(BlobId(id))
 }
 
+fn write(disk: &dyn Disk, id: BlobId, content: &[u8]) -> io::Result<()> {
+    // A write whose caller is gone may still run, so each has a file of its own.
+    static WRITES: AtomicU64 = AtomicU64::new(0);
+    let (name, number) = (file_of(id), WRITES.fetch_add(1, Ordering::Relaxed));
+    let unfinished = format!("{name}-{number}{UNFINISHED}");
+    let file = disk.open(&unfinished, Open::Fresh)?;
+    for (offset, piece) in (0..).step_by(SYNCED).zip(content.chunks(SYNCED)) {
+        file.write(offset, piece)?;
+        file.sync()?;
+    }
+    disk.rename(&unfinished, &name)
+}
+
+/// Reads and checks a blob. The content is empty unless it is `wanted`.
+fn read(disk: &dyn Disk, blob: BlobRef, wanted: bool) -> io::Result<Result<Bytes, CollectError>> {
+    let damaged = |problem: &str| Ok(Err(CollectError::Damaged(problem.to_owned())));
+    let file = match disk.open(&file_of(blob.id), Open::Existing) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return damaged("it is missing"),
+        file => file?,
+    };
+    if file.len()? != blob.size {
+        return damaged("its length has changed");
+    }
+    let mut collector = if wanted { Collector::new(blob) } else { Collector::checking(blob) };
+    let mut buffer = vec![0; PIECE.min(blob.size as usize)];
+    for offset in (0..blob.size).step_by(PIECE) {
+        let piece = &mut buffer[..PIECE.min((blob.size - offset) as usize)];
+        file.read(offset, piece)?;
+        if let Err(error) = collector.add(piece) {
+            return Ok(Err(error));
+        }
+    }
+    Ok(collector.finish())
+}
+
 impl Storage {
     /// The blobs in the directory.
     pub fn blobs(&self) -> Result<Vec<BlobRef>> {
@@ -34,7 +81,7 @@ impl Storage {
         let mut found = Vec::new();
         for name in names.iter().filter(|name| !name.ends_with(UNFINISHED)) {
             if let Some(id) = id_of(name) {
-                let file = disk.open(name, super::disk::Open::Existing);
+                let file = disk.open(name, Open::Existing);
                 let size = file.and_then(|file| file.len());
                 let size = size.map_err(|error| failed(disk, name, &error))?;
                 found.push(BlobRef { id, size });
@@ -46,20 +93,19 @@ impl Storage {
     /// Writes a blob; it is durable when this returns. After an error, the disk is not used any more.
     pub async fn write_blob(&self, id: BlobId, content: Bytes) -> Result<()> {
         let name = file_of(id);
-        let written = self
-            .on_disk(move |owner| {
-                let name = file_of(id);
-                replace(owner.disk.as_ref(), &name, &content)
-            })
-            .await?;
+        let written = self.on_disk(move |owner| write(owner.disk.as_ref(), id, &content)).await?;
         self.judge(&name, written)
     }
 
-    /// The content of a blob; `None` if the file is missing or has another length.
-    pub async fn read_blob(&self, id: BlobId, size: u64) -> Result<Option<Bytes>> {
-        let read = self.on_disk(move |owner| read_all(owner.disk.as_ref(), &file_of(id), size));
-        let content = self.judge(&file_of(id), read.await?)?;
-        Ok(content.filter(|content| content.len() as u64 == size).map(Bytes::from))
+    /// Reads and checks a blob. The content is empty unless it is `wanted`.
+    pub async fn read_blob(&self, blob: BlobRef, wanted: bool) -> Result<BlobRead> {
+        let read = self.on_disk(move |owner| read(owner.disk.as_ref(), blob, wanted)).await?;
+        let path = format!("{}{}", self.path, file_of(blob.id));
+        match self.judge(&file_of(blob.id), read)? {
+            Ok(content) => Ok(BlobRead::Intact(content)),
+            Err(CollectError::Damaged(problem)) => Ok(BlobRead::Damaged { path, problem }),
+            Err(error) => Err(Error::Storage { path, problem: error.to_string() }),
+        }
     }
 
     /// Removes blobs. If one reappears after a crash, it is found and removed again.

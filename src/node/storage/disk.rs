@@ -27,6 +27,14 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Removes a file. It may reappear after a crash.
     fn remove(&self, name: &str) -> io::Result<()>;
     fn pace(&self) -> Pace;
+    /// An empty file without a name, if this disk has real files.
+    fn scratch(&self) -> Option<std::fs::File> {
+        None
+    }
+    /// The size in bytes that the files may reach together, if it is known.
+    fn capacity(&self) -> Option<u64> {
+        None
+    }
 }
 
 pub trait DiskFile: Debug + Send + Sync + 'static {

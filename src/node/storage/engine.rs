@@ -10,7 +10,9 @@ use super::disk::{Disk, DiskFile, Open, UNFINISHED};
 use super::health::Health;
 use super::record::{self, Flaw};
 use super::seal::{SEAL, Seal};
+use super::spill::Spill;
 use crate::error::{Error, Result};
+use crate::node::raft::log_store::{size_of_entry, spill_entry};
 use crate::node::raft::types::{Entry, LogId, Vote, position};
 use crate::proto as pb;
 use openraft::EntryPayload;
@@ -96,10 +98,16 @@ impl Engine {
     }
 
     /// Opens the database of `store` and checks all of it.
-    pub fn open(disk: &dyn Disk, store: u128, health: &Arc<Health>) -> Result<(Self, Recovered)> {
+    pub fn open(
+        disk: &dyn Disk,
+        store: u128,
+        health: &Arc<Health>,
+        spill: &Spill,
+    ) -> Result<(Self, Recovered)> {
         let path = disk.path(LOG);
         // redb detects most damage, but some broken pages cause a panic instead of an error.
-        let opened = catch_unwind(AssertUnwindSafe(|| Engine::open_checked(disk, store, health)));
+        let opened =
+            catch_unwind(AssertUnwindSafe(|| Engine::open_checked(disk, store, health, spill)));
         let opened =
             opened.unwrap_or_else(|_| Err(Failure::corrupt("its pages", "they make no sense")));
         opened.map_err(|failure| failure.explain(&path))
@@ -120,6 +128,7 @@ impl Engine {
         disk: &dyn Disk,
         store: u128,
         health: &Arc<Health>,
+        spill: &Spill,
     ) -> Result<(Self, Recovered), Failure> {
         let file = disk.open(LOG, Open::Existing)?;
         if file.is_empty()? {
@@ -140,14 +149,15 @@ impl Engine {
             purged: state.purged.map(Into::into),
             entries: Vec::new(),
         };
-        let mut order = Order::behind(recovered.purged.as_ref());
+        let (mut order, mut bytes) = (Order::behind(recovered.purged.as_ref()), 0);
         for row in read.open_table(ENTRIES)?.range(order.next..)? {
             let (index, row) = row?;
             let entry = record::open_entry(order.at(index.value())?, row.value());
             let entry = entry.map_err(|flaw| Failure::flaw(order.place(), flaw))?;
             order.pass(&entry)?;
             check_level(&entry)?;
-            recovered.entries.push(entry);
+            bytes += size_of_entry(&entry);
+            recovered.entries.push(spill_entry(entry, bytes, spill));
         }
         let leftovers = recovered.purged.as_ref().map(|purged| position(Some(purged)).1 + 1);
         drop(read);

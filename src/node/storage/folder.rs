@@ -1,5 +1,6 @@
 //! Implements [`Disk`] with a folder: private, locked, and synced including the file names.
 
+use super::disk::UNFINISHED;
 use super::disk::{Disk, DiskFile, Open, Pace};
 use crate::error::{Error, Result};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
@@ -146,6 +147,25 @@ impl Disk for Folder {
 
     fn pace(&self) -> Pace {
         Pace::Blocking
+    }
+
+    fn scratch(&self) -> Option<File> {
+        let path = self.file(&format!("payloads-{}{UNFINISHED}", std::process::id()));
+        let mut options = OpenOptions::new();
+        let file = options.read(true).write(true).create_new(true).mode(0o600).open(&path).ok()?;
+        fs::remove_file(path).ok().map(|()| file)
+    }
+
+    fn capacity(&self) -> Option<u64> {
+        let path = std::ffi::CString::new(self.path.as_os_str().as_encoded_bytes()).ok()?;
+        // SAFETY: `path` ends with a NUL, all-zero is a valid `statvfs`, and the kernel writes only into it.
+        let free = unsafe {
+            let mut found: libc::statvfs = std::mem::zeroed();
+            (libc::statvfs(path.as_ptr(), &raw mut found) == 0)
+                .then_some(found.f_bavail * found.f_frsize)?
+        };
+        let own = fs::read_dir(&self.path).ok()?.filter_map(|entry| entry.ok()?.metadata().ok());
+        Some(free + own.map(|file| file.len()).sum::<u64>())
     }
 }
 

@@ -14,6 +14,7 @@
 //! | `raft.redb` | entries, vote, purge point | by transactions |
 //! | `raft.seal` | the number of the last confirmed transaction | in place |
 //! | `state-<term>-<index>` | a snapshot: the state up to there | by the next one |
+//! | `blob-<id>` | a large value | never |
 //!
 //! The files contain messages of `proto/hustings/v1`, so fields can be added without a new format.
 
@@ -29,7 +30,9 @@ mod journal;
 mod record;
 mod seal;
 mod shelf;
+pub mod spill;
 
+pub use blobs::BlobRead;
 pub use engine::Recovered;
 pub use health::Health;
 pub use identity::Identity;
@@ -47,6 +50,7 @@ use disk::{Disk, UNFINISHED};
 use engine::{Engine, LOG};
 use identity::{FORMAT, IDENTITY};
 use shelf::SNAPSHOT;
+use spill::Spill;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -72,6 +76,8 @@ pub struct Storage {
     started_before: u64,
     health: Arc<Health>,
     journal: Journal,
+    spill: Spill,
+    capacity: Option<u64>,
     owner: Mutex<Option<Arc<Owner>>>,
 }
 
@@ -91,7 +97,8 @@ impl Storage {
             format5::convert(disk.as_ref(), &identity)?;
         }
         let health = Arc::new(Health::default());
-        let (engine, recovered) = Engine::open(disk.as_ref(), identity.store, &health)?;
+        let spill = Spill::new(disk.scratch());
+        let (engine, recovered) = Engine::open(disk.as_ref(), identity.store, &health, &spill)?;
         let snapshot = shelf::newest(disk.as_ref(), identity.store)?;
         check_joint(disk.as_ref(), &recovered, snapshot.as_ref().map(|(meta, _)| meta))?;
         let started_before = identity.incarnation;
@@ -102,8 +109,8 @@ impl Storage {
         let owner = Arc::new(Owner { disk: disk.clone(), store: identity.store, _lock: lock });
         let journal = Journal::start(engine, owner.clone(), health.clone())?;
         let stores = Stores {
-            log: LogStore::recovered(recovered, journal.clone()),
-            snapshots: Snapshots::on(Shelf::new(&owner, health.clone()), snapshot),
+            log: LogStore::recovered(recovered, journal.clone(), spill.clone()),
+            snapshots: Snapshots::on(Shelf::new(&owner, health.clone()), snapshot, spill.clone()),
         };
         let storage = Storage {
             path: disk.path(""),
@@ -111,6 +118,8 @@ impl Storage {
             started_before,
             health,
             journal,
+            spill,
+            capacity: disk.capacity(),
             owner: Mutex::new(Some(owner)),
         };
         Ok((Arc::new(storage), stores))
@@ -118,6 +127,15 @@ impl Storage {
 
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    /// The size in bytes that the directory could reach when it was opened, if it is known.
+    pub fn capacity(&self) -> Option<u64> {
+        self.capacity
+    }
+
+    pub fn spill(&self) -> &Spill {
+        &self.spill
     }
 
     pub fn identity(&self) -> Identity {

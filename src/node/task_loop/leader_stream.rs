@@ -23,6 +23,7 @@ impl TaskLoop {
             return;
         }
         let (term, leader): (Term, NodeId) = (upstream.term, upstream.leader);
+        self.values.see_leader(leader, &upstream.address);
         self.upstream = Some(upstream);
         self.heard_leader = self.clock.now();
         self.followed = true;
@@ -49,6 +50,7 @@ impl TaskLoop {
         let functions = words.functions.into_iter();
         self.functions.extend(functions.map(|function| (function.hash, function)));
         if !words.members.is_empty() {
+            self.values.see_members(&words.members);
             self.told_members = words.members;
         }
         for event in words.events {

@@ -5,6 +5,7 @@ mod effects;
 pub mod leader_stream;
 pub mod leadership;
 pub mod proposals;
+mod values;
 
 use super::clock::Clock;
 use super::registry::OwnFunctions;
@@ -15,7 +16,10 @@ use crate::core::ids::{FunctionHash, NodeId, SessionId, TaskId, Term, Token};
 use crate::core::load::Load;
 use crate::core::scheduling::Leader;
 use crate::core::tasks::command::{Command, Function, Member, Report};
+use crate::core::values::{Stamp, ValueChange, ValueStatus};
 use crate::core::worker::Worker;
+use crate::node::blobs::Values;
+use crate::node::blobs::uploading::ValueRequest;
 use crate::node::observe::history::History;
 use crate::node::observe::metrics::tasks::TaskTally;
 use crate::node::observe::spans::collector::Collector;
@@ -68,6 +72,8 @@ pub enum Input {
     UpstreamClosed(u64),
     /// A new load measurement and its smoothed score.
     Measured(Load, f64),
+    /// A request about a large value, for the leader.
+    Value(ValueRequest),
     /// A function to run in the loop between two steps.
     Look(Box<dyn FnOnce(&mut TaskLoop) + Send>),
 }
@@ -97,6 +103,10 @@ pub trait TaskExecutor: Send + Sync {
     fn stage(&self) -> usize {
         0
     }
+    /// The attempts whose results wait for room in the store of large values, with their sizes.
+    fn waiting_results(&self) -> Vec<(TaskId, u64)> {
+        Vec::new()
+    }
     /// Progress that attempts reported since the last call.
     fn take_progress(&self) -> Vec<(TaskId, Token, Progress)> {
         Vec::new()
@@ -114,6 +124,7 @@ pub struct TaskLoopOptions {
     /// Proposes entries; `None` on nodes without Raft.
     pub commit: Option<Arc<dyn Commit>>,
     pub executor: Arc<dyn TaskExecutor>,
+    pub values: Arc<Values>,
     /// Connects the leader to the members.
     pub lines: Arc<dyn WorkerTransport>,
     /// Functions that this node registered, and whether it accepts pickled ones.
@@ -148,6 +159,9 @@ pub struct TaskLoop {
     proposals: Proposals,
     /// Callers that wait for [`Effect::AnswerCancel`], by request.
     cancel_answers: BTreeMap<u64, oneshot::Sender<Vec<TaskId>>>,
+    /// Uploads that wait until their value is listed.
+    store_answers: BTreeMap<Stamp, oneshot::Sender<bool>>,
+    values: Arc<Values>,
     pub(super) executor: Arc<dyn TaskExecutor>,
     /// Attempts that this step passes to the executor.
     pub(super) runs: Vec<(Assignment, Arc<Function>)>,
@@ -187,6 +201,7 @@ impl TaskLoop {
             state,
             commit,
             executor,
+            values,
             lines,
             functions: own,
             seed,
@@ -211,6 +226,8 @@ impl TaskLoop {
             followed: false,
             proposals: Proposals::new(commit, inputs.clone()),
             cancel_answers: BTreeMap::new(),
+            store_answers: BTreeMap::new(),
+            values,
             clock,
             history,
             executor,
@@ -318,6 +335,7 @@ impl TaskLoop {
                 self.feed(Event::LeadershipLost, effects);
                 self.proposals.clear();
                 self.cancel_answers.clear();
+                self.store_answers.clear();
                 self.sessions.cut_all(to.map(|to| self.as_clients_know(to)).as_ref());
             }
             Input::SubmitOpened(session, stream, outbox) => {
@@ -342,6 +360,7 @@ impl TaskLoop {
                 }
             }
             Input::Measured(load, score) => self.measured = (load, score),
+            Input::Value(request) => self.on_value_request(request),
             Input::Look(look) => look(self),
         }
     }
@@ -371,10 +390,14 @@ impl TaskLoop {
                 self.feed_leader(now, event, effects);
             }
             Event::TimerFired => self.worker.on_event(now, event, effects),
-            Event::Applied { changes, .. } => {
+            Event::Applied { index, changes } => {
+                self.follow_values(*index, changes);
                 let moved =
                     |c: &Change| matches!(c, Change::Admitted { .. } | Change::Removed { .. });
                 self.members_changed |= changes.iter().any(moved);
+                if changes.iter().any(|c| moved(c) || *c == Change::Value(ValueChange::Replaced)) {
+                    self.follow_membership();
+                }
                 self.feed_leader(now, event, effects);
             }
             _ => self.feed_leader(now, event, effects),
@@ -486,6 +509,7 @@ impl TaskLoop {
             let _ = self.inputs.send(Input::Core(Event::VotersChanged { voters: voters.clone() }));
         }
         self.voters = voters;
+        self.follow_membership();
     }
 
     pub fn status(&self) -> NodeStatus {
@@ -499,6 +523,10 @@ impl TaskLoop {
             draining: self.worker.is_draining(),
             round_trip: Duration::ZERO,
             progress: Vec::new(),
+            values: ValueStatus {
+                waiting: self.executor.waiting_results(),
+                ..self.values.local.status()
+            },
         }
     }
 }

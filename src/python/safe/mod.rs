@@ -26,6 +26,8 @@ use pyo3::buffer::PyBuffer;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyTuple};
 
+/// The lengths of msgpack have 32 bits.
+const MAX_BYTES: usize = u32::MAX as usize;
 /// Maximum nesting depth.
 const MAX_DEPTH: usize = 64;
 /// Arrow streams start at a multiple of this number of bytes from the start of the payload.
@@ -58,7 +60,7 @@ pub(super) fn safe_dumps<'py>(
     limit: usize,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let py = value.py();
-    let mut encoder = Encoder::new(limit);
+    let mut encoder = Encoder::new(limit.min(MAX_BYTES));
     let done = encoder.value(&value, 0).map_err(|refused| refused.below(name.to_owned()));
     finish(py, encoder, done, name, limit)
 }
@@ -71,7 +73,7 @@ pub(super) fn safe_dumps_call<'py>(
     limit: usize,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let py = args.py();
-    let mut encoder = Encoder::new(limit);
+    let mut encoder = Encoder::new(limit.min(MAX_BYTES));
     let done = encoder.call(&args, &kwargs);
     finish(py, encoder, done, "arguments", limit)
 }
@@ -86,7 +88,7 @@ pub(super) fn safe_loads<'py>(body: &Bound<'py, PyAny>) -> PyResult<Bound<'py, P
     if !buffer.readonly() || !buffer.is_c_contiguous() || buffer.len_bytes() == 0 {
         return decoding::whole(body, &buffer.to_vec(body.py())?);
     }
-    decoding::whole(body, super::parts::memory(&buffer))
+    decoding::whole(body, super::buffers::memory(&buffer))
 }
 
 fn finish<'py>(

@@ -18,8 +18,10 @@ mod g15_membership;
 mod g16_calm;
 pub mod g17_schedules;
 pub mod g18_inputs;
+mod g19_values;
 mod task_facts;
 
+pub use g19_values::ValueFact;
 pub use task_facts::TaskFact;
 
 use crate::config::Config;
@@ -87,6 +89,8 @@ pub enum Fact {
     Started { node: NodeId },
     /// An event of a task.
     Task(TaskFact),
+    /// An observation of large values.
+    Value(ValueFact),
     /// A fault began or ended. Elections are excused until the cluster has settled.
     Disturbed,
     /// One leader has been there for a while, so nothing should be overdue. Both clocks are in milliseconds since 1970.
@@ -158,6 +162,7 @@ impl Observer {
             Box::<g16_calm::Calm>::default(),
             Box::<g17_schedules::Schedules>::default(),
             Box::<g18_inputs::Inputs>::default(),
+            Box::new(g19_values::Values::new(config.limits.blobs_bytes)),
         ];
         Observer { promises, violations: Vec::new(), facts: 0 }
     }

@@ -59,8 +59,8 @@ async fn alive(shared: &Shared) -> Answer {
     }
 }
 
-/// Succeeds if the node is a member and hears a leader, and has its vote if it is to have one. Otherwise whoever
-/// restarts nodes one after the other would stop the next voter too early.
+/// Succeeds if the node is a member and hears a leader, and has its vote and all large values if it is a voter.
+/// Otherwise a rolling restart would stop the next voter too early.
 fn ready(shared: &Shared) -> Answer {
     if let Some(error) = &shared.standing().fatal {
         return unwell(error.to_string());
@@ -69,10 +69,17 @@ fn ready(shared: &Shared) -> Answer {
         return unwell("this node is leaving");
     }
     // The connection to a leader that was cut off stays open for up to half a minute.
-    let is_silent = shared.consensus.as_ref().is_some_and(|consensus| consensus.suspects());
+    let voter = shared.consensus.as_ref().filter(|raft| raft.voters().contains_key(&shared.me.id));
+    let is_silent = voter.is_some_and(|consensus| consensus.suspects());
     if shared.connected.load(Ordering::Acquire) && !is_silent {
         if awaits_seat(shared) {
             return unwell("this node is a member, but no voter yet");
+        }
+        let (is_ready, missing) = shared.values.local.with(|c, _| (c.has_caught_up(), c.missing()));
+        if voter.is_some() && !is_ready {
+            return unwell(format!(
+                "this voter is checking or fetching large values: {missing} are missing"
+            ));
         }
         return answer::whole(answer::TEXT, "ready\n");
     }

@@ -21,6 +21,7 @@ pub(super) fn write(
         tasks(&mut text, tally);
     }
     runners(&mut text, gathered);
+    values(&mut text, gathered);
     opinion(&mut text, gathered.seen.opinion.as_ref());
     if let Some(counts) = &gathered.spans {
         let help = "Spans of traced tasks: sent to a collector, without room, not taken by it.";
@@ -144,6 +145,27 @@ fn runners(text: &mut Exposition, gathered: &Gathered) {
     text.single("tasks_running", Kind::Gauge, "Tasks that run on this node.", running);
     let help = "Tasks that were given to this node and have not started.";
     text.single("tasks_waiting", Kind::Gauge, help, gathered.seen.waiting as f64);
+}
+
+fn values(text: &mut Exposition, gathered: &Gathered) {
+    let seen = &gathered.seen;
+    let help = "Large values of which this voter has no copy yet.";
+    text.single("values_missing", Kind::Gauge, help, seen.missing_copies as f64);
+    let help = "Results that wait on this node for room in the store of large values.";
+    text.single("results_waiting", Kind::Gauge, help, seen.waiting_results as f64);
+    let store = seen.opinion.as_ref().map(|opinion| opinion.store);
+    let families = [
+        ("values_stored", "Large values in the store", store.map(|s| s.values)),
+        ("values_lost", "Large values that no voter has", store.map(|s| s.lost)),
+        ("values_stored_bytes", "Size of the large values", store.map(|s| s.bytes)),
+        ("values_limit_bytes", "Room for large values", store.map(|s| s.limit)),
+    ];
+    for (name, help, value) in families {
+        text.family(name, Kind::Gauge, &format!("{help}; told by the leader only."));
+        if let Some(value) = value {
+            text.sample(&[], value as f64);
+        }
+    }
 }
 
 /// Writes the leader's metrics. All nodes list these families, but only the leader has samples.

@@ -8,6 +8,8 @@ use crate::core::scheduling::schedules::ScheduleRow;
 use crate::error::Result;
 use crate::node::observe::log_lines::LOGBOOK;
 use crate::node::observe::spans::SpanCounts;
+use crate::node::proto::StoreStatus;
+use crate::node::rpc::status::store_status;
 use crate::node::shared::Shared;
 use crate::node::task_loop::TaskLoop;
 use std::collections::BTreeSet;
@@ -41,6 +43,9 @@ pub(super) struct Seen {
     pub running: usize,
     pub waiting: usize,
     pub tally: Option<TaskTally>,
+    /// Large values of which this node has no copy, and results that wait here for room.
+    pub missing_copies: u64,
+    pub waiting_results: usize,
     /// Only on the leader.
     pub opinion: Option<Opinion>,
 }
@@ -64,6 +69,7 @@ pub(super) struct Opinion {
     pub refused: Vec<(&'static str, u64)>,
     /// Number of tasks that wait for others.
     pub blocked: usize,
+    pub store: StoreStatus,
     /// The first [`SCHEDULES`] by name.
     pub schedules: Vec<ScheduleRow>,
 }
@@ -97,8 +103,10 @@ pub(super) async fn gather(shared: &Arc<Shared>) -> Result<Gathered> {
 }
 
 fn look(task_loop: &mut TaskLoop) -> Seen {
-    let (load, score) = task_loop.measured;
+    let ((load, score), values) = (task_loop.measured, task_loop.status().values);
     Seen {
+        missing_copies: values.missing,
+        waiting_results: values.waiting.len(),
         load,
         score,
         running: task_loop.worker.running().len(),
@@ -137,6 +145,7 @@ fn opinion(task_loop: &TaskLoop) -> Opinion {
         granted: thefts.granted(),
         refused: thefts.refused().collect(),
         blocked: state.blocked(),
+        store: store_status(&state),
         schedules,
     }
 }

@@ -35,7 +35,7 @@ impl Roster {
             let spec = &job.assignment.spec;
             slot.loaded.contains(&job.function.hash)
                 && !job.in_thread
-                && (spec.needs.is_none() && spec.blob.is_none())
+                && (spec.needs.is_none() && !spec.has_blobs())
                 && job.most_memory(self.renewal.memory) == 0
         };
         if slot.doom.is_some() || !is_plain(&busy.job) {

@@ -6,7 +6,9 @@ use super::{Phase, Roster, RunnerId};
 use crate::core::Moment;
 use crate::core::boundary::{Assignment, Progress};
 use crate::core::ids::{TaskId, Token};
+use crate::core::task::TaskSpec;
 use crate::core::tasks::command::Codec;
+use std::sync::Arc;
 
 impl Roster {
     pub(in crate::node::runners) fn is_closed(&self) -> bool {
@@ -61,6 +63,16 @@ impl Roster {
     }
 
     /// The attempt in a runner if its run has this number, and the encoding of its results.
+    pub(in crate::node::runners) fn spec_in(
+        &self,
+        id: RunnerId,
+        seq: u64,
+    ) -> Option<Arc<TaskSpec>> {
+        let busy = self.runners.get(&id)?.busy.as_ref().filter(|busy| busy.seq == seq)?;
+        Some(busy.job.assignment.spec.clone())
+    }
+
+    /// The attempt that is the run `seq` of a runner.
     pub(in crate::node::runners) fn attempt_in(
         &self,
         id: RunnerId,

@@ -297,6 +297,7 @@ impl From<old::Member> for pb::Member {
             resources: resources(member.resources),
             client_address: member.client_address,
             level: 1,
+            capacity: None,
         }
     }
 }
@@ -365,6 +366,7 @@ impl From<old::Done> for pb::FinishedTask {
             fingerprint: done.fingerprint,
             acknowledged: done.acknowledged,
             keep_ms: 0,
+            undelivered: false,
         }
     }
 }
@@ -423,13 +425,18 @@ pub fn records(state: old::ClusterState) -> impl Iterator<Item = pb::SnapshotRec
         expelled: state.expelled.into(),
         forgotten_ms: retention.forgotten_ms,
         schedule_changes: 0,
+        value_floor: 0,
     };
     let joined = |(task, alias): (old::TaskId, old::Alias)| {
         let (task_id, existing) = (id(task), id(alias.of));
         Record::Joined(pb::JoinedTask { task_id, existing, fingerprint: alias.fingerprint })
     };
     let held = |(id, old::Held { size, count })| {
-        Record::Blob(pb::HeldBlob { blob: Some(old::BlobRef { id, size }.into()), count })
+        Record::Blob(pb::HeldBlob {
+            blob: Some(old::BlobRef { id, size }.into()),
+            count,
+            ..Default::default()
+        })
     };
     let freed = |(index, id): (u64, [u8; 32])| {
         Record::FreedBlob(pb::FreedBlob { index, id: Bytes::copy_from_slice(&id) })

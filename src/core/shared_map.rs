@@ -106,7 +106,7 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
     }
 
     /// Replaces the value of a key that is already there.
-    pub(super) fn insert(&mut self, key: K, value: V) {
+    pub(crate) fn insert(&mut self, key: K, value: V) {
         let place = self.block_of(&key).unwrap_or(0);
         let is_last = place + 1 == self.blocks.len();
         let Some((least, block)) = self.blocks.get_mut(place) else {
@@ -136,7 +136,7 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         self.len += 1;
     }
 
-    pub(super) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let place = self.block_of(key)?;
         let (_, block) = &mut self.blocks[place];
         let at = block.find(key).ok()?;
@@ -153,7 +153,7 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
 
 impl<K: Copy + Ord, V: Clone> SharedMap<K, Arc<V>> {
     /// The value for a change. It is copied first if a clone of the map has it too.
-    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let place = self.block_of(key)?;
         let (_, block) = &mut self.blocks[place];
         let at = block.find(key).ok()?;

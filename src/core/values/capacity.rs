@@ -1,0 +1,61 @@
+//! Lowers the default limits to what the smallest voter can hold.
+
+use crate::config::Limits;
+
+/// Memory that a voter needs without any task: the interpreter, threads, buffers and the log.
+const BASE_BYTES: u64 = 192 << 20;
+/// The least storage that is assumed. Below it, the limits would refuse ordinary work.
+const MIN_STORAGE: u64 = 256 << 20;
+/// Memory besides payloads for an unfinished task on the leader, a kept outcome and a remembered id, in bytes.
+const TASK_BYTES: u64 = 1_500;
+const OUTCOME_BYTES: u64 = 700;
+const ID_BYTES: u64 = 50;
+
+/// What a voter has, in bytes; 0: unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Capacity {
+    pub memory: u64,
+    /// Room for payloads: in the data directory, or in memory if there is none.
+    pub storage: u64,
+}
+
+impl Capacity {
+    /// The capacity of a voter whose process may use `memory` bytes, and whose data directory may grow to `disk`.
+    pub fn new(memory: u64, disk: Option<u64>) -> Self {
+        let memory = memory.saturating_sub(BASE_BYTES).max(memory / 4);
+        // A disk holds the log and two snapshots besides the payloads.
+        Capacity { memory, storage: disk.map_or(memory, |disk| (disk / 2).max(MIN_STORAGE)) }
+    }
+
+    /// The smaller of each known figure.
+    pub fn min(self, other: Capacity) -> Capacity {
+        let least = |a: u64, b: u64| if a == 0 || b == 0 { a.max(b) } else { a.min(b) };
+        Capacity {
+            memory: least(self.memory, other.memory),
+            storage: least(self.storage, other.storage),
+        }
+    }
+
+    /// Returns `limits` with those that have their default value lowered to this capacity. The shares leave room for a
+    /// snapshot, which needs up to two more copies of the state while it is sent.
+    pub fn fit(self, limits: &Limits) -> Limits {
+        let (mut fitted, default) = (limits.clone(), Limits::default());
+        let Capacity { memory, storage } = self;
+        let shares = [
+            (&mut fitted.queued_tasks, default.queued_tasks, memory / 8 / TASK_BYTES),
+            (&mut fitted.outcomes, default.outcomes, memory / 8 / OUTCOME_BYTES),
+            (&mut fitted.remembered_ids, default.remembered_ids, memory / 16 / ID_BYTES),
+            (&mut fitted.failure_bytes, default.failure_bytes, memory / 32),
+            (&mut fitted.blob_bytes, default.blob_bytes, memory / 4),
+            (&mut fitted.queued_bytes, default.queued_bytes, storage / 16),
+            (&mut fitted.outcome_bytes, default.outcome_bytes, storage / 8),
+            (&mut fitted.blobs_bytes, default.blobs_bytes, storage / 4),
+        ];
+        for (limit, default, share) in shares {
+            if *limit == default && share > 0 {
+                *limit = default.min(share);
+            }
+        }
+        fitted
+    }
+}

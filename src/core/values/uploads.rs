@@ -1,0 +1,125 @@
+//! The uploads that the leader has admitted, and the decision whether there is room for another one.
+
+use super::table::{Use, ValueTable};
+use super::{Lease, Stamp, ValueCommand};
+use crate::config::Limits;
+use crate::core::ids::{BlobRef, LogIndex, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Results may exceed the limit of the store by 1/4, and so may the uploads that are in progress.
+pub const HEADROOM: u64 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A client's value, which is refused when the store is full.
+    Argument,
+    /// The result of an attempt, which waits when the store is full.
+    Result,
+}
+
+/// Why an upload is not admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// The value never fits.
+    TooLarge { limit: u64, setting: &'static str },
+    /// Room comes only when tasks end or outcomes are read. The text is for people.
+    Full(String),
+    /// Room comes when transfers end.
+    Busy,
+}
+
+#[derive(Debug, Default)]
+pub struct Uploads {
+    open: BTreeMap<Stamp, Upload>,
+    /// Sum of the reserved bytes.
+    reserved: u64,
+}
+
+#[derive(Debug)]
+struct Upload {
+    blob: BlobRef,
+    reserved: u64,
+    is_proposed: bool,
+}
+
+/// True if a result of `size` bytes is admitted while `taken` bytes cannot be evicted. Arguments never fill the store
+/// beyond its limit, so they cannot keep the results out that would end their tasks.
+pub fn admits_result(taken: u64, size: u64, limit: u64) -> bool {
+    taken <= limit || taken + size <= limit + limit / HEADROOM
+}
+
+impl Uploads {
+    /// Reserves room for an upload. `evicts`: the log evicts spare values, as it does from feature level 3.
+    pub fn begin(
+        &mut self,
+        (table, evicts): (&ValueTable, bool),
+        limits: &Limits,
+        (blob, purpose): (BlobRef, Purpose),
+        stamp: Stamp,
+    ) -> Result<(), Denial> {
+        let bounds =
+            [(limits.blob_bytes, "limits.blob_bytes"), (limits.blobs_bytes, "limits.blobs_bytes")];
+        if let Some((limit, setting)) = bounds.into_iter().find(|(limit, _)| blob.size > *limit) {
+            return Err(Denial::TooLarge { limit, setting });
+        }
+        let used_for = table.get(blob.id).filter(|_| table.has(blob)).map(|v| v.used_for());
+        let is_counted = matches!(used_for, Some(Use::Work | Use::Transit));
+        if !is_counted {
+            self.check_room((table, evicts), limits, blob.size, purpose)?;
+        }
+        let reserved = if is_counted { 0 } else { blob.size };
+        self.reserved += reserved;
+        self.open.insert(stamp, Upload { blob, reserved, is_proposed: false });
+        Ok(())
+    }
+
+    fn check_room(
+        &self,
+        (table, evicts): (&ValueTable, bool),
+        limits: &Limits,
+        size: u64,
+        purpose: Purpose,
+    ) -> Result<(), Denial> {
+        let limit = limits.blobs_bytes;
+        let work = if evicts { table.bytes_for(Use::Work) } else { table.bytes() };
+        let unread = if evicts { table.bytes_for(Use::Unread) } else { 0 };
+        let moving = self.reserved + if evicts { table.bytes_for(Use::Transit) } else { 0 };
+        let fits = |taken: u64| match purpose {
+            // Unread results do not keep the only task out.
+            Purpose::Argument => taken == 0 || taken + unread + size <= limit,
+            Purpose::Result => admits_result(taken, size, limit),
+        };
+        if !fits(work) {
+            return Err(Denial::Full(format!(
+                "no room for {size} bytes: unfinished tasks hold {work} bytes of large values and unread results \
+                 {unread}, at most {limit} fit (limits.blobs_bytes)"
+            )));
+        }
+        let is_crowded = self.reserved > (limit / HEADROOM).min(limits.blob_bytes);
+        if is_crowded || !fits(work + moving) { Err(Denial::Busy) } else { Ok(()) }
+    }
+
+    /// The command that lists the value of an upload. `None` unless `holders` are a majority of `voters`. Each upload
+    /// gets at most one command, because the voters end their promise when they see it.
+    pub fn finish(
+        &mut self,
+        stamp: Stamp,
+        lease: Lease,
+        holders: &BTreeSet<NodeId>,
+        voters: &BTreeSet<NodeId>,
+    ) -> Option<ValueCommand> {
+        let upload = self.open.get_mut(&stamp).filter(|upload| !upload.is_proposed)?;
+        upload.is_proposed = holders.intersection(voters).count() > voters.len() / 2;
+        upload.is_proposed.then_some(ValueCommand::Store { blob: upload.blob, stamp, lease })
+    }
+
+    /// Frees the room of an upload that is listed or has failed.
+    pub fn end(&mut self, stamp: Stamp) {
+        self.reserved -= self.open.remove(&stamp).map_or(0, |upload| upload.reserved);
+    }
+
+    /// The highest floor that no upload in progress is below, if the leader has applied the entry `applied`.
+    pub fn floor(&self, applied: LogIndex) -> LogIndex {
+        self.open.first_key_value().map_or(applied, |(stamp, _)| stamp.index)
+    }
+}

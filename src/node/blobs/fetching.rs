@@ -1,0 +1,90 @@
+//! Finds the content of a value: in memory, in this node's copies, or on another voter.
+
+use super::Values;
+use super::region::Region;
+use super::transport::{Transfer, TransferError};
+use crate::core::ids::BlobRef;
+use bytes::Bytes;
+
+impl Values {
+    /// The content, if this node has it in memory.
+    pub fn peek(&self, blob: BlobRef) -> Option<Bytes> {
+        self.local.peek(blob).or_else(|| self.cache.get(blob))
+    }
+
+    /// The content from this node alone.
+    pub(super) async fn read(&self, blob: BlobRef) -> Transfer<Bytes> {
+        if let Some(content) = self.peek(blob) {
+            return Ok(content);
+        }
+        let read = self.local.read(blob, true).await;
+        read.map_err(|error| TransferError::Unavailable(error.to_string()))?
+            .ok_or(TransferError::NotHere)
+    }
+
+    /// Serves another node, which asks the other voters itself.
+    pub async fn get(&self, blob: BlobRef) -> Transfer<Bytes> {
+        match self.read(blob).await {
+            Err(TransferError::NotHere) => Err(self.explain_absence(blob).await),
+            read => read,
+        }
+    }
+
+    /// The content from wherever it is, after one round over the voters. [`TransferError::NotHere`] means that every
+    /// voter answered so. The content stays in the cache.
+    pub async fn fetch(&self, blob: BlobRef) -> Transfer<Bytes> {
+        if let Some(content) = self.local.peek(blob) {
+            return Ok(content);
+        }
+        let fetch = async {
+            if let Some(region) = Region::find(blob.id).filter(|region| region.blob() == blob) {
+                return Ok(region.content());
+            }
+            match self.read(blob).await {
+                Err(TransferError::NotHere) => self.fetch_from_others(blob).await,
+                read => read,
+            }
+        };
+        self.cache.cell(self.clock.now(), blob).get_or_try_init(|| fetch).await.cloned()
+    }
+
+    pub(super) async fn fetch_from_others(&self, blob: BlobRef) -> Transfer<Bytes> {
+        let voters = self.other_voters();
+        let mut errors = Vec::new();
+        for voter in &voters {
+            let answer = self.transport.get(&voter.peer, blob).await;
+            voter.note(&answer);
+            match answer {
+                Ok(content) => return Ok(content),
+                Err(error) => errors.push(error),
+            }
+        }
+        if voters.is_empty() && !self.leads() {
+            return Err(TransferError::Unavailable("no voter is known".into()));
+        }
+        errors.push(self.explain_absence(blob).await);
+        let certainty = |error: &TransferError| match error {
+            TransferError::Lost | TransferError::Unlisted => 2,
+            TransferError::NotHere => 0,
+            _ => 1,
+        };
+        Err(errors.into_iter().max_by_key(certainty).unwrap_or(TransferError::NotHere))
+    }
+
+    /// Only a leader that has confirmed its lead can say that a value is gone for good.
+    async fn explain_absence(&self, blob: BlobRef) -> TransferError {
+        let look = || {
+            self.local.with(|_, state| match state.blobs().get(blob.id) {
+                None => TransferError::Unlisted,
+                Some(value) if value.is_lost => TransferError::Lost,
+                Some(_) => TransferError::NotHere,
+            })
+        };
+        let leader =
+            self.consensus.as_ref().filter(|_| self.leads() && look() != TransferError::NotHere);
+        match leader {
+            Some(consensus) if consensus.confirm().await.is_ok() => look(),
+            _ => TransferError::NotHere,
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! The copies that a voter keeps, in memory or in its data directory. [`Copies`] decides; this reads and writes.
+
+use crate::core::boundary::Change;
+use crate::core::ids::{BlobId, BlobRef, LogIndex};
+use crate::core::tasks::command::Member;
+use crate::core::tasks::state::ClusterState;
+use crate::core::values::copies::Copies;
+use crate::core::values::{Stamp, ValueChange, ValueStatus};
+use crate::error::Result;
+use crate::node::client::lock;
+use crate::node::clock::Clock;
+use crate::node::raft::Replica;
+use crate::node::storage::{BlobRead, Storage};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use tokio::sync::{Notify, OwnedMutexGuard};
+
+/// Where the bytes are.
+#[derive(Clone, Debug)]
+pub enum Medium {
+    Memory(Arc<Mutex<BTreeMap<BlobId, Bytes>>>),
+    Disk(Arc<Storage>),
+}
+
+impl Default for Medium {
+    fn default() -> Self {
+        Medium::Memory(Arc::default())
+    }
+}
+
+impl Medium {
+    /// The copies that are there, unchecked.
+    pub fn list(&self) -> Result<Vec<BlobRef>> {
+        let blob =
+            |(id, content): (&BlobId, &Bytes)| BlobRef { id: *id, size: content.len() as u64 };
+        match self {
+            Medium::Disk(storage) => storage.blobs(),
+            Medium::Memory(all) => Ok(lock(all).iter().map(blob).collect()),
+        }
+    }
+}
+
+pub struct LocalCopies {
+    node: String,
+    clock: Clock,
+    /// Locked before `copies` where both are needed.
+    state: Replica,
+    copies: Mutex<Copies>,
+    medium: Medium,
+    /// One writer for each value at a time: two would write the same file, and a removal must not meet a write.
+    writers: Mutex<BTreeMap<BlobId, Weak<tokio::sync::Mutex<()>>>>,
+    /// Number of copies of each value that are being received.
+    incoming: Mutex<BTreeMap<BlobId, usize>>,
+    /// Notified when there may be something to fetch or to drop.
+    pub(super) changed: Notify,
+}
+
+/// Marks a copy as being received, so that it is not fetched as well.
+pub struct Incoming<'a>(&'a LocalCopies, BlobId);
+
+impl LocalCopies {
+    /// Finds the copies that `medium` has. `node` is the name for the log.
+    pub fn open(node: &str, clock: Clock, state: Replica, medium: Medium) -> Result<Self> {
+        let mut copies = Copies::found(clock.now(), medium.list()?);
+        {
+            let (state, all) = (state.lock(), std::iter::once(ValueChange::Replaced));
+            copies.on_applied(clock.now(), state.blobs(), state.applied(), all);
+        }
+        let (node, copies) = (node.to_owned(), Mutex::new(copies));
+        let (writers, incoming, changed) = Default::default();
+        Ok(LocalCopies { node, clock, state, copies, medium, writers, incoming, changed })
+    }
+
+    /// Calls `decide` with the decisions about copies and the present state.
+    pub fn with<T>(&self, decide: impl FnOnce(&mut Copies, &ClusterState) -> T) -> T {
+        let state = self.state.lock();
+        decide(&mut lock(&self.copies), &state)
+    }
+
+    /// Follows an applied entry.
+    pub fn on_applied(&self, index: LogIndex, changes: &[Change]) {
+        // The changes of values come last.
+        let count = changes.iter().rev().take_while(|c| matches!(c, Change::Value(_))).count();
+        let of_values = changes[changes.len() - count..].iter().filter_map(|change| match change {
+            Change::Value(change) => Some(*change),
+            _ => None,
+        });
+        let now = self.clock.now();
+        self.with(|copies, state| copies.on_applied(now, state.blobs(), index, of_values));
+        if count > 0 {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Notes whether the log has this start of the node as a member.
+    pub fn see_membership(&self, me: &Member, is_voter: bool) {
+        self.with(|copies, state| {
+            if state.members().get(&me.id).is_some_and(|known| known.incarnation == me.incarnation)
+            {
+                copies.on_admitted(state.applied(), is_voter);
+            }
+        });
+    }
+
+    pub fn status(&self) -> ValueStatus {
+        self.with(|copies, state| copies.status(state.blobs()))
+    }
+
+    pub fn holds(&self, blob: BlobRef) -> bool {
+        lock(&self.copies).holds(blob)
+    }
+
+    pub fn is_in_memory(&self) -> bool {
+        matches!(self.medium, Medium::Memory(_))
+    }
+
+    pub fn expect(&self, id: BlobId) -> Incoming<'_> {
+        *lock(&self.incoming).entry(id).or_default() += 1;
+        Incoming(self, id)
+    }
+
+    pub(super) fn is_incoming(&self, id: BlobId) -> bool {
+        lock(&self.incoming).contains_key(&id)
+    }
+
+    /// Keeps a held copy for an upload. Returns false if there is none.
+    pub(super) fn promise(&self, blob: BlobRef, stamp: Stamp) -> bool {
+        let now = self.clock.now();
+        self.with(|copies, state| copies.promise(now, state.blobs(), blob, stamp))
+    }
+
+    /// Stores a copy whose content was checked; durably if there is a data directory.
+    pub(super) async fn write(
+        &self,
+        blob: BlobRef,
+        content: Bytes,
+        stamp: Option<Stamp>,
+    ) -> Result<()> {
+        let _writer = self.writer(blob.id).await;
+        if !self.holds(blob) {
+            match &self.medium {
+                Medium::Disk(storage) => storage.write_blob(blob.id, content).await?,
+                Medium::Memory(all) => drop(lock(all).insert(blob.id, content)),
+            }
+        }
+        let now = self.clock.now();
+        self.with(|copies, state| copies.on_written(now, state.blobs(), blob, stamp));
+        Ok(())
+    }
+
+    /// The content of a copy in memory.
+    pub(super) fn peek(&self, blob: BlobRef) -> Option<Bytes> {
+        let Medium::Memory(all) = &self.medium else { return None };
+        lock(all).get(&blob.id).filter(|content| content.len() as u64 == blob.size).cloned()
+    }
+
+    /// The content of a copy; empty unless it is `wanted`. `None`: there is none, or it is damaged and will be
+    /// fetched again.
+    pub(super) async fn read(&self, blob: BlobRef, wanted: bool) -> Result<Option<Bytes>> {
+        let Medium::Disk(storage) = &self.medium else { return Ok(self.peek(blob)) };
+        let _writer = self.writer(blob.id).await;
+        if !self.holds(blob) {
+            return Ok(None);
+        }
+        match storage.read_blob(blob, wanted).await? {
+            BlobRead::Intact(content) => Ok(Some(content)),
+            BlobRead::Damaged { path, problem } => {
+                let node = &self.node;
+                tracing::warn!(%node, "{path} is damaged: {problem}; it is fetched from another voter");
+                storage.remove_blobs(vec![blob.id]).await;
+                let now = self.clock.now();
+                self.with(|copies, state| copies.on_damaged(now, state.blobs(), blob.id));
+                self.changed.notify_one();
+                Ok(None)
+            }
+        }
+    }
+
+    /// Drops the copies that nothing needs, and returns their ids.
+    pub(super) async fn drop_garbage(&self) -> Vec<BlobId> {
+        let now = self.clock.now();
+        let found =
+            self.with(|copies, state| copies.garbage(now, state.blobs(), state.lists_uploads()));
+        let (mut dropped, mut writers) = (Vec::new(), Vec::new());
+        for id in found {
+            // A value that is being written or read waits for the next round.
+            let Ok(writer) = self.writer_lock(id).try_lock_owned() else { continue };
+            if self.with(|copies, state| {
+                copies.take_garbage(now, state.blobs(), state.lists_uploads(), id)
+            }) {
+                dropped.push(id);
+                writers.push(writer);
+            }
+        }
+        match &self.medium {
+            Medium::Disk(storage) => storage.remove_blobs(dropped.clone()).await,
+            Medium::Memory(all) => {
+                let contents: Vec<_> =
+                    dropped.iter().filter_map(|id| lock(all).remove(id)).collect();
+                if !contents.is_empty() {
+                    // Freeing gigabytes takes longer than a heartbeat may wait.
+                    crate::node::raft::let_go(contents);
+                }
+            }
+        }
+        drop(writers);
+        lock(&self.writers).retain(|_, writer| writer.strong_count() > 0);
+        dropped
+    }
+
+    pub(super) fn clear(&self) {
+        if let Medium::Memory(all) = &self.medium {
+            *lock(&self.copies) = Copies::default();
+            lock(all).clear();
+        }
+    }
+
+    async fn writer(&self, id: BlobId) -> OwnedMutexGuard<()> {
+        self.writer_lock(id).lock_owned().await
+    }
+
+    fn writer_lock(&self, id: BlobId) -> Arc<tokio::sync::Mutex<()>> {
+        let mut writers = lock(&self.writers);
+        let writer = writers.get(&id).and_then(Weak::upgrade).unwrap_or_default();
+        writers.insert(id, Arc::downgrade(&writer));
+        writer
+    }
+}
+
+impl Drop for Incoming<'_> {
+    fn drop(&mut self) {
+        let mut incoming = lock(&self.0.incoming);
+        match incoming.get_mut(&self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(incoming.remove(&self.1)),
+        }
+    }
+}

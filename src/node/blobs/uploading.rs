@@ -1,0 +1,195 @@
+//! Uploads values: on the leader to a majority of the voters and into the log, on other nodes to the leader.
+
+use super::Values;
+use super::transport::{Put, Receipt, Transfer, TransferError};
+use super::voters::{Voter, copy_to_majority};
+use crate::core::ids::{BlobRef, NodeId};
+use crate::core::values::uploads::{Denial, HEADROOM, Purpose};
+use crate::core::values::{Lease, Stamp, ValueCommand};
+use crate::node::raft::runtime::random_u64;
+use crate::node::task_loop::Input;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
+
+/// How long an upload waits on the leader for room before its sender is told, and the time between checks.
+const ROOM_WAIT: Duration = Duration::from_millis(250);
+const ROOM_CHECK: Duration = Duration::from_millis(10);
+/// Longest wait until the value is listed. Afterwards the upload is repeated.
+const LISTING: Duration = Duration::from_secs(10);
+
+/// A request to the task loop of the leader. On other nodes it is dropped.
+pub enum ValueRequest {
+    Begin {
+        upload: (BlobRef, Purpose),
+        nonce: u64,
+        answer: oneshot::Sender<Result<Ticket, Denial>>,
+    },
+    /// The `holders` have their copies. The answer says whether the value is listed, which it is not below feature
+    /// level 3. There is none if the upload must be repeated.
+    Finish {
+        stamp: Stamp,
+        lease: Lease,
+        holders: BTreeSet<NodeId>,
+        answer: oneshot::Sender<bool>,
+    },
+    End(Stamp),
+    Propose(ValueCommand),
+}
+
+/// An admitted upload. Dropping it frees its room.
+pub struct Ticket {
+    pub stamp: Stamp,
+    pub inputs: UnboundedSender<Input>,
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let _ = self.inputs.send(Input::Value(ValueRequest::End(self.stamp)));
+    }
+}
+
+fn unavailable(problem: impl ToString) -> TransferError {
+    TransferError::Unavailable(problem.to_string())
+}
+
+impl Values {
+    /// Serves a [`Put`]. `receive` yields the content, or `None` if it was only offered; it is not awaited if the
+    /// value is refused. `may_forward`: an upload goes on to the leader if this node does not lead.
+    pub async fn put(
+        self: &Arc<Self>,
+        blob: BlobRef,
+        (put, may_forward): (Put, bool),
+        receive: impl Future<Output = Transfer<Option<Bytes>>>,
+    ) -> Transfer<Receipt> {
+        match put {
+            Put::Copy(stamp) => self.keep_copy(blob, stamp, receive).await,
+            Put::Upload(purpose, lease) if self.leads() => {
+                let ticket = self.admit(blob, purpose).await?;
+                let content = receive.await?.or_else(|| self.peek(blob));
+                self.store(blob, content, ticket, lease).await
+            }
+            Put::Upload(..) => {
+                let leader =
+                    self.voters.leader().filter(|leader| may_forward && leader.id != self.me);
+                let leader = leader.ok_or_else(|| unavailable("this node knows no leader"))?;
+                let content = receive.await?.or_else(|| self.peek(blob));
+                self.transport.put(&leader, blob, content, put).await
+            }
+        }
+    }
+
+    /// Proposes a command if this node leads. Returns false if it does not.
+    pub fn propose(&self, command: ValueCommand) -> bool {
+        self.leads() && self.request(ValueRequest::Propose(command))
+    }
+
+    fn request(&self, request: ValueRequest) -> bool {
+        self.inputs.send(Input::Value(request)).is_ok()
+    }
+
+    async fn keep_copy(
+        &self,
+        blob: BlobRef,
+        stamp: Stamp,
+        receive: impl Future<Output = Transfer<Option<Bytes>>>,
+    ) -> Transfer<Receipt> {
+        if !self.local.promise(blob, stamp) {
+            // The leader admits only what fits, but a voter that lags still has values that are unlisted by now.
+            let (bytes, logged) =
+                self.local.with(|copies, state| (copies.bytes(), state.rules().copied()));
+            let logged = logged.map(|rules| rules.blobs_bytes).filter(|limit| *limit > 0);
+            let limit = logged.unwrap_or(self.config.limits.blobs_bytes);
+            if bytes > 2 * (limit + limit / HEADROOM) {
+                return Err(TransferError::Denied(Denial::Busy));
+            }
+            let _incoming = self.local.expect(blob.id);
+            let content = receive.await?.or_else(|| self.peek(blob));
+            self.write(blob, content.ok_or(TransferError::NeedsContent)?, Some(stamp)).await?;
+        }
+        Ok(Receipt { holders: 1, is_listed: false })
+    }
+
+    /// Stores a copy on this node.
+    pub(super) async fn write(
+        &self,
+        blob: BlobRef,
+        content: Bytes,
+        stamp: Option<Stamp>,
+    ) -> Transfer<()> {
+        if stamp.is_some() && !self.local.is_in_memory() {
+            // A new value is about to be used.
+            self.cache.insert(self.clock.now(), blob, content.clone());
+        }
+        self.local.write(blob, content, stamp).await.map_err(unavailable)
+    }
+
+    async fn admit(&self, blob: BlobRef, purpose: Purpose) -> Transfer<Ticket> {
+        let end = self.clock.now().after(ROOM_WAIT);
+        loop {
+            let (answer, answered) = oneshot::channel();
+            self.request(ValueRequest::Begin {
+                upload: (blob, purpose),
+                nonce: random_u64(),
+                answer,
+            });
+            let denial = match answered.await.map_err(|_| unavailable("this node does not lead"))? {
+                Ok(ticket) => return Ok(ticket),
+                Err(denial) => denial,
+            };
+            if matches!(denial, Denial::TooLarge { .. }) || self.clock.now() >= end {
+                return Err(TransferError::Denied(denial));
+            }
+            self.clock.sleep(ROOM_CHECK).await;
+        }
+    }
+
+    /// Copies an admitted value to a majority and lists it.
+    async fn store(
+        self: &Arc<Self>,
+        blob: BlobRef,
+        content: Option<Bytes>,
+        ticket: Ticket,
+        lease: Lease,
+    ) -> Transfer<Receipt> {
+        let stamp = ticket.stamp;
+        if content.is_none() && !self.local.promise(blob, stamp) {
+            return Err(TransferError::NeedsContent);
+        }
+        let own = async {
+            match content.clone() {
+                Some(content) => self.write(blob, content, Some(stamp)).await,
+                None => Ok(()),
+            }
+        };
+        let copy = |voter| self.clone().copy_to(voter, blob, content.clone(), stamp);
+        let (own, others) = futures::join!(own, copy_to_majority(self.other_voters(), copy));
+        let mut holders = own.and(others)?;
+        holders.insert(self.me);
+        let (count, (answer, answered)) = (holders.len() as u32, oneshot::channel());
+        self.request(ValueRequest::Finish { stamp, lease, holders, answer });
+        match tokio::time::timeout(self.clock.stretch(LISTING), answered).await {
+            Ok(Ok(is_listed)) => Ok(Receipt { holders: count, is_listed }),
+            _ => Err(unavailable("the leader or the voters changed during the upload")),
+        }
+    }
+
+    async fn copy_to(
+        self: Arc<Self>,
+        voter: Arc<Voter>,
+        blob: BlobRef,
+        content: Option<Bytes>,
+        stamp: Stamp,
+    ) -> Transfer<()> {
+        let put = |content| self.transport.put(&voter.peer, blob, content, Put::Copy(stamp));
+        let answer = match put(content).await {
+            Err(TransferError::NeedsContent) => put(Some(self.read(blob).await?)).await,
+            answer => answer,
+        };
+        voter.note(&answer);
+        answer.map(drop)
+    }
+}

@@ -1,0 +1,227 @@
+//! Keeps payloads in a scratch file of the data directory instead of in memory.
+//!
+//! The log and the snapshots are what is durable; this file has no name and ends with the process. It is mapped, so a
+//! payload in it is read like any other `Bytes`, and the kernel's page cache is the only memory that it takes.
+//!
+//! The file consists of segments. Each is divided into slots of one size, and is given back when all are free.
+
+use crate::node::client::lock;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex};
+
+/// Bytes of payloads that the state, and the log, keep in memory before further ones go to the file.
+pub const STATE_IN_MEMORY: u64 = 32 << 20;
+pub const LOG_IN_MEMORY: u64 = 64 << 20;
+/// A smaller payload takes little more memory than its reference would.
+const MIN_BYTES: usize = 256;
+const SEGMENT: usize = 16 << 20;
+/// Slot sizes between two powers of two.
+const SIZES_PER_DOUBLING: usize = 8;
+
+/// The file, if this node has one. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Spill(Option<Arc<SpillFile>>);
+
+#[derive(Debug)]
+struct SpillFile {
+    file: File,
+    segments: Mutex<Segments>,
+}
+
+#[derive(Debug, Default)]
+struct Segments {
+    all: Vec<Segment>,
+    /// Segments with free slots, by the size of their slots.
+    open: BTreeMap<usize, BTreeSet<usize>>,
+    empty: Vec<usize>,
+}
+
+#[derive(Debug)]
+struct Segment {
+    /// The address of its mapping.
+    start: usize,
+    slot_bytes: usize,
+    /// Offsets of the slots that were freed, and the end of those that were ever used.
+    freed: Vec<u32>,
+    used_bytes: usize,
+}
+
+/// A payload in the file.
+struct Slot {
+    spill: Arc<SpillFile>,
+    start: usize,
+    segment: u32,
+    length: u32,
+}
+
+impl Spill {
+    pub fn new(file: Option<File>) -> Self {
+        Spill(file.map(|file| Arc::new(SpillFile { file, segments: Mutex::default() })))
+    }
+
+    /// A copy of `content` in the file. `None`: it belongs in memory, or cannot be written.
+    pub fn write(&self, content: &[u8]) -> Option<Bytes> {
+        let spill = self.0.as_ref().filter(|_| (MIN_BYTES..=SEGMENT).contains(&content.len()))?;
+        let (segment, offset, start) = spill.take_slot(slot_bytes(content.len())).ok()?;
+        let (length, position) = (content.len() as u32, (segment * SEGMENT + offset) as u64);
+        let slot = Slot { spill: spill.clone(), start, segment: segment as u32, length };
+        spill.file.write_all_at(content, position).ok().map(|()| Bytes::from_owner(slot))
+    }
+
+    /// A copy of a payload for a state that has `state_bytes` of them already.
+    pub fn keep(&self, content: &[u8], state_bytes: u64) -> Bytes {
+        let written = (state_bytes > STATE_IN_MEMORY).then(|| self.write(content)).flatten();
+        written.unwrap_or_else(|| Bytes::copy_from_slice(content))
+    }
+
+    /// Removes the pages that were read from this process's resident memory. They are mapped again on the next read.
+    pub fn trim(&self) {
+        let Some(spill) = &self.0 else { return };
+        let starts: Vec<usize> = lock(&spill.segments).all.iter().map(|one| one.start).collect();
+        for start in starts {
+            // SAFETY: the range is a shared mapping of the file, so its content does not change.
+            unsafe { libc::madvise(start as *mut _, SEGMENT, libc::MADV_DONTNEED) };
+        }
+    }
+
+    /// Wraps a writer that gets all payloads, so that they do not all become resident.
+    pub fn trimming<W: Write>(&self, out: W) -> Trimming<W> {
+        Trimming { out, spill: self.clone(), untrimmed: 0 }
+    }
+}
+
+/// See [`Spill::trimming`].
+pub struct Trimming<W> {
+    pub out: W,
+    spill: Spill,
+    untrimmed: usize,
+}
+
+impl<W: Write> Write for Trimming<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.untrimmed += bytes.len();
+        if self.untrimmed > SEGMENT / 2 {
+            self.untrimmed = 0;
+            self.spill.trim();
+        }
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+fn slot_bytes(length: usize) -> usize {
+    length.next_multiple_of(length.next_power_of_two() / (2 * SIZES_PER_DOUBLING))
+}
+
+impl SpillFile {
+    /// Returns the segment, the offset in it and the address of a free slot.
+    fn take_slot(&self, slot_bytes: usize) -> io::Result<(usize, usize, usize)> {
+        let mut segments = lock(&self.segments);
+        let open = segments.open.get(&slot_bytes).and_then(|open| open.first().copied());
+        let number = match open.or_else(|| segments.empty.pop()) {
+            Some(number) => number,
+            None => self.grow(&mut segments)?,
+        };
+        let Segments { all, open, .. } = &mut *segments;
+        let (segment, open) = (&mut all[number], open.entry(slot_bytes).or_default());
+        segment.slot_bytes = slot_bytes;
+        let offset = segment.freed.pop().map_or(segment.used_bytes, |offset| offset as usize);
+        segment.used_bytes = segment.used_bytes.max(offset + slot_bytes);
+        match segment.freed.is_empty() && segment.used_bytes + slot_bytes > SEGMENT {
+            true => open.remove(&number),
+            false => open.insert(number),
+        };
+        Ok((number, offset, segment.start + offset))
+    }
+
+    fn grow(&self, segments: &mut Segments) -> io::Result<usize> {
+        let (number, descriptor) = (segments.all.len(), self.file.as_raw_fd());
+        let (position, null) = ((number * SEGMENT) as libc::off_t, std::ptr::null_mut());
+        // SAFETY: a new mapping, of which only ranges that were written are read.
+        let start = unsafe {
+            libc::mmap(null, SEGMENT, libc::PROT_READ, libc::MAP_SHARED, descriptor, position)
+        };
+        if start == libc::MAP_FAILED {
+            return Err(io::Error::last_os_error());
+        }
+        let start = start as usize;
+        segments.all.push(Segment { start, slot_bytes: 0, freed: Vec::new(), used_bytes: 0 });
+        Ok(number)
+    }
+
+    fn free_slot(&self, number: usize, start: usize) {
+        let mut segments = lock(&self.segments);
+        let Segments { all, open, empty } = &mut *segments;
+        let segment = &mut all[number];
+        segment.freed.push((start - segment.start) as u32);
+        let open = open.entry(segment.slot_bytes).or_default();
+        open.insert(number);
+        // The last open segment of a size stays, so that a single payload that comes and goes costs no system call.
+        if segment.freed.len() * segment.slot_bytes == segment.used_bytes && open.len() > 1 {
+            open.remove(&number);
+            (segment.freed, segment.used_bytes) = (Vec::new(), 0);
+            empty.push(number);
+            let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+            let (position, length) = ((number * SEGMENT) as libc::off_t, SEGMENT as libc::off_t);
+            // SAFETY: a plain system call for a range that nothing refers to. If it fails, the space is reused later.
+            unsafe { libc::fallocate(self.file.as_raw_fd(), mode, position, length) };
+        }
+    }
+}
+
+impl Drop for SpillFile {
+    fn drop(&mut self) {
+        for segment in &lock(&self.segments).all {
+            // SAFETY: every slot keeps this value alive, so none is left.
+            unsafe { libc::munmap(segment.start as *mut _, SEGMENT) };
+        }
+    }
+}
+
+impl AsRef<[u8]> for Slot {
+    fn as_ref(&self) -> &[u8] {
+        // SAFETY: the range is mapped while `spill` lives, and is not written again before this slot is dropped.
+        unsafe { std::slice::from_raw_parts(self.start as *const u8, self.length as usize) }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.spill.free_slot(self.segment as usize, self.start);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::chance::Chance;
+    use crate::node::storage::disk::Disk;
+    use crate::node::storage::folder::Folder;
+
+    #[test]
+    fn payloads_keep_their_content_while_slots_and_segments_are_reused() {
+        let spill = Spill::new(Folder::new(&std::env::temp_dir()).scratch());
+        assert_eq!(spill.write(&[1; MIN_BYTES - 1]), None);
+        let (mut chance, mut kept) = (Chance::seeded(5), Vec::<(u8, usize, Bytes)>::new());
+        for round in 0..3_000 {
+            let length = [MIN_BYTES, 10_000, 1 << 20][round / 1_000] + chance.below(3);
+            let byte = chance.draw() as u8;
+            kept.push((byte, length, spill.write(&vec![byte; length]).unwrap()));
+            if kept.len() > 40 {
+                let (byte, length, content) = kept.swap_remove(chance.below(kept.len()));
+                spill.trim();
+                assert!(content == vec![byte; length], "round {round}");
+            }
+        }
+        let segments = lock(&spill.0.as_ref().unwrap().segments).all.len();
+        assert!(segments <= 8, "{segments} segments for 41 payloads at a time");
+    }
+}

@@ -1,0 +1,74 @@
+//! G19: a large value is on a majority of the voters when the log refers to it, and is never lost while a majority
+//! stays ready. Tasks and clients get it intact. The store keeps its bound, and copies follow the log in the end.
+
+use super::{Fact, LogEntry, Promise};
+use crate::core::boundary::Change;
+use crate::core::ids::{BlobId, NodeId, TaskId};
+use crate::core::tasks::command::Outcome;
+use std::time::Duration;
+
+/// Something about large values, as observed from outside the nodes.
+#[derive(Clone, Debug)]
+pub enum ValueFact {
+    /// A committed entry lists the value or refers to it, and so many of the voters have no copy.
+    Needed { value: BlobId, without: usize, voters: usize },
+    /// An attempt got an argument, or a client got a result.
+    Received { task: TaskId, is_intact: bool },
+    /// A client was told that the result that it downloads does not exist.
+    Gone { task: TaskId },
+    /// The bytes of all listed values in the state of a voter.
+    Listed { node: NodeId, bytes: u64 },
+    /// Long after the last fault and the last task, the copies of a voter differ from its log.
+    Unsettled { node: NodeId, missing: usize, unused: usize },
+}
+
+pub struct Values {
+    /// `limits.blobs_bytes`.
+    limit: u64,
+}
+
+impl Values {
+    pub fn new(limit: u64) -> Self {
+        Values { limit }
+    }
+}
+
+impl Promise for Values {
+    fn name(&self) -> &'static str {
+        "G19"
+    }
+
+    fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
+        let Fact::Value(fact) = fact else { return None };
+        match *fact {
+            ValueFact::Needed { value, without, voters } => {
+                (voters - without <= voters / 2).then(|| {
+                    format!("the log needs {value}, and {without} of {voters} voters lack it")
+                })
+            }
+            ValueFact::Received { task, is_intact } => {
+                (!is_intact).then(|| format!("a value of {task} arrived damaged"))
+            }
+            ValueFact::Gone { task } => Some(format!("the result of {task} is gone unread")),
+            // Results have headroom above the limit, and unread ones take up to half of it.
+            ValueFact::Listed { node, bytes } => (bytes > 2 * self.limit).then(|| {
+                format!("{node} lists {bytes} bytes, limits.blobs_bytes is {}", self.limit)
+            }),
+            ValueFact::Unsettled { node, missing, unused } => {
+                Some(format!("{node} lacks {missing} listed values and keeps {unused} others"))
+            }
+        }
+    }
+
+    fn read(&mut self, entry: &LogEntry<'_>) -> Option<String> {
+        entry.changes.iter().find_map(|change| match change {
+            Change::Finished { finished, .. } => match &finished.outcome {
+                Outcome::Failure(failure) if failure.type_name == "TaskLostError" => {
+                    Some(format!("{} fails: {}", finished.task, failure.message))
+                }
+                _ => None,
+            },
+            _ => None,
+        })
+    }
+}

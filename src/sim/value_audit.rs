@@ -1,0 +1,90 @@
+//! Looks at the large values that simulated voters really have, and tells the invariants.
+
+use super::invariants::{Fact, ValueFact};
+use super::world::{Post, World};
+use crate::core::boundary::Change;
+use crate::core::ids::BlobId;
+use crate::core::tasks::command::Outcome;
+use crate::core::values::ValueChange;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A voter that started within this time may have had a copy before, and may still be fetching it.
+const CATCHING_UP: Duration = Duration::from_secs(20);
+/// After the last task, all voters must have exactly the listed values within this time.
+const SETTLING: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// What happened to large values in a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ValueFigures {
+    /// Uploads that the log listed.
+    pub stored: u64,
+    /// Uploads of clients that found the store full.
+    pub refused: u64,
+    /// Copies that a voter fetched from another one.
+    pub repaired: u64,
+    /// Results that clients downloaded.
+    pub downloaded: u64,
+}
+
+/// The values in the memory or on the disk of a voter; `None` if the disk cannot be read now.
+fn copies_of(post: &Post) -> Option<BTreeSet<BlobId>> {
+    post.medium.list().ok().map(|blobs| blobs.into_iter().map(|blob| blob.id).collect())
+}
+
+/// Counts the copies of the values that an entry lists or refers to. Call it when the first node applies the entry.
+pub(super) fn count_copies(world: &World, post: &Post, changes: &[Change]) {
+    let mut ids = BTreeSet::new();
+    for change in changes {
+        match change {
+            Change::Value(ValueChange::Stored { id, is_listed: true, .. }) => {
+                world.count_values(|figures| figures.stored += 1);
+                ids.insert(*id);
+            }
+            Change::Submitted { spec } => ids.extend(spec.blob.map(|blob| blob.id)),
+            Change::Finished { finished, .. } => {
+                if let Outcome::Value(value) = &finished.outcome {
+                    ids.extend(value.blob.map(|blob| blob.id));
+                }
+            }
+            _ => {}
+        }
+    }
+    // The node may have applied later entries, which free the value.
+    let state = post.consensus.state();
+    ids.retain(|id| state.lock().blobs().needs(*id));
+    if ids.is_empty() {
+        return;
+    }
+    let is_excused =
+        |post: &Post| post.started > Duration::ZERO && world.elapsed() < post.started + CATCHING_UP;
+    let posts = world.posts();
+    let known = posts.iter().filter(|(_, post)| !is_excused(post));
+    let known: Vec<_> = known.filter_map(|(_, post)| copies_of(post)).collect();
+    for value in ids {
+        let without = known.iter().filter(|copies| !copies.contains(&value)).count();
+        world.note(Fact::Value(ValueFact::Needed { value, without, voters: posts.len() }));
+    }
+}
+
+/// Waits until each voter has a copy of all listed values and of no others.
+pub(super) async fn settle(world: &World) {
+    let end = world.elapsed() + SETTLING;
+    loop {
+        let differences = world.living().into_iter().filter_map(|(_, post)| {
+            let state = post.consensus.state();
+            let listed: BTreeSet<_> =
+                state.lock().blobs().iter().map(|(blob, _)| blob.id).collect();
+            let held = copies_of(&post).unwrap_or_default();
+            let (missing, unused) = (listed.difference(&held), held.difference(&listed));
+            let (node, missing, unused) = (post.id, missing.count(), unused.count());
+            (missing + unused > 0).then_some(ValueFact::Unsettled { node, missing, unused })
+        });
+        let Some(fact) = differences.into_iter().next() else { return };
+        if world.elapsed() >= end {
+            return world.note(Fact::Value(fact));
+        }
+        world.clock.sleep(LOOK_EVERY).await;
+    }
+}

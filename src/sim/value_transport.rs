@@ -1,0 +1,89 @@
+//! Transfers of large values between simulated nodes. They can be late, break, and end with either process.
+
+use super::bugs::Bug;
+use super::network::{Wire, name_in};
+use super::places::Place;
+use crate::core::ids::{BlobRef, LogIndex};
+use crate::core::values::Stamp;
+use crate::node::blobs::transport::{Peer, Put, Receipt, Transfer, TransferError, ValueTransport};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::time::Duration;
+
+/// When a call to a paused process is given up, as by the keep-alive of its connection.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The kind of these messages in the trace.
+const VALUE: u8 = 11;
+
+impl Wire {
+    /// Lets `serve` run on the node `to`, and returns its answer.
+    fn call_place<T, F>(
+        &self,
+        to: &Peer,
+        serve: impl FnOnce(Place) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Transfer<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = Transfer<T>> + Send,
+    {
+        let (wire, node) = (self.clone(), to.id);
+        let place = self.world.place(name_in(&to.address));
+        let call = async move {
+            let place = place.filter(|place| place.member.id == node)?;
+            let life = place.life.clone();
+            wire.pass(&life, wire.me, node).await.ok()?;
+            wire.world.trace(VALUE, wire.me, node, &[]);
+            let answer = tokio::select! {
+                biased;
+                () = life.over() => return None,
+                answer = serve(place) => answer,
+            };
+            wire.pass(&life, node, wire.me).await.ok().map(|()| answer)
+        };
+        let answer = tokio::time::timeout(self.world.clock.stretch(PATIENCE), call);
+        let broken = || Err(TransferError::Unavailable("no answer".to_owned()));
+        answer.map(move |answer| answer.ok().flatten().unwrap_or_else(broken)).boxed()
+    }
+}
+
+impl ValueTransport for Wire {
+    fn put(
+        &self,
+        to: &Peer,
+        blob: BlobRef,
+        content: Option<Bytes>,
+        put: Put,
+    ) -> BoxFuture<'static, Transfer<Receipt>> {
+        let put = match (self.world.bug, put) {
+            (Some(Bug::CopyNotAwaited), Put::Copy(_)) => {
+                return std::future::ready(Ok(Receipt { holders: 1, is_listed: false })).boxed();
+            }
+            (Some(Bug::CopyDroppedEarly), Put::Copy(_)) => Put::Copy(Stamp::default()),
+            _ => put,
+        };
+        self.call_place(to, move |place| async move {
+            place.values.put(blob, (put, false), std::future::ready(Ok(content))).await
+        })
+    }
+
+    fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>> {
+        let world = self.world.clone();
+        let is_voter = world.holder(self.me).is_some();
+        self.call_place(from, move |place| async move {
+            if is_voter && world.bug == Some(Bug::RepairSkipped) {
+                return Err(TransferError::Unavailable("skipped".to_owned()));
+            }
+            let content = place.values.get(blob).await?;
+            world.count_values(|figures| figures.repaired += u64::from(is_voter));
+            Ok(content)
+        })
+    }
+
+    fn is_complete(&self, voter: &Peer, index: LogIndex) -> BoxFuture<'static, Option<bool>> {
+        let ask = move |place: Place| async move {
+            Ok(place.values.local.with(|copies, _| copies.is_complete(index)))
+        };
+        self.call_place(voter, ask).map(Result::ok).boxed()
+    }
+}

@@ -1,0 +1,180 @@
+"""The store of large values when it is full, and at the sizes that people bring."""
+
+from __future__ import annotations
+
+import gc
+import os
+from pathlib import Path
+
+import numpy as np
+import pytest
+from processes import Group, Spec
+
+import hustings as hs
+import shared_tasks
+from conftest import eventually, run_command, run_script
+
+MIB = 1 << 20
+
+
+def small_store(nodes=1, limits=None, **options):
+    config = hs.Config.ci(limits=hs.Limits(**{"blobs_bytes": 16 * MIB, **(limits or {})}))
+    return hs.Cluster.local(nodes, config=config, on_exit="cancel", **options)
+
+
+def store(cluster):
+    return cluster._client.status()["store"]
+
+
+def test_read_results_make_room_for_new_ones():
+    with small_store(slots=2) as cluster:
+        results = cluster.map(os.urandom, [MIB] * 100, buffersize=4, timeout=100)
+        assert sum(map(len, results)) == 100 * MIB
+        assert eventually(lambda: store(cluster)["bytes"] <= 16 * MIB)
+
+
+def test_a_map_without_a_buffer_may_return_more_than_the_store_holds():
+    with small_store(slots=2) as cluster:
+        assert sum(map(len, cluster.map(os.urandom, [MIB] * 60, timeout=100))) == 60 * MIB
+
+
+def test_results_expire_in_an_idle_cluster(tmp_path):
+    with small_store(limits={"outcome_ttl_s": 1}, data_dir=tmp_path) as cluster:
+        assert len(cluster.submit(os.urandom, MIB).result(60)) == MIB
+        assert eventually(lambda: not list(tmp_path.rglob("blob-*")))
+        assert store(cluster)["values"] == 0
+
+
+def test_a_mass_cancellation_frees_the_store(tmp_path):
+    with small_store(limits={"blobs_bytes": 64 * MIB}, data_dir=tmp_path) as cluster:
+        later = cluster.options(delay=3600)
+        futures = [later.submit(len, os.urandom(70_000)) for _ in range(300)]
+        cluster.flush()
+        assert store(cluster)["values"] == 300
+        assert "300 stored" in run_command("status", "--connect", cluster.nodes[0].address).stdout
+        assert all(future.cancel() for future in futures)
+        assert eventually(lambda: not list(tmp_path.rglob("blob-*")))
+
+
+def test_inputs_that_can_never_fit_fail_their_task_and_name_the_setting():
+    with small_store(slots=2) as cluster:
+        gate = cluster.options(delay=1).submit(int, MIB)
+        pieces = [cluster.submit(os.urandom, gate) for _ in range(40)]
+        total = cluster.submit(lambda *all: sum(map(len, all)), *pieces)
+        with pytest.raises(hs.PayloadTooLargeError, match=r"limits\.blobs_bytes"):
+            total.result(100)
+        assert [len(piece.result(60)) for piece in pieces] == [MIB] * 40
+
+
+def test_a_full_store_holds_no_slot_and_why_names_it():
+    with small_store(slots=1) as cluster:
+        gate = cluster.options(delay=1).submit(int, 3 * MIB)
+        pieces = [cluster.submit(os.urandom, gate) for _ in range(8)]
+        holders = [cluster.options(delay=3600).submit(len, piece) for piece in pieces]
+        why = eventually(lambda: [w for p in pieces if (w := p.why()).kind == "store_full"])
+        assert "limits.blobs_bytes" in why[0].sentence
+        assert cluster.submit(abs, -1).result(60) == 1
+        assert all(holder.cancel() for holder in holders)
+        assert [len(piece.result(60)) for piece in pieces] == [3 * MIB] * 8
+
+
+def test_inputs_may_exceed_the_limit_of_one_value_together():
+    with small_store(limits={"blob_bytes": 2 * MIB}) as cluster:
+        pieces = [cluster.submit(bytes, MIB) for _ in range(6)]
+        assert cluster.submit(lambda *all: sum(map(len, all)), *pieces).result(60) == 6 * MIB
+
+
+def test_many_small_inputs_may_exceed_one_message():
+    with hs.Cluster.local(2, isolated=True, config=hs.Config.ci()) as cluster:
+        pieces = [cluster.submit(bytes, 60_000) for _ in range(300)]
+        total = cluster.submit(lambda *all: sum(map(len, all)), *pieces)
+        assert total.result(100) == 300 * 60_000
+
+
+def test_an_input_that_the_cluster_evicted_is_supplied_by_its_client():
+    with small_store() as cluster:
+        first = cluster.submit(os.urandom, 3 * MIB)
+        expected = first.result(60)[:9]
+        for _ in range(8):
+            cluster.submit(os.urandom, 3 * MIB).result(60)
+        assert cluster.submit(lambda data: data[:9], first).result(60) == expected
+
+
+def test_a_ref_that_the_cluster_evicted_is_uploaded_again():
+    with small_store() as cluster:
+        refs = [cluster.put(np.full(MIB // 2, float(i))) for i in range(8)]
+        assert [cluster.submit(np.mean, ref).result(60) for ref in refs] == list(range(8))
+
+
+def test_a_ref_is_stored_once_for_tasks_that_are_called_by_name():
+    node = hs.Node(listen="127.0.0.1:0", allow_pickle=True, config=hs.Config.ci())
+    node.register("length", len)
+    with pytest.warns(hs.HustingsWarning, match="founds"):
+        node.start()
+    with node, hs.Cluster.connect(node.address, allow_pickle=True) as cluster:
+        table = cluster.put(np.ones(5 * MIB, "u1"))
+        for _ in range(10):
+            cluster.options(delay=3600).submit("length", table)
+        assert cluster.submit("length", table).result(60) == 5 * MIB
+        assert store(cluster)["bytes"] < 6 * MIB
+
+
+def test_a_result_is_mapped_by_the_next_task_and_may_be_changed_there():
+    with small_store() as cluster:
+        ones = cluster.submit(np.ones, 300_000)
+        [(name, _)] = cluster.submit(shared_tasks.mapped, ones).result(60)
+        assert "memfd:hustings" in name
+        assert cluster.submit(shared_tasks.overwrite, ones).result(60) == 7
+        assert cluster.submit(shared_tasks.total, ones).result(60) == 300_000
+        assert ones.result(60).flags.writeable
+
+
+def test_a_schedule_may_have_large_arguments(tmp_path):
+    with small_store() as cluster:
+        data, path = os.urandom(MIB), tmp_path / "written"
+        cluster.schedule(Path.write_bytes, path, data, every=1, name="write")
+        assert eventually(lambda: path.exists() and path.read_bytes() == data)
+
+
+MANY_ARRAYS = """
+import resource, sys
+resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
+import numpy as np
+import hustings as hs
+
+count = int(sys.argv[1])
+with hs.Cluster.local(1, isolated=True, slots=1) as cluster:
+    refs = [cluster.put(np.full(1 << 17, float(i))) for i in range(count)]
+    total = cluster.submit(lambda *all: sum(a[-1] for a in all), *refs).result(100)
+    assert total == sum(range(count)), total
+"""
+
+
+def test_there_may_be_more_shared_arrays_than_file_descriptors():
+    done = run_script(MANY_ARRAYS, "400")
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_closed_cluster_frees_its_values():
+    def regions():
+        gc.collect()
+        return Path("/proc/self/maps").read_text().count("memfd:hustings-")
+
+    before = regions()
+    with hs.Cluster.local(1) as cluster:
+        for _ in range(5):
+            cluster.submit(os.urandom, MIB).result(60)
+        assert regions() > before
+    assert eventually(lambda: regions() <= before)
+
+
+def test_a_voter_with_little_memory_refuses_a_backlog_that_does_not_fit(tmp_path):
+    group = Group(Spec(tmp_path, voters=1, disk=False, options=["--allow-pickle"]))
+    node = group["n1"]
+    node.command[:0] = ["sh", "-c", 'ulimit -d 524288 && exec "$@"', "sh"]
+    with group, hs.Cluster.connect(node.place, allow_pickle=True, timeout=60) as cluster:
+        later = cluster.options(delay=3600)
+        with pytest.raises(hs.QueueFullError, match=r"limits\.queued_bytes"):
+            for _ in range(10_000):
+                later.submit(len, os.urandom(60_000)).accepted(60)
+        assert node.alive
