@@ -516,8 +516,8 @@ def test_a_runner_ends_when_its_node_hangs_up_even_in_an_endless_loop() -> None:
         # An Assignment of proto/: its task has an id and CODEC_JSON.
         task = b"\x0a\x10" + bytes(range(16)) + b"\x20\x01"
         run = struct.pack("<Q16s", 1, key) + sized(b"\x0a" + bytes([len(task)]) + task)
-        no_place = no_gpus = sized(b"")
-        ours.sendall(sized(load) + sized(b"\x03" + run + sized(arguments) + no_place + no_gpus))
+        no_gpus = sized(b"")
+        ours.sendall(sized(load) + sized(b"\x03" + run + sized(arguments) + no_gpus))
         # An idle runner uses no processor time.
         ticks = Path(f"/proc/{process.pid}/stat")
         start = cpu_ticks(ticks)

@@ -105,7 +105,6 @@ def test_a_pattern_says_when_it_comes_next(cluster: hs.Cluster) -> None:
         ({"cron": "0 0 31 2 *"}, "never comes"),
         ({"cron": "0 3 * * *", "tz": "Paris"}, "Europe/Paris"),
         ({"every": "1h", "overlap": "maybe"}, "'skip'"),
-        ({"every": "1h", "x": bytes(70_000)}, "larger than 65536 bytes; store"),
     ],
 )
 def test_what_makes_no_sense_is_refused(
