@@ -91,7 +91,7 @@ pub enum Error {
     TaskNotFound { task: String },
     /// No voter has the large result of a task any more.
     #[error(
-        "the result of task {task} was lost together with all voters that had it; submit the task again"
+        "a result of task {task} was lost together with all voters that had it; submit the task again"
     )]
     ValueLost { task: String },
     /// The arguments or the result of a task exceed a limit.

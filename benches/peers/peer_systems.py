@@ -22,6 +22,7 @@ class Hustings(System):
     name = "hustings"
     package = "hustings"
     disk = False
+    allow_pickle = False
 
     def start(self) -> None:
         from processes import Group, Spec
@@ -34,11 +35,14 @@ class Hustings(System):
             tasks=["peer_hustings"],
             slots=1,
             disk=self.disk,
+            options=["--allow-pickle"] if self.allow_pickle else [],
             cwd=os.path.dirname(peer_work.__file__),  # type: ignore[arg-type]
         )
         self.group = Group(spec)
         self.group.start()
-        self.client = hs.Cluster.connect(*self.group.places, timeout=60)
+        self.client = hs.Cluster.connect(
+            *self.group.places, allow_pickle=self.allow_pickle, timeout=60
+        )
         self.collect(self.submit("noop", [1]), 60)
 
     def submit(self, function: str, arguments: Sequence[Any]) -> list[Any]:
@@ -66,6 +70,13 @@ class Hustings(System):
     def stop(self) -> None:
         super().stop()
         self.group.kill()
+
+
+class HustingsWithPickle(Hustings):
+    """The same with the codec that Ray and Dask use, whose arrays tasks map instead of copying."""
+
+    name = "hustings, pickle"
+    allow_pickle = True
 
 
 class HustingsOnDisk(Hustings):
@@ -350,6 +361,7 @@ def _ray_value(ray: Any, ref: Any) -> Any:
 
 SYSTEMS = {
     "hustings": Hustings,
+    "hustings-pickle": HustingsWithPickle,
     "hustings-disk": HustingsOnDisk,
     "pool": Pool,
     "threads": Threads,

@@ -25,7 +25,7 @@ and failover time, beside another build of hustings. These three alternate betwe
 round on a new cluster, and print the median and range of the first system's figure over each
 other's. ``kept``: memory of voters on disk that keep results of 10 kB. ``unread``: memory of voters
 in memory after empty tasks that nobody read. hustings is the build of the interpreter that runs
-this script.
+this script, with the codec ``safe``; ``hustings-pickle`` is the same with pickle.
 
 Each system runs in an environment of its own (``make bench-peers`` makes them); the table and
 ``peers_<section>.json`` name versions, and how busy the machine was.
@@ -254,8 +254,8 @@ MEASURES = {
 }
 """The sections without a kill, and the functions that measure them."""
 DEFAULT_SYSTEMS = {
-    "chain": "hustings,ray,dask",
-    "distinct": "hustings,ray",
+    "chain": "hustings-pickle,ray,dask,hustings",
+    "distinct": "hustings-pickle,ray,hustings",
     "builds": "hustings",
     "kept": "hustings-disk",
     "unread": "hustings",

@@ -12,7 +12,7 @@ from .context import Progress
 from .history.tasks import Explanation, TaskEvent
 
 _R = TypeVar("_R")
-_Answer = tuple[bool, str, bytes, str, str, str, tuple[str, ...], int | None]
+_Answer = tuple[bool, str, Any, str, str, str, tuple[str, ...], int | None]
 
 __all__ = [
     "VIEW_DOCUMENT",
@@ -220,7 +220,7 @@ def end_programs(seconds: float, found: list[tuple[int, int]]) -> None:
 
 def run_runner(
     load_function: Callable[[str, str | None, bytes | None], Callable[..., Any]],
-    call: Callable[[Callable[..., Any], str, bytes, dict[str, Any]], _Answer],
+    call: Callable[[Callable[..., Any], str, Any, dict[str, Any]], _Answer],
     set_up: Callable[[], None],
 ) -> None:
     """The frame loop of a runner process, on file descriptor 0. Returns when the node closes it.

@@ -56,7 +56,7 @@ def split(encoded: Any) -> tuple[Any, list[memoryview] | None]:
     if view.readonly or view[: len(_HEAD)] != _HEAD:
         return encoded, None
     buffers, at = [], len(_HEAD)
-    while view[at : at + 1] == pickle.SHORT_BINBYTES:
+    while view[at] == pickle.SHORT_BINBYTES[0]:
         at += view[at + 1] + 4 + _LENGTH
         size = int.from_bytes(view[at - _LENGTH : at], "little")
         buffers.append(view[at : at + size])

@@ -15,6 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, cast
 
 from ._core import CompletionQueue, Future
+from ._room import RoomInTask
 from .errors import ConfigError, QueueFullError, WaitTimeoutError
 from .imports import asyncio
 
@@ -418,8 +419,10 @@ class Results(Generic[R]):
         progress: bool = False,
         total: int | None = None,
         chunked: bool = False,
+        is_nested: bool = False,
     ) -> None:
         self._try_submit = submit
+        self._room = RoomInTask() if is_nested else None
         self._calls = iter(calls)
         self._cancel = cancel
         self._deadline = deadline
@@ -466,16 +469,27 @@ class Results(Generic[R]):
         """Waits while the cluster has no room for large arguments: running tasks make some."""
         while True:
             try:
-                return self._try_submit(call)
+                return self._note(self._try_submit(call))
             except QueueFullError as full:
-                time.sleep(self._pause(full))
+                if self._room is None:
+                    time.sleep(self._pause(full))
+                else:
+                    self._room.wait(full, self._pause(full))
 
     async def _submit_async(self, call: tuple[Any, ...]) -> Future[Any]:
         while True:
             try:
-                return self._try_submit(call)
+                return self._note(self._try_submit(call))
             except QueueFullError as full:
-                await asyncio.sleep(self._pause(full))
+                if self._room is None:
+                    await asyncio.sleep(self._pause(full))
+                else:
+                    await asyncio.to_thread(self._room.wait, full, self._pause(full))
+
+    def _note(self, future: Future[Any]) -> Future[Any]:
+        if self._room is not None:
+            self._room.note(future)
+        return future
 
     def _pause(self, full: QueueFullError) -> float:
         if self._deadline.passed():

@@ -210,7 +210,10 @@ class BaseCluster:
         # All calls belong to where they were asked for, however late they are sent.
         trace = current() or ""
         checks = itertools.chain([FULL], itertools.repeat(UNCHECKED))
-        seen: set[tuple[int, int]] = set()
+        # Between two calls, a generator or the reader of the results may change an array.
+        kinds = list, tuple, range, itertools.repeat
+        is_fixed = buffersize is None and all(isinstance(i, kinds) for i in iterables)
+        seen: set[tuple[int, int]] | None = set() if is_fixed else None
 
         def submit(call: tuple[Any, ...]) -> _core.Future[Any]:
             parts.here.seen = seen
@@ -230,6 +233,7 @@ class BaseCluster:
             progress=progress,
             total=total,
             chunked=grouped,
+            is_nested=self._is_nested,
         )
 
     def put(self, value: R) -> Ref[R]:

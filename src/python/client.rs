@@ -17,6 +17,7 @@ use crate::core::ids::{FunctionHash, TaskId};
 use crate::core::load::Position;
 use crate::core::task::{Codec, id_bytes};
 use crate::core::values::Lease;
+use crate::core::values::uploads::Purpose;
 use crate::error::Error;
 use crate::node::client::messages::{FailedFilter, Retried};
 use crate::node::client::words;
@@ -653,7 +654,7 @@ impl Call {
             return process(py)?
                 .block_on(py, async move { home.client.upload_all(&task, &all).await });
         }
-        values.iter().try_for_each(|upload| put_blob(py, home, upload.clone()))
+        values.iter().try_for_each(|upload| put_blob(py, home, upload.clone(), Purpose::Argument))
     }
 }
 
@@ -734,7 +735,13 @@ pub(super) fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes) -> Uploa
 }
 
 /// Uploads a value for the next request; see [`client::Client::put_blob`].
-pub(super) fn put_blob(py: Python<'_>, home: &Arc<Home>, upload: Upload) -> PyResult<()> {
+pub(super) fn put_blob(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    upload: Upload,
+    purpose: Purpose,
+) -> PyResult<()> {
     let home = home.clone();
-    process(py)?.block_on(py, async move { home.client.put_blob(&upload, Lease::ONCE).await })
+    process(py)?
+        .block_on(py, async move { home.client.put_blob(&upload, purpose, Lease::ONCE).await })
 }

@@ -1,13 +1,13 @@
 //! The results of a task's steps for Python.
 
 use super::arguments::parse_codec;
-use super::client::prepare_blob;
-use super::client::{Home, put_blob};
+use super::client::{Home, prepare_blob, put_blob};
 use super::errors;
 use super::runner::codec_name;
 use super::runtime::process;
 use crate::core::ids::{BlobRef, TaskId};
 use crate::core::task::{Codec, id_bytes};
+use crate::core::values::uploads::Purpose;
 use crate::error::Error;
 use crate::node::client::Upload;
 use crate::proto::{self as pb, StepsRequest};
@@ -24,6 +24,7 @@ pub(super) type Finished<'py> = (u32, String, String, Bound<'py, PyBytes>, bool)
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct StepResult {
     home: Arc<Home>,
+    task: TaskId,
     step: pb::StepResult,
 }
 
@@ -64,8 +65,9 @@ impl StepResult {
         let Some(blob) = &value.blob else { return Ok(PyBytes::new(py, &value.body)) };
         let blob = BlobRef::from_proto(blob);
         let blob = blob.map_err(|text| errors::raise(py, Error::config("step", text)))?;
-        let home = self.home.clone();
-        let body = process(py)?.block_on(py, async move { home.client.get_blob(blob).await })?;
+        let (home, task) = (self.home.clone(), self.task);
+        let body =
+            process(py)?.block_on(py, async move { home.client.get_blob(blob, task).await })?;
         Ok(PyBytes::new(py, &body))
     }
 }
@@ -84,7 +86,7 @@ pub(super) fn ask(
     let mut steps = Vec::new();
     loop {
         if let Some(Some(upload)) = &upload {
-            put_blob(py, home, upload.clone())?;
+            put_blob(py, home, upload.clone(), Purpose::Result(None))?;
         }
         let answer = match &home.inline {
             Some(inline) => {
@@ -102,7 +104,8 @@ pub(super) fn ask(
         if answer.replaced {
             return Ok(None);
         }
-        let told = answer.steps.into_iter().map(|step| StepResult { home: home.clone(), step });
+        let told =
+            answer.steps.into_iter().map(|step| StepResult { home: home.clone(), task, step });
         steps.extend(told);
         match steps.last() {
             Some(last) if answer.more => request.from = last.step.number + 1,

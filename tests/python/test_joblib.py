@@ -40,6 +40,16 @@ def test_calls_run_in_the_cluster_in_order(cluster: hs.Cluster, backend: Any) ->
     assert os.getpid() not in pids
 
 
+def test_a_large_array_may_change_between_the_calls_of_one_parallel(backend: Any) -> None:
+    np = pytest.importorskip("numpy")
+    weights, seen = np.zeros(300_000), []
+    with joblib.Parallel(n_jobs=2) as parallel:
+        for _ in range(3):
+            seen += parallel([joblib.delayed(np.max)(weights)])
+            weights += 1
+    assert seen == [0, 1, 2]
+
+
 def test_closures_and_generators(backend: Any) -> None:
     offset = 5
     parallel = joblib.Parallel(n_jobs=2, return_as="generator")

@@ -174,7 +174,53 @@ def test_a_voter_with_little_memory_refuses_a_backlog_that_does_not_fit(tmp_path
     node.command[:0] = ["sh", "-c", 'ulimit -d 524288 && exec "$@"', "sh"]
     with group, hs.Cluster.connect(node.place, allow_pickle=True, timeout=60) as cluster:
         later = cluster.options(delay=3600)
+        backlog = (later.submit(len, os.urandom(60_000)).accepted(60) for _ in range(10_000))
         with pytest.raises(hs.QueueFullError, match=r"limits\.queued_bytes"):
-            for _ in range(10_000):
-                later.submit(len, os.urandom(60_000)).accepted(60)
+            list(backlog)
         assert node.alive
+
+
+def total_of_children(count, size):
+    arrays = (np.full(size, i, "u1") for i in range(count))
+    return sum(hs.current_cluster().map(np.max, arrays))
+
+
+def test_a_task_that_maps_over_more_than_the_store_holds_waits_without_its_slot():
+    with small_store(slots=1) as cluster:
+        assert cluster.submit(total_of_children, 12, 3 * MIB).result(100) == sum(range(12))
+
+
+def test_a_task_that_holds_the_room_for_its_own_children_fails_and_names_the_setting(monkeypatch):
+    monkeypatch.setattr("hustings._room.PATIENCE_S", 0.5)
+    with small_store() as cluster:
+        parent = cluster.options(run_in="thread")
+        future = parent.submit(lambda held: total_of_children(1, 9 * MIB), bytes(9 * MIB))
+        with pytest.raises(hs.QueueFullError, match=r"limits\.blobs_bytes"):
+            future.result(60)
+
+
+def test_the_result_of_a_step_has_room_where_that_of_a_task_has():
+    with small_store() as cluster:
+        cluster.options(delay=3600).submit(len, bytes(15 * MIB)).accepted(60)
+        stepping = cluster.submit(lambda: len(hs.get_context().step(os.urandom, 3 * MIB)))
+        assert stepping.result(60) == 3 * MIB
+
+
+def test_a_result_may_take_the_room_of_the_inputs_that_its_task_frees():
+    with small_store() as cluster:
+        cluster.options(delay=3600).submit(len, bytes(7 * MIB)).accepted(60)
+        gate = cluster.options(delay=1).submit(int, 6 * MIB)
+        halves = [cluster.submit(os.urandom, gate) for _ in range(2)]
+        assert len(cluster.submit(max, *halves).result(60)) == 6 * MIB
+
+
+@pytest.mark.parametrize("size", [MIB - 1, MIB])
+def test_map_sends_what_a_generator_yields_though_it_reuses_its_buffer(size):
+    def refilled():
+        buffer = np.zeros(size, "u1")
+        for i in range(4):
+            buffer[:] = i
+            yield buffer
+
+    with small_store() as cluster:
+        assert list(cluster.map(np.max, refilled())) == [0, 1, 2, 3]

@@ -12,7 +12,8 @@ from types import CoroutineType
 from typing import Any
 
 from .. import _core
-from ..errors import NoTaskError, StepError
+from .._room import RoomInTask
+from ..errors import NoTaskError, QueueFullError, StepError
 from ..names import unwrap
 from . import execution
 from .limits import here, pickle_allowed
@@ -105,7 +106,15 @@ class Steps:
 
     def _ask(self, finished: _core._FinishedStep | None = None) -> list[_core.StepResult]:
         """Stores a result; returns the one that counts if it is another. Or reads all."""
-        found = self._client.steps(*self._attempt, finished)
+        room = RoomInTask()
+        while True:
+            try:
+                found = self._client.steps(*self._attempt, finished)
+                break
+            except QueueFullError as full:
+                if "limits.blobs_bytes" not in str(full):
+                    raise
+                room.wait(full, full.retry_after_s)
         if found is None:
             # No `except Exception` catches it: nobody wants what this attempt would do next.
             raise asyncio.CancelledError("another attempt has replaced this one, or it is over")

@@ -72,9 +72,12 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
             raise FallbackToBackend(ThreadingBackend(nesting_level=self.nesting_level))
         self.parallel = parallel
         self._jobs = self.effective_n_jobs(n_jobs)
-        self._seen = set()
         self._executor = self._home().executor(max_workers=self._jobs, **self._options)
         return self._jobs
+
+    def start_call(self) -> None:
+        """Called by joblib before each call of a ``Parallel``; arrays may have changed since."""
+        self._seen = set()
 
     def submit(
         self, func: Callable[[], Any], callback: Callable[[Any], Any] | None = None

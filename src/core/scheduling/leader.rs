@@ -325,7 +325,8 @@ impl Leader {
         let timers = [
             self.next_due(),
             self.next_lease(),
-            self.copies.next(),
+            // Copies wait for queued tasks, whose time is among the others.
+            self.copies.next().filter(|_| self.place_at.is_none()),
             self.bids.next(),
             self.unable.next(),
             self.cancellations.next(),

@@ -106,7 +106,11 @@ impl Leader {
             return Err(Denial::Busy);
         }
         let stamp = Stamp { index: state.applied(), nonce };
-        let store = (state.blobs(), state.lists_uploads());
+        let frees = match upload.1 {
+            Purpose::Result(Some(task)) => state.freed_by(task),
+            Purpose::Result(None) | Purpose::Argument => 0,
+        };
+        let store = (state.blobs(), state.lists_uploads(), frees);
         let begun = self.values.uploads.begin(store, &self.limits, upload, stamp);
         if begun.is_err() {
             self.values.next_check = now;
@@ -199,17 +203,23 @@ impl Leader {
         }
         let (own, limit) = (distinct_bytes(live.blobs()), self.limits.blobs_bytes);
         let reason = format!(
-            "its values do not fit into the store: it holds {own} bytes, all tasks that wait for room or for results \
-             without room hold {bytes}, and the limit is {limit} (limits.blobs_bytes); raise it, or combine fewer \
-             results at once"
+            "the store of large values is full: tasks that wait for each other's results hold {bytes} bytes, this one \
+             {own} of them, and the limit is {limit} (limits.blobs_bytes); raise it, or keep fewer results waiting"
         );
         Some(ValueCommand::Abandon { task, reason })
     }
 
     fn find_deadlock(&self, state: &ClusterState) -> Option<(TaskId, u64)> {
         let limit = self.limits.blobs_bytes;
-        let smallest = self.waiting_results().map(|(_, size)| size).min()?;
-        if admits_result(state.blobs().bytes_for(Use::Work), smallest, limit) {
+        let admits_none = |taken: u64| {
+            let admits = |(task, size)| {
+                admits_result(taken.saturating_sub(state.freed_by(task)), size, limit)
+            };
+            !self.waiting_results().any(admits)
+        };
+        if self.waiting_results().next().is_none()
+            || !admits_none(state.blobs().bytes_for(Use::Work))
+        {
             return None;
         }
         let mut next: Vec<TaskId> = self.waiting_results().map(|(task, _)| task).collect();
@@ -227,7 +237,7 @@ impl Leader {
         let held = stuck().flat_map(|live| live.blobs()).chain(state.standing_blobs());
         let bytes = distinct_bytes(held.filter(|blob| state.blobs().has(*blob)));
         let largest = stuck().max_by_key(|live| distinct_bytes(live.blobs()))?;
-        (!admits_result(bytes, smallest, limit)).then_some((largest.spec.id, bytes))
+        admits_none(bytes).then_some((largest.spec.id, bytes))
     }
 
     /// Returns a function that tells how many bytes of the task's values a node has on its machine. Voters have all

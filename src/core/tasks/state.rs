@@ -95,6 +95,12 @@ impl ClusterState {
         self.live_bytes + self.retention.bytes()
     }
 
+    /// Number of tasks whose outcomes are not kept any more.
+    pub fn dropped_outcomes(&self) -> u64 {
+        let kept = self.live.len() + self.retention.done().len();
+        self.counters.accepted.saturating_sub(kept as u64)
+    }
+
     pub fn retention(&self) -> &Retention {
         &self.retention
     }

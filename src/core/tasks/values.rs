@@ -47,6 +47,12 @@ impl ClusterState {
         functions.chain(self.schedules.values().flat_map(|known| known.schedule.task.blobs()))
     }
 
+    /// Bytes of the values that only this unfinished task needs.
+    pub fn freed_by(&self, task: TaskId) -> u64 {
+        let blobs = self.live.get(&task).into_iter().flat_map(|live| live.blobs());
+        blobs.filter(|blob| self.blobs.has_one_user(*blob)).map(|blob| blob.size).sum()
+    }
+
     /// The unfinished tasks that wait for `task`.
     pub fn dependents(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
         self.awaited_by.get(&task).into_iter().flatten().copied()

@@ -129,6 +129,11 @@ impl ValueTable {
         self.get(id).is_some_and(|value| value.used_for() == Use::Spare)
     }
 
+    /// True if the value is stored, and exactly one unfinished task, schedule or function refers to it.
+    pub fn has_one_user(&self, blob: BlobRef) -> bool {
+        self.has(blob) && self.get(blob.id).is_some_and(|v| v.references[Use::Work as usize] == 1)
+    }
+
     /// True if a claim or a cache time has ended by `now_ms`.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.claimed.first().into_iter().chain(self.idle.first()).any(|(at, _)| *at <= now_ms)

@@ -125,7 +125,7 @@ fn totals_and_copies_follow_any_sequence_of_changes() {
                     let (one, kind) = held.swap_remove(chance.below(held.len()));
                     voter.apply(|table| table.release(one, kind));
                 }
-                _ => voter.apply(|table| drop(table.evict_idle())),
+                _ => voter.apply(|table| _ = table.evict_idle()),
             }
             let Voter { table, copies, .. } = &voter;
             let stored = || table.iter().filter(|(_, value)| !value.is_lost);
@@ -167,16 +167,16 @@ fn arguments_stop_at_the_limit_and_results_have_headroom() {
     table.hold(blob(1, 900), Use::Work);
     table.hold(blob(2, 500), Use::Spare);
     let begin = |table: &ValueTable, blob, purpose| {
-        Uploads::default().begin((table, true), &limits, (blob, purpose), stamp(1))
+        Uploads::default().begin((table, true, 0), &limits, (blob, purpose), stamp(1))
     };
     assert_eq!(begin(&table, blob(3, 100), Purpose::Argument), Ok(()));
     assert!(matches!(begin(&table, blob(3, 101), Purpose::Argument), Err(Denial::Full(_))));
-    assert_eq!(begin(&table, blob(3, 600), Purpose::Result), Ok(()));
+    assert_eq!(begin(&table, blob(3, 600), Purpose::Result(None)), Ok(()));
     let too_large = Denial::TooLarge { limit: 600, setting: "limits.blob_bytes" };
-    assert_eq!(begin(&table, blob(3, 601), Purpose::Result), Err(too_large));
+    assert_eq!(begin(&table, blob(3, 601), Purpose::Result(None)), Err(too_large));
     table.hold(blob(3, 200), Use::Work);
-    assert_eq!(begin(&table, blob(4, 150), Purpose::Result), Ok(()));
-    assert!(matches!(begin(&table, blob(4, 151), Purpose::Result), Err(Denial::Full(_))));
+    assert_eq!(begin(&table, blob(4, 150), Purpose::Result(None)), Ok(()));
+    assert!(matches!(begin(&table, blob(4, 151), Purpose::Result(None)), Err(Denial::Full(_))));
     assert_eq!(begin(&table, blob(3, 200), Purpose::Argument), Ok(()), "it takes no more room");
 }
 
@@ -184,7 +184,9 @@ fn arguments_stop_at_the_limit_and_results_have_headroom() {
 fn an_upload_is_listed_once_and_only_from_a_majority_of_the_present_voters() {
     let (mut uploads, table, one) = (Uploads::default(), ValueTable::default(), blob(1, 10));
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-    uploads.begin((&table, true), &Limits::default(), (one, Purpose::Result), stamp(3)).unwrap();
+    uploads
+        .begin((&table, true, 0), &Limits::default(), (one, Purpose::Result(None)), stamp(3))
+        .unwrap();
     let mut finish =
         |holders| uploads.finish(stamp(3), Lease::ONCE, &nodes(holders), &nodes(&[1, 2, 3]));
     assert_eq!(finish(&[1, 4]), None);

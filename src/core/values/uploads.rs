@@ -3,7 +3,7 @@
 use super::table::{Use, ValueTable};
 use super::{Lease, Stamp, ValueCommand};
 use crate::config::Limits;
-use crate::core::ids::{BlobRef, LogIndex, NodeId};
+use crate::core::ids::{BlobRef, LogIndex, NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Results may exceed the limit of the store by 1/4, and so may the uploads that are in progress.
@@ -13,8 +13,8 @@ pub const HEADROOM: u64 = 4;
 pub enum Purpose {
     /// A client's value, which is refused when the store is full.
     Argument,
-    /// The result of an attempt, which waits when the store is full.
-    Result,
+    /// The result of a step, or of an attempt of this task. It waits when the store is full.
+    Result(Option<TaskId>),
 }
 
 /// Why an upload is not admitted.
@@ -50,9 +50,10 @@ pub fn admits_result(taken: u64, size: u64, limit: u64) -> bool {
 
 impl Uploads {
     /// Reserves room for an upload. `evicts`: the log evicts spare values, as it does from feature level 3.
+    /// `frees`: bytes that become free when the value is used, because its task ends.
     pub fn begin(
         &mut self,
-        (table, evicts): (&ValueTable, bool),
+        (table, evicts, frees): (&ValueTable, bool, u64),
         limits: &Limits,
         (blob, purpose): (BlobRef, Purpose),
         stamp: Stamp,
@@ -65,7 +66,7 @@ impl Uploads {
         let used_for = table.get(blob.id).filter(|_| table.has(blob)).map(|v| v.used_for());
         let is_counted = matches!(used_for, Some(Use::Work | Use::Transit));
         if !is_counted {
-            self.check_room((table, evicts), limits, blob.size, purpose)?;
+            self.check_room((table, evicts, frees), limits, blob.size, purpose)?;
         }
         let reserved = if is_counted { 0 } else { blob.size };
         self.reserved += reserved;
@@ -75,7 +76,7 @@ impl Uploads {
 
     fn check_room(
         &self,
-        (table, evicts): (&ValueTable, bool),
+        (table, evicts, frees): (&ValueTable, bool, u64),
         limits: &Limits,
         size: u64,
         purpose: Purpose,
@@ -87,7 +88,7 @@ impl Uploads {
         let fits = |taken: u64| match purpose {
             // Unread results do not keep the only task out.
             Purpose::Argument => taken == 0 || taken + unread + size <= limit,
-            Purpose::Result => admits_result(taken, size, limit),
+            Purpose::Result(_) => admits_result(taken.saturating_sub(frees), size, limit),
         };
         if !fits(work) {
             return Err(Denial::Full(format!(

@@ -65,9 +65,9 @@ impl Collector {
     pub fn finish(self) -> Result<Bytes, CollectError> {
         let (blob, found) = (self.blob, self.naming.name());
         if found != blob {
+            let (size, id) = (found.size, blob.id);
             return Err(CollectError::Damaged(format!(
-                "{} bytes with id {} instead of {} bytes with {}",
-                found.size, found.id, blob.size, blob.id
+                "its {size} bytes do not match the id {id}"
             )));
         }
         match self.target {

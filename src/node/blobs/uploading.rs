@@ -28,17 +28,19 @@ pub enum ValueRequest {
         nonce: u64,
         answer: oneshot::Sender<Result<Ticket, Denial>>,
     },
-    /// The `holders` have their copies. The answer says whether the value is listed, which it is not below feature
-    /// level 3. There is none if the upload must be repeated.
+    /// The `holders` have their copies. There is no answer if the upload must be repeated.
     Finish {
         stamp: Stamp,
         lease: Lease,
         holders: BTreeSet<NodeId>,
-        answer: oneshot::Sender<bool>,
+        answer: oneshot::Sender<Listing>,
     },
     End(Stamp),
     Propose(ValueCommand),
 }
+
+/// Completes once the log lists a value, and fails if it does not. `None`: below feature level 3 nothing is proposed.
+pub type Listing = Option<oneshot::Receiver<()>>;
 
 /// An admitted upload. Dropping it frees its room.
 pub struct Ticket {
@@ -70,7 +72,7 @@ impl Values {
             Put::Upload(purpose, lease) if self.leads() => {
                 let ticket = self.admit(blob, purpose).await?;
                 let content = receive.await?.or_else(|| self.peek(blob));
-                self.store(blob, content, ticket, lease).await
+                self.store(blob, content, ticket, (purpose, lease)).await
             }
             Put::Upload(..) => {
                 let leader =
@@ -153,7 +155,7 @@ impl Values {
         blob: BlobRef,
         content: Option<Bytes>,
         ticket: Ticket,
-        lease: Lease,
+        (purpose, lease): (Purpose, Lease),
     ) -> Transfer<Receipt> {
         let stamp = ticket.stamp;
         if content.is_none() && !self.local.promise(blob, stamp) {
@@ -171,10 +173,22 @@ impl Values {
         holders.insert(self.me);
         let (count, (answer, answered)) = (holders.len() as u32, oneshot::channel());
         self.request(ValueRequest::Finish { stamp, lease, holders, answer });
-        match tokio::time::timeout(self.clock.stretch(LISTING), answered).await {
-            Ok(Ok(is_listed)) => Ok(Receipt { holders: count, is_listed }),
-            _ => Err(unavailable("the leader or the voters changed during the upload")),
+        let changed = || unavailable("the leader or the voters changed during the upload");
+        let Some(listing) = answered.await.map_err(|_| changed())? else {
+            return Ok(Receipt { holders: count, is_listed: false });
+        };
+        let listing = tokio::time::timeout(self.clock.stretch(LISTING), listing);
+        let is_listed = async move {
+            let _room = ticket;
+            matches!(listing.await, Ok(Ok(())))
+        };
+        if (purpose, lease) == (Purpose::Argument, Lease::ONCE) {
+            // The task comes later in the log. If the value is not listed then, the client uploads it again.
+            tokio::spawn(is_listed);
+        } else if !is_listed.await {
+            return Err(changed());
         }
+        Ok(Receipt { holders: count, is_listed: true })
     }
 
     async fn copy_to(

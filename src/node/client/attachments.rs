@@ -10,6 +10,7 @@ use super::{Client, Shared, lock};
 use crate::core::ids::TaskId;
 use crate::core::tasks::command::{Outcome, Payload};
 use crate::core::values::Lease;
+use crate::core::values::uploads::Purpose;
 use crate::error::{Error, Result};
 use crate::node::proto::TaskSpec;
 use std::collections::BTreeMap;
@@ -99,7 +100,7 @@ impl Client {
     pub async fn upload_all(&self, task: &TaskSpec, attachments: &Attachments) -> Result<()> {
         for (upload, lease) in self.shared.uploads_of(task, attachments) {
             self.shared
-                .upload(&upload, Lease { cache_ms: lease.cache_ms, ..Lease::ONCE }, PATIENCE)
+                .upload(&upload, (Purpose::Argument, Lease { claim: true, ..lease }), PATIENCE)
                 .await?;
         }
         Ok(())
@@ -136,7 +137,7 @@ pub(super) async fn upload_again(shared: Arc<Shared>, id: TaskId) {
         let Some(uploads) = shared.awaited_uploads(id) else { return };
         let mut error = None;
         for (upload, lease) in &uploads[done.min(uploads.len())..] {
-            error = shared.upload(upload, *lease, Duration::ZERO).await.err();
+            error = shared.upload(upload, (Purpose::Argument, *lease), Duration::ZERO).await.err();
             if error.is_some() {
                 break;
             }

@@ -3,7 +3,7 @@
 use super::exchange::{Fetch, settle_all};
 use super::handle::Settled;
 use super::{Client, Shared, lock};
-use crate::core::ids::BlobRef;
+use crate::core::ids::{BlobRef, TaskId};
 use crate::core::tasks::command::{Outcome, Payload};
 use crate::core::values::Lease;
 use crate::core::values::uploads::{Denial, Purpose};
@@ -47,9 +47,9 @@ impl Upload {
 }
 
 impl Client {
-    /// Downloads a large result. Waits as long as there is no quorum.
-    pub async fn get_blob(&self, blob: BlobRef) -> Result<Bytes> {
-        fetch(&self.shared, blob, "a step").await
+    /// Downloads the large result of a step of `task`. Waits as long as there is no quorum.
+    pub async fn get_blob(&self, blob: BlobRef, task: TaskId) -> Result<Bytes> {
+        fetch(&self.shared, blob, &task.to_string()).await
     }
 
     /// Prepares an upload; see [`Upload::new`].
@@ -60,7 +60,7 @@ impl Client {
 
     /// Uploads a value for the next request that refers to it. Without a leader that is left for later where the
     /// cluster will ask for the value, so that a large task is queued like a small one.
-    pub async fn put_blob(&self, upload: &Upload, lease: Lease) -> Result<()> {
+    pub async fn put_blob(&self, upload: &Upload, purpose: Purpose, lease: Lease) -> Result<()> {
         self.check_open()?;
         let can_wait = self.lists_uploads();
         let patience = match can_wait {
@@ -68,7 +68,7 @@ impl Client {
             true => SHORT_PATIENCE,
             false => PATIENCE,
         };
-        match self.shared.upload(upload, lease, patience).await {
+        match self.shared.upload(upload, (purpose, lease), patience).await {
             Err(Error::NoQuorum { .. }) if can_wait => Ok(()),
             uploaded => uploaded,
         }
@@ -95,10 +95,10 @@ impl Shared {
     pub(super) async fn upload(
         &self,
         upload: &Upload,
-        lease: Lease,
+        (purpose, lease): (Purpose, Lease),
         patience: Duration,
     ) -> Result<()> {
-        let (Upload { blob, content }, put) = (upload, Put::Upload(Purpose::Argument, lease));
+        let (Upload { blob, content }, put) = (upload, Put::Upload(purpose, lease));
         let (clock, mut problem) = (Clock::start(), String::new());
         let mut answered = clock.now();
         while !self.closing.is_closed() {
@@ -109,7 +109,7 @@ impl Shared {
                         return Ok(());
                     }
                     Err(TransferError::Denied(Denial::TooLarge { limit, setting: knob })) => {
-                        let (what, size) = ("the arguments".to_owned(), content.len());
+                        let (what, size) = ("a value of the call".to_owned(), content.len());
                         return Err(Error::PayloadTooLarge {
                             what,
                             size,

@@ -6,6 +6,7 @@ use crate::core::Moment;
 use crate::core::ids::FunctionHash;
 use crate::core::tasks::command::FunctionSource;
 use crate::core::values::Lease;
+use crate::core::values::uploads::Purpose;
 use crate::error::Result;
 use crate::node::clock::Clock;
 use std::collections::HashMap;
@@ -59,7 +60,7 @@ impl LargeFunctions {
 impl Client {
     /// Like [`Client::function`], for a pickled callable of any size.
     pub async fn store_function(&self, name: &str, upload: Upload) -> Result<FunctionHash> {
-        self.put_blob(&upload, Lease::ONCE).await?;
+        self.put_blob(&upload, Purpose::Argument, Lease::ONCE).await?;
         let hash = self.function(name, FunctionSource::Stored(upload.blob))?;
         self.shared.large_functions.keep(hash, upload);
         Ok(hash)

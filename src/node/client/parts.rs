@@ -6,6 +6,7 @@ use super::peers::STATUS_TIMEOUT;
 use super::{Client, Shared, lock};
 use crate::core::ids::BlobRef;
 use crate::core::values::Lease;
+use crate::core::values::uploads::Purpose;
 use crate::error::Result;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,7 +63,7 @@ impl Client {
         if !self.is_at_level().await {
             return Ok(None);
         }
-        self.put_blob(&upload, CACHED).await?;
+        self.put_blob(&upload, Purpose::Argument, CACHED).await?;
         *lock(&self.shared.parts.uses).entry(upload.blob).or_default() += 1;
         Ok(Some(Arc::new(SharedPart { upload, owner: Arc::downgrade(&self.shared.parts) })))
     }

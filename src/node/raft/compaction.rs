@@ -17,15 +17,19 @@ const KEPT_SHARE: u64 = 8;
 const STAGGERED_SHARE: u64 = 4;
 /// A long but small log is snapshotted only once it has at least 1/2 of the last snapshot's bytes.
 const WORTH_SHARE: u64 = 2;
+/// A snapshot in memory shares the outcomes of the state, and keeps those alive that the state has dropped since. It is
+/// replaced when there are this many.
+const MAX_STALE_OUTCOMES: u64 = 50_000;
 
 impl Consensus {
     /// Runs until the node stops.
     pub(super) async fn bound_log(self: Arc<Self>) {
-        let mut freed = false;
+        let (mut freed, mut dropped) = (false, 0);
         loop {
             tokio::select! {
                 biased;
                 () = self.progress.kept.notified() => {
+                    dropped = self.state.lock().dropped_outcomes();
                     self.purge().await;
                     freed = can_give_back();
                 }
@@ -35,7 +39,7 @@ impl Consensus {
                     freed = false;
                 }
             }
-            if self.is_long() {
+            if self.is_long() || self.is_stale(dropped) {
                 // openraft ignores the trigger while it thinks that a snapshot is in progress, even shortly after the
                 // end. So nothing waits for an answer here; the next applied entries trigger again. An error means that
                 // Raft has stopped.
@@ -58,6 +62,14 @@ impl Consensus {
         let index = position(covered.as_ref()).1;
         let size = self.stores.snapshots.written();
         is_due(limits, (entries, bytes), size, |most| stagger(self.me, index, most))
+    }
+
+    /// True if the snapshot keeps many outcomes in memory. The state had `dropped` so many when it was taken.
+    fn is_stale(&self, dropped: u64) -> bool {
+        // Each outcome took more than a byte of the log; this spares most entries the lock.
+        self.progress.grown().1 > MAX_STALE_OUTCOMES
+            && self.stores.snapshots.written() == 0
+            && self.state.lock().dropped_outcomes() > dropped + MAX_STALE_OUTCOMES
     }
 
     async fn purge(&self) {

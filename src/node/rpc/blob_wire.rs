@@ -1,6 +1,7 @@
 //! Converts between the messages of `blob.proto` and the types of [`crate::node::blobs::transport`].
 
-use crate::core::ids::BlobRef;
+use crate::core::ids::{BlobRef, TaskId};
+use crate::core::task::id_bytes;
 use crate::core::values::uploads::{Denial, Purpose};
 use crate::core::values::{Lease, Stamp};
 use crate::node::blobs::collector::{CollectError, Collector, PIECE};
@@ -31,7 +32,12 @@ pub fn head_out(cluster_id: Bytes, blob: BlobRef, put: Put) -> pb::PutHead {
         Put::Copy(stamp) => pb::PutHead { stamp: Some(stamp.to_proto()), ..head },
         Put::Upload(purpose, Lease { claim, cache_ms }) => {
             let (hold_s, is_argument) = ((cache_ms / 1_000) as u32, purpose == Purpose::Argument);
-            pb::PutHead { spread: true, hold_s, claim, is_argument, ..head }
+            let task_id = match purpose {
+                Purpose::Result(Some(task)) => id_bytes(task.to_bytes()),
+                Purpose::Result(None) | Purpose::Argument => Bytes::new(),
+            };
+            let is_result = !is_argument;
+            pb::PutHead { spread: true, hold_s, claim, is_argument, is_result, task_id, ..head }
         }
     }
 }
@@ -41,7 +47,10 @@ pub fn put_in(head: &pb::PutHead) -> Put {
     if !head.spread && !is_client {
         return Put::Copy(Stamp::from_proto(head.stamp));
     }
-    let purpose = if is_client || head.is_argument { Purpose::Argument } else { Purpose::Result };
+    let purpose = match head.is_argument || (is_client && !head.is_result) {
+        true => Purpose::Argument,
+        false => Purpose::Result(TaskId::from_bytes(&head.task_id)),
+    };
     let cache_ms = u64::from(head.hold_s.min(MAX_HOLD_S)) * 1_000;
     Put::Upload(purpose, Lease { claim: head.claim || cache_ms == 0, cache_ms })
 }

@@ -160,7 +160,7 @@ pub struct TaskLoop {
     /// Callers that wait for [`Effect::AnswerCancel`], by request.
     cancel_answers: BTreeMap<u64, oneshot::Sender<Vec<TaskId>>>,
     /// Uploads that wait until their value is listed.
-    store_answers: BTreeMap<Stamp, oneshot::Sender<bool>>,
+    store_answers: BTreeMap<Stamp, oneshot::Sender<()>>,
     values: Arc<Values>,
     pub(super) executor: Arc<dyn TaskExecutor>,
     /// Attempts that this step passes to the executor.

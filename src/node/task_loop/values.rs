@@ -6,6 +6,7 @@ use crate::core::ids::LogIndex;
 use crate::core::tasks::command::Command;
 use crate::core::values::ValueChange;
 use crate::node::blobs::uploading::{Ticket, ValueRequest};
+use tokio::sync::oneshot;
 
 impl TaskLoop {
     pub(super) fn on_value_request(&mut self, request: ValueRequest) {
@@ -24,12 +25,13 @@ impl TaskLoop {
                 let Some(command) = self.leader.finish_upload(stamp, lease, &holders) else {
                     return;
                 };
-                if self.state.lock().lists_uploads() {
-                    self.store_answers.insert(stamp, answer);
+                let lists_uploads = self.state.lock().lists_uploads();
+                let _ = answer.send(lists_uploads.then(|| {
+                    let (listed, listing) = oneshot::channel();
+                    self.store_answers.insert(stamp, listed);
                     self.propose(vec![Command::Value(command)]);
-                } else {
-                    let _ = answer.send(false);
-                }
+                    listing
+                }));
             }
             ValueRequest::End(stamp) => {
                 self.leader.end_upload(stamp);
@@ -53,7 +55,7 @@ impl TaskLoop {
             if let Change::Value(ValueChange::Stored { stamp, is_listed, .. }) = change
                 && let Some(answer) = self.store_answers.remove(stamp).filter(|_| *is_listed)
             {
-                let _ = answer.send(true);
+                let _ = answer.send(());
             }
         }
     }

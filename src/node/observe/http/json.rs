@@ -8,6 +8,7 @@ use crate::node::client::messages::{
     Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
 };
 use crate::node::client::words::{node_text, number, role_text, state_text, task_text};
+use crate::node::proto::StoreStatus;
 use serde_json::{Map, Value, json};
 
 fn text(value: &str) -> Option<&str> {
@@ -113,6 +114,7 @@ fn member(status: &MemberStatus) -> Value {
         ("score", json!(number(status.score))),
         ("queued", json!(status.queued)),
         ("running", json!(status.running)),
+        ("missing_copies", json!(status.missing_copies)),
         ("load", load(status.load.as_ref())),
     ];
     fields.extend(rest.into_iter().map(|(name, value)| (name.to_owned(), value)));
@@ -190,6 +192,10 @@ fn limit(status: &LimitStatus) -> Value {
     })
 }
 
+fn store(StoreStatus { values, bytes, limit, lost }: StoreStatus) -> Value {
+    json!({ "values": values, "bytes": bytes, "limit": limit, "lost": lost })
+}
+
 pub fn status(status: &StatusResponse) -> Value {
     json!({
         "me": status.me.as_ref().map(me),
@@ -221,6 +227,7 @@ pub fn status(status: &StatusResponse) -> Value {
         "steals": steals(status.steals.as_ref()),
         "limits": status.limits.iter().map(limit).collect::<Vec<_>>(),
         "limited_keys": status.limited_keys,
+        "store": status.store.map(store),
         "ranking": status.ranking.iter().map(ranked).collect::<Vec<_>>(),
     })
 }
