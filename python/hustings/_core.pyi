@@ -650,7 +650,7 @@ class InlineCluster:
         """From now on ``driver`` runs its tasks, by ``_run`` and ``_pass``; ``None``: nobody."""
     def begin(
         self,
-    ) -> tuple[int, str, bytes, dict[str, Any], str, str | None, bytes | None] | None:
+    ) -> tuple[int, str, Any, dict[str, Any], str, str | None, bytes | None] | None:
         """The next attempt that can begin now: its token, codec, arguments and ``info``; its
         function's name, and its reference or its body. ``end`` must follow."""
     def end(self, token: int, answer: _Answer) -> None:

@@ -39,7 +39,7 @@ async fn call<T>(
 /// Uploads the argument `blob`. Returns false if the client must try again.
 pub(super) async fn upload(world: &World, place: &Place, blob: BlobRef) -> bool {
     let cache_ms = if blob.size.is_multiple_of(CACHED) { CACHE_MS } else { 0 };
-    let put = Put::Upload(Purpose::Argument, Lease { claim: true, cache_ms });
+    let put = Put::Upload(Purpose::Argument, Lease { cache_ms, ..Lease::ONCE });
     let content = std::future::ready(Ok(Some(argument(blob.size))));
     let answer = call(world, place, place.values.put(blob, (put, true), content)).await;
     if let Err(TransferError::Denied(Denial::Full(_))) = answer {

@@ -145,7 +145,7 @@ def test_of_two_attempts_at_once_the_first_result_counts(
     ],
 )
 def test_limits(limits: dict[str, Any], error: type[Exception], words: str) -> None:
-    config = hs.Config.ci(limits=hs.Limits(**limits))
+    config = hs.Config.ci(limits=hs.Limits(payload_bytes=65_536, **limits))
     with (
         hs.Cluster.local(1, name="tight", config=config) as tight,
         pytest.raises(error, match=words),

@@ -224,3 +224,19 @@ def test_map_sends_what_a_generator_yields_though_it_reuses_its_buffer(size):
 
     with small_store() as cluster:
         assert list(cluster.map(np.max, refilled())) == [0, 1, 2, 3]
+
+
+def test_arguments_of_tasks_that_are_cancelled_at_once_leave_room_for_others():
+    with small_store() as cluster:
+        for _ in range(8):
+            assert cluster.options(delay=3600).submit(len, os.urandom(6 * MIB)).cancel()
+        assert eventually(lambda: store(cluster)["values"] == 0, timeout=20)
+
+
+def test_results_of_scripts_that_have_left_expire():
+    with small_store(3, limits={"outcome_ttl_s": 1}) as cluster:
+        for node in cluster.nodes * 4:
+            with hs.Cluster.connect(node.address, allow_pickle=True) as script:
+                script.options(delay=0.1).submit(os.urandom, 100_000)
+        assert eventually(lambda: cluster.metrics()["succeeded"] == 12)
+        assert eventually(lambda: store(cluster)["values"] == 0)

@@ -214,6 +214,7 @@ fn child() {
                 send(Frame::Piece { body: content });
                 continue;
             }
+            _ if answer.len() > LIMIT => answer = answer.len().to_string(),
             "huge" => answer = "x".repeat(LIMIT + frame::SLACK + 1),
             "grandchild" => {
                 let mut command = std::process::Command::new("sleep");
@@ -412,11 +413,11 @@ async fn a_runner_of_another_version_is_refused() {
 }
 
 #[tokio::test]
-async fn oversize_arguments_and_answers_fail_their_attempt_alone() {
+async fn large_arguments_arrive_and_an_oversize_answer_fails_its_attempt_alone() {
     let mut bench = Bench::new(1, "");
-    bench.run(1, &"x".repeat(4 << 20));
-    let words = bench.next().await.1;
-    assert!(words.starts_with("hustings.PayloadTooLargeError"), "{words}");
+    // The cluster has accepted them, and many inputs may exceed every limit of one value.
+    bench.run(1, &"x".repeat(3 << 20));
+    assert_eq!(bench.next().await, (1, (3 << 20).to_string()));
     bench.run(2, "huge");
     let words = bench.next().await.1;
     assert!(words.contains("runner broke its protocol"), "{words}");

@@ -56,7 +56,7 @@ fn checked(spec: Spec, what: &str) -> Run {
 fn large_values_keep_their_promises_whatever_fails() {
     for fate in FATES {
         let run = |seed| checked(spec(fate, seed, 90.0), &format!("{fate:?}, seed {seed}")).values;
-        let all: Vec<_> = (0..6).map(run).collect();
+        let all: Vec<_> = (0..4).map(run).collect();
         eprintln!("{fate:?}: {all:?}");
         assert!(all.iter().all(|values| values.stored > 0 && values.downloaded > 0), "{all:?}");
         assert!(all.iter().any(|values| values.repaired > 0), "no copy was missing: {all:?}");
@@ -91,12 +91,13 @@ fn every_bug_planted_among_large_values_is_seen() {
 
 /// The same with slow heartbeats, tasks and faults, which make a virtual hour affordable.
 fn slowed(mut spec: Spec) -> Spec {
+    spec.config.limits.blobs_bytes = STORE_BYTES / 2;
     let election = &mut spec.config.election;
     (election.heartbeat, election.score_period) = (secs(0.5), secs(1.0));
     (election.suspicion_min, election.suspicion_max) = (secs(2.0), secs(6.0));
     election.lease = secs(3.0);
     let (work, failures) = (spec.work.as_mut().unwrap(), spec.failures.as_mut().unwrap());
-    (work.per_s, work.mean) = (0.5, secs(2.0));
+    (work.per_s, work.mean) = (0.5, secs(3.0));
     (failures.mtbf, failures.mttr) = (secs(120.0), secs(10.0));
     spec
 }

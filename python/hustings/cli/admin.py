@@ -407,8 +407,9 @@ def _runs(schedules: list[Schedule]) -> str:
 
 def _values(store: Mapping[str, int], now: Snapshot) -> str:
     """How full the store of large values is, and which copies are missing."""
-    sizes = f"{store['bytes'] / 2**20:,.1f} of {store['limit'] / 2**20:,.1f} MiB"
-    words = [f"{store['values']} stored", sizes]
+    # Below feature level 3 the log has no limit.
+    limit = f" of {store['limit'] / 2**20:,.1f}" if store["limit"] else ""
+    words = [f"{store['values']} stored", f"{store['bytes'] / 2**20:,.1f}{limit} MiB"]
     words += [f"{m.missing_copies} missing on {m.name}" for m in now.members if m.missing_copies]
     if store["lost"]:
         words.append(f"{store['lost']} lost")

@@ -203,8 +203,9 @@ impl Leader {
         }
         let (own, limit) = (distinct_bytes(live.blobs()), self.limits.blobs_bytes);
         let reason = format!(
-            "the store of large values is full: tasks that wait for each other's results hold {bytes} bytes, this one \
-             {own} of them, and the limit is {limit} (limits.blobs_bytes); raise it, or keep fewer results waiting"
+            "the store of large values is full: tasks that wait for each other's results hold \
+             {bytes} bytes, this one {own} of them, and the limit is {limit} \
+             (limits.blobs_bytes); raise it, or keep fewer results waiting"
         );
         Some(ValueCommand::Abandon { task, reason })
     }

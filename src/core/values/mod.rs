@@ -37,15 +37,18 @@ pub struct Stamp {
 /// How long an uploaded value stays listed while nothing refers to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// A command that refers to the value is about to follow. Until then the value is not evicted.
-    pub claim: bool,
+    /// A command that refers to the value is about to follow. Until then, but for this long at most, the value is not
+    /// evicted. 0: none follows.
+    pub claim_ms: u64,
     /// Cache the value for this long after its last use, if there is room.
     pub cache_ms: u64,
 }
 
 impl Lease {
-    /// For a value that one command refers to.
-    pub const ONCE: Lease = Lease { claim: true, cache_ms: 0 };
+    /// For the arguments of one task. The time is short, because the task may be cancelled before it is sent.
+    pub const ONCE: Lease = Lease { claim_ms: 2_000, cache_ms: 0 };
+    /// For a value whose command should find it even after an election: a result, or a second upload.
+    pub const PATIENT: Lease = Lease { claim_ms: 30_000, cache_ms: 0 };
 }
 
 /// The commands of the log about values. A failed proposal of one is not repeated.
@@ -116,7 +119,7 @@ impl ValueCommand {
             ValueCommand::Store { blob, stamp, lease } => C::Store(pb::StoreValue {
                 blob: Some(blob.to_proto()),
                 stamp: Some(stamp.to_proto()),
-                claim: lease.claim,
+                claim_ms: lease.claim_ms,
                 cache_ms: lease.cache_ms,
             }),
             ValueCommand::Uncache(blobs) => {
@@ -144,7 +147,7 @@ impl ValueCommand {
             C::Store(store) => ValueCommand::Store {
                 blob: blob(store.blob)?,
                 stamp: Stamp::from_proto(store.stamp),
-                lease: Lease { claim: store.claim, cache_ms: store.cache_ms },
+                lease: Lease { claim_ms: store.claim_ms, cache_ms: store.cache_ms },
             },
             C::Uncache(uncache) => {
                 let blobs = uncache.blobs.iter().map(BlobRef::from_proto);

@@ -6,9 +6,6 @@ use crate::core::shared_map::SharedMap;
 use crate::proto as pb;
 use std::collections::BTreeSet;
 
-/// How long an upload is protected from eviction while the command that refers to it is on its way.
-const CLAIM_MS: u64 = 30_000;
-
 /// What refers to a value. Its bytes count for the first kind that does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
@@ -177,9 +174,10 @@ impl ValueTable {
                 }
                 (value.size, value.stamp, value.idle_until_ms) = (blob.size, stamp, 0);
                 value.cache_ms = value.cache_ms.max(lease.cache_ms);
-                if lease.claim {
+                if lease.claim_ms > 0 {
                     value.claims = value.claims.saturating_add(1);
-                    value.claimed_until_ms = now_ms.saturating_add(CLAIM_MS);
+                    let until_ms = now_ms.saturating_add(lease.claim_ms);
+                    value.claimed_until_ms = value.claimed_until_ms.max(until_ms);
                 }
             });
         }

@@ -110,7 +110,8 @@ fn totals_and_copies_follow_any_sequence_of_changes() {
         for _ in 0..300 {
             let number = chance.below(6) as u8;
             let (one, kind) = (blob(number, 1 << number), kinds[chance.below(4)]);
-            let lease = Lease { claim: chance.below(2) == 0, cache_ms: chance.below(2) as u64 };
+            let lease =
+                Lease { claim_ms: chance.below(2) as u64, cache_ms: chance.below(2) as u64 };
             match chance.below(8) {
                 0 => voter.apply(|table| table.store(one, stamp(0), lease)),
                 1 => voter.apply(|table| table.end_claim(one)),

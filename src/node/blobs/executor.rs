@@ -156,7 +156,7 @@ impl BlobExecutor {
             Some(blob) => blob,
             None => name_in_steps(&body).await,
         };
-        let put = (Put::Upload(Purpose::Result(Some(task)), Lease::ONCE), true);
+        let put = (Put::Upload(Purpose::Result(Some(task)), Lease::PATIENT), true);
         while !values.is_stopped() {
             match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
                 Ok(_) => {

@@ -167,7 +167,7 @@ impl LocalCopies {
             BlobRead::Intact(content) => Ok(Some(content)),
             BlobRead::Damaged { path, problem } => {
                 let node = &self.node;
-                tracing::warn!(%node, "{path} is damaged: {problem}; it is fetched from another voter");
+                tracing::warn!(%node, "{path} is damaged: {problem}; it is fetched again");
                 storage.remove_blobs(vec![blob.id]).await;
                 let now = self.clock.now();
                 self.with(|copies, state| copies.on_damaged(now, state.blobs(), blob.id));

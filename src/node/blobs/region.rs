@@ -83,7 +83,7 @@ impl Mapping {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         let protection = libc::PROT_READ | if is_writable { libc::PROT_WRITE } else { 0 };
-        // Private, because Linux before 6.7 refuses a shared mapping of a sealed file. The pages are shared all the same.
+        // Private, because Linux before 6.7 refuses a shared mapping of a sealed file. Its pages are still shared.
         let (null, kind) = (std::ptr::null_mut(), libc::MAP_PRIVATE);
         // SAFETY: a new mapping of a file that cannot shrink.
         let start = unsafe { libc::mmap(null, size, protection, kind, file.as_raw_fd(), 0) };

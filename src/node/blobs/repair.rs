@@ -1,4 +1,4 @@
-//! Keeps the copies of a voter consistent with the log: fetches missing ones, drops unused ones, and finds damaged ones.
+//! Keeps the copies of a voter consistent with the log: fetches missing ones, drops unused ones, finds damaged ones.
 
 use super::Values;
 use super::transport::TransferError;

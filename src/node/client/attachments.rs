@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Bytes of the values of inputs that a task may carry itself. Further ones are uploaded.
 const CARRIED_BYTES: usize = 256 << 10;
 /// Values that are uploaded again stay cached, since the uploads for one task may take longer than a claim lasts.
-const AGAIN: Lease = Lease { claim: true, cache_ms: 60_000 };
+const AGAIN: Lease = Lease { cache_ms: 60_000, ..Lease::PATIENT };
 /// Pause before an upload is tried again.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -99,9 +99,7 @@ impl Client {
     /// Uploads all values of a task and its function, even those that were uploaded before.
     pub async fn upload_all(&self, task: &TaskSpec, attachments: &Attachments) -> Result<()> {
         for (upload, lease) in self.shared.uploads_of(task, attachments) {
-            self.shared
-                .upload(&upload, (Purpose::Argument, Lease { claim: true, ..lease }), PATIENCE)
-                .await?;
+            self.shared.upload(&upload, (Purpose::Argument, lease), PATIENCE).await?;
         }
         Ok(())
     }
@@ -114,7 +112,7 @@ impl Shared {
         let parts = attachments
             .parts
             .iter()
-            .map(|part| (part.upload.clone(), Lease { claim: true, ..CACHED }));
+            .map(|part| (part.upload.clone(), Lease { cache_ms: CACHED.cache_ms, ..AGAIN }));
         values.map(|value| (value, AGAIN)).chain(parts).collect()
     }
 

@@ -25,6 +25,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 const ROUND: Duration = Duration::from_millis(100);
 /// The same if the upload can be left for later.
 const SHORT_PATIENCE: Duration = Duration::from_secs(1);
+/// How long an upload waits for the room that other transfers take.
+const BUSY_PATIENCE: Duration = Duration::from_secs(10);
 /// When a client may try again if the store is full.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 static NO_CLUSTER: Bytes = Bytes::new();
@@ -100,7 +102,8 @@ impl Shared {
     ) -> Result<()> {
         let (Upload { blob, content }, put) = (upload, Put::Upload(purpose, lease));
         let (clock, mut problem) = (Clock::start(), String::new());
-        let mut answered = clock.now();
+        let began = clock.now();
+        let mut answered = began;
         while !self.closing.is_closed() {
             for address in self.peers.candidates() {
                 match self.blob_peer(&address).put(*blob, Some(content.clone()), put).await {
@@ -118,6 +121,16 @@ impl Shared {
                         });
                     }
                     Err(TransferError::Denied(Denial::Full(detail))) => {
+                        return Err(Error::QueueFull { detail, retry_after: RETRY_AFTER });
+                    }
+                    Err(TransferError::Denied(Denial::Busy))
+                        if clock.now().since(began) > BUSY_PATIENCE =>
+                    {
+                        let detail = format!(
+                            "no room for {} bytes: results that are being downloaded and other uploads \
+                             fill the store (limits.blobs_bytes)",
+                            blob.size
+                        );
                         return Err(Error::QueueFull { detail, retry_after: RETRY_AFTER });
                     }
                     Err(TransferError::Denied(Denial::Busy)) => {

@@ -58,7 +58,8 @@ pub(super) fn leader_in(answer: &Respondent, after: Option<u64>) -> Option<Found
     let elsewhere = !leader_address.is_empty() && NodeId(*leader_node) != own_id(&answer.status);
     (news && elsewhere).then(|| {
         let (term, node, address) = (*term, NodeId(*leader_node), leader_address.clone());
-        Whereabouts { term, node, address }.into()
+        let payload_bytes = Some(answer.status.payload_bytes);
+        Found { payload_bytes, ..Whereabouts { term, node, address }.into() }
     })
 }
 

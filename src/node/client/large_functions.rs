@@ -1,4 +1,4 @@
-//! Uploads functions that are too large for the log to the voters, and keeps them for when the cluster has dropped them.
+//! Uploads functions that are too large for the log to the voters, and keeps them for a second upload.
 
 use super::blobs::Upload;
 use super::{Client, lock};

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 /// The feature level that introduced shared parts.
 const LEVEL: u32 = 2;
 /// The cluster caches a part for 15 minutes after its last use, which matters if the script is killed.
-pub(super) const CACHED: Lease = Lease { claim: false, cache_ms: 900_000 };
+pub(super) const CACHED: Lease = Lease { claim_ms: 0, cache_ms: 900_000 };
 /// Parts that are dropped within this time share a message.
 const GATHER: Duration = Duration::from_millis(100);
 /// Parts in one message.
@@ -99,7 +99,11 @@ pub(super) async fn uncache_dropped(shared: Arc<Shared>) {
         };
         let unused: Vec<BlobRef> = {
             let mut uses = lock(&shared.parts.uses);
-            uses.extract_if(.., |_, count| is_closed || *count == 0).map(|(blob, _)| blob).collect()
+            let (unused, used): (BTreeMap<_, _>, _) = std::mem::take(&mut *uses)
+                .into_iter()
+                .partition(|(_, count)| is_closed || *count == 0);
+            *uses = used;
+            unused.into_keys().collect()
         };
         if let Some(address) = shared.peers.candidates().first() {
             for some in unused.chunks(PER_MESSAGE) {

@@ -169,7 +169,9 @@ impl BlobPeer<'_> {
         let answer = tokio::select! {
             biased;
             answer = call(&mut connection) => answer.map_err(|status| error_in(address, &status)),
-            () = stalled => Err(TransferError::Unavailable(format!("{address}: silent for {patience:?}"))),
+            () = stalled => {
+                Err(TransferError::Unavailable(format!("{address}: silent for {patience:?}")))
+            }
         };
         if !matches!(answer, Err(TransferError::Unavailable(_))) {
             dialler.spare.keep(address, connection);

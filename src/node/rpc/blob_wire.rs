@@ -30,13 +30,13 @@ pub fn head_out(cluster_id: Bytes, blob: BlobRef, put: Put) -> pb::PutHead {
     let head = pb::PutHead { cluster_id, blob: Some(blob.to_proto()), ..Default::default() };
     match put {
         Put::Copy(stamp) => pb::PutHead { stamp: Some(stamp.to_proto()), ..head },
-        Put::Upload(purpose, Lease { claim, cache_ms }) => {
+        Put::Upload(purpose, Lease { claim_ms, cache_ms }) => {
             let (hold_s, is_argument) = ((cache_ms / 1_000) as u32, purpose == Purpose::Argument);
             let task_id = match purpose {
                 Purpose::Result(Some(task)) => id_bytes(task.to_bytes()),
                 Purpose::Result(None) | Purpose::Argument => Bytes::new(),
             };
-            let is_result = !is_argument;
+            let (is_result, claim) = (!is_argument, claim_ms > 0);
             pb::PutHead { spread: true, hold_s, claim, is_argument, is_result, task_id, ..head }
         }
     }
@@ -52,7 +52,12 @@ pub fn put_in(head: &pb::PutHead) -> Put {
         false => Purpose::Result(TaskId::from_bytes(&head.task_id)),
     };
     let cache_ms = u64::from(head.hold_s.min(MAX_HOLD_S)) * 1_000;
-    Put::Upload(purpose, Lease { claim: head.claim || cache_ms == 0, cache_ms })
+    let lease = match purpose {
+        Purpose::Argument if cache_ms == 0 => Lease::ONCE,
+        Purpose::Argument if !head.claim => Lease { claim_ms: 0, cache_ms },
+        _ => Lease { cache_ms, ..Lease::PATIENT },
+    };
+    Put::Upload(purpose, lease)
 }
 
 pub fn error_out(blob: BlobRef, error: TransferError) -> Status {

@@ -98,9 +98,9 @@ impl Sessions {
         session.awaited = false;
     }
 
-    /// Closes a stream. Returns true if it was the client's last.
+    /// Closes a stream. Returns true if the client has none left.
     pub fn close(&mut self, id: SessionId, stream: u64) -> bool {
-        let Some(session) = self.open.get_mut(&id) else { return false };
+        let Some(session) = self.open.get_mut(&id) else { return true };
         if session.submit.as_ref().is_some_and(|(s, _)| *s == stream) {
             session.submit = None;
         }
@@ -189,7 +189,12 @@ impl Sessions {
             session.flush_submit();
             session.flush_outcomes();
             session.await_room(*id, inputs);
-            session.submit.is_some() || session.outcomes.is_some()
+            let is_open = session.submit.is_some() || session.outcomes.is_some();
+            if !is_open {
+                // The leader would protect the large results of this client for ever. No stream has this number.
+                let _ = inputs.send(Input::StreamClosed(*id, u64::MAX));
+            }
+            is_open
         });
     }
 }

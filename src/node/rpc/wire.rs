@@ -107,7 +107,7 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             (pb::Refusal::Invalid, text)
         }
         Refusal::MissingValue => {
-            let text = "a large value of the task is not stored any more; upload it and submit the task again";
+            let text = "a large value of the task is not stored; upload it and submit again";
             (pb::Refusal::MissingBlob, text.to_owned())
         }
         Refusal::ValuesTooLarge { bytes, limit } => {

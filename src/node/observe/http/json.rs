@@ -8,7 +8,7 @@ use crate::node::client::messages::{
     Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
 };
 use crate::node::client::words::{node_text, number, role_text, state_text, task_text};
-use crate::node::proto::StoreStatus;
+use crate::proto::StoreStatus;
 use serde_json::{Map, Value, json};
 
 fn text(value: &str) -> Option<&str> {

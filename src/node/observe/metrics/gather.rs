@@ -8,10 +8,10 @@ use crate::core::scheduling::schedules::ScheduleRow;
 use crate::error::Result;
 use crate::node::observe::log_lines::LOGBOOK;
 use crate::node::observe::spans::SpanCounts;
-use crate::node::proto::StoreStatus;
 use crate::node::rpc::status::store_status;
 use crate::node::shared::Shared;
 use crate::node::task_loop::TaskLoop;
+use crate::proto::StoreStatus;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
