@@ -545,6 +545,8 @@ class Client:
         """Failed tasks, the latest first, and how many fit the filter: ``{task_ids, name, key,
         node, since_ms, until_ms}``, all of them optional.
         """
+    def download(self, task_id: bytes, id: bytes, size: int) -> Any:
+        """Downloads a large value of a task, as a writable buffer."""
     def answer_view(self, what: str, parameters: dict[str, str], timeout: float = 5.0) -> str:
         """What a node's page answers to its view, as JSON: ``what`` is ``"trouble"`` (parameters
         ``search``, ``name``, ``node``, ``since_ms``, ``until_ms``) or ``"task"`` (``task``)."""

@@ -834,7 +834,7 @@ class Cluster(BaseCluster):
         ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
         asked = build_filter(tasks, name, key, node, since, until)
         rows, total = self._client.failed(asked, limit, True, timeout)
-        found = FailedTasks("failed tasks", map(build_failed, rows))
+        found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
         found.total = total
         return found
 

@@ -26,8 +26,10 @@ T = TypeVar("T")
 
 LEAST_BYTES = 1 << 20
 """Smaller buffers travel with the arguments."""
-MAX_PARTS = 256
+MAX_PARTS = 16_384
 """Buffers of one call that travel apart; further ones go with the arguments."""
+FEW_PARTS = 256
+"""The most that a cluster below feature level 3 takes."""
 
 
 MAX_REMEMBERED_BYTES = 1 << 30
@@ -81,7 +83,8 @@ def bring(client: _core.Client, body: bytes) -> bytes:
     if not here.buffers:
         return body
     buffers = _take()
-    parts = _share_all(client, buffers)
+    is_taken = len(buffers) <= FEW_PARTS or client.status()["feature_level"] >= 3
+    parts = _share_all(client, buffers) if is_taken else None
     if parts is None:
         return pickle.dumps(_Whole(body, buffers), 5)
     payload = Payload(body)

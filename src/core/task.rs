@@ -48,7 +48,9 @@ const MAX_TIME_MS: u64 = 30 * 24 * 3600 * 1000;
 /// Deepest nesting of tasks that submit tasks.
 const MAX_DEPTH: u32 = 100_000;
 /// Shared buffers of one task.
-const MAX_PARTS: usize = 256;
+const MAX_PARTS: usize = 16_384;
+/// The same below feature level 3.
+const FEW_PARTS: usize = 256;
 /// How far in the future the time in a task id may be: one day.
 const MAX_AHEAD_MS: u64 = 24 * 3600 * 1000;
 /// Bounds of a [`Limit`]. Rates are counted in thousandths.
@@ -208,7 +210,11 @@ impl TaskSpec {
 
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
-        if self.newest_option().is_some() { 2 } else { 1 }
+        match self.newest_option() {
+            Some(_) if self.shared.len() > FEW_PARTS => 3,
+            Some(_) => 2,
+            None => 1,
+        }
     }
 
     /// What older releases do not know of this task, for people.

@@ -3,6 +3,7 @@
 use super::arguments::{
     function_source, parse_codec, parse_hash, parse_id, parse_node, parse_schedule,
 };
+use super::buffers::Buffer;
 use super::errors;
 use super::faults::{self, Link};
 use super::future::Future;
@@ -13,19 +14,19 @@ use super::records::{
 };
 use super::runtime::{self, Live, Resident, parse_seconds, process};
 use super::steps::{self, Finished, StepResult};
-use crate::core::ids::{FunctionHash, TaskId};
+use crate::core::ids::{BlobRef, FunctionHash, TaskId};
 use crate::core::load::Position;
 use crate::core::task::{Codec, id_bytes};
 use crate::core::values::Lease;
 use crate::core::values::uploads::Purpose;
 use crate::error::Error;
-use crate::node::client::messages::{FailedFilter, Retried};
+use crate::node::client::messages::{FailedFilter, FailedTask, Retried};
 use crate::node::client::words;
 use crate::node::client::{
     self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
 };
 use crate::node::observe::http::{Texts, answer_page};
-use crate::proto::{Input, RunSchedule};
+use crate::proto::{Blob, Input, RunSchedule};
 use bytes::Bytes;
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -378,8 +379,30 @@ impl Client {
             home.client.failed(filter, (limit, whole), timeout).await
         };
         let (tasks, total) = self.ask(py, ask)?;
-        let tasks = tasks.iter().map(|task| failed_dict(py, task)).collect::<PyResult<_>>()?;
-        Ok((tasks, total))
+        let row = |failed: &FailedTask| {
+            let row = failed_dict(py, failed)?;
+            let task = failed.task.clone().unwrap_or_default();
+            let parts = task.shared.iter().filter_map(|part| part.blob.as_ref());
+            let blobs = task.blob.as_deref().into_iter().chain(parts);
+            let blobs: Vec<_> = blobs.map(|blob| (PyBytes::new(py, &blob.id), blob.size)).collect();
+            row.set_item("blobs", blobs)?;
+            Ok(row)
+        };
+        Ok((tasks.iter().map(row).collect::<PyResult<_>>()?, total))
+    }
+
+    /// Downloads a large value of a task, as a writable buffer.
+    fn download<'py>(
+        &self,
+        py: Python<'py>,
+        task_id: &[u8],
+        id: Bytes,
+        size: u64,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let (task, blob) = (parse_id(py, task_id)?, BlobRef::from_proto(&Blob { id, size }));
+        let blob = blob.map_err(|text| errors::raise(py, Error::config("id", text)))?;
+        let content = self.ask(py, |home| async move { home.client.get_blob(blob, task).await })?;
+        Buffer::writable(py, Some(blob), &content)
     }
 
     /// Answers a question of the live view as its page does: `what` is `trouble` or `task`. Returns JSON.

@@ -143,7 +143,8 @@ import numpy as np
 import hustings as hs
 
 count = int(sys.argv[1])
-with hs.Cluster.local(1, isolated=True, slots=1) as cluster:
+config = hs.Config(limits=hs.Limits(blob_bytes=2 << 20))
+with hs.Cluster.local(1, isolated=True, slots=1, config=config) as cluster:
     refs = [cluster.put(np.full(1 << 17, float(i))) for i in range(count)]
     total = cluster.submit(lambda *all: sum(a[-1] for a in all), *refs).result(100)
     assert total == sum(range(count)), total
@@ -240,3 +241,16 @@ def test_results_of_scripts_that_have_left_expire():
                 script.options(delay=0.1).submit(os.urandom, 100_000)
         assert eventually(lambda: cluster.metrics()["succeeded"] == 12)
         assert eventually(lambda: store(cluster)["values"] == 0)
+
+
+@pytest.mark.parametrize("codec", ["pickle", "safe"])
+def test_large_arguments_of_a_failed_task_can_be_read(codec):
+    with small_store() as cluster:
+        data, array = os.urandom(100_000), np.arange(200_000.0)
+        assert isinstance(
+            cluster.options(codec=codec).submit(abs, data, array).exception(60), TypeError
+        )
+        (failed,) = cluster.failed()
+        (got, got_array), _ = failed.arguments(allow_pickle=True)
+        assert got == data
+        assert np.array_equal(got_array, array)

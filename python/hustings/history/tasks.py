@@ -8,9 +8,11 @@ import pickle
 import re
 import time
 import uuid
-from collections.abc import Iterable, Mapping
+import weakref
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
@@ -125,25 +127,30 @@ class FailedTask:
 
     def arguments(self, allow_pickle: bool = False) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """The arguments of the call. Pickled arguments are code: they are only decoded with
-        ``allow_pickle``. Raises ``CodecRefusedError``, and ``HustingsError`` where there are none.
+        ``allow_pickle``. Large ones are downloaded, so the cluster must still be open. Raises
+        ``CodecRefusedError``, and ``HustingsError`` where there are none.
         """
         if not self.has_arguments:
             raise HustingsError(f"the arguments of task {self.task_id} are not kept")
-        if self.blob_bytes:
-            raise HustingsError(
-                f"the arguments of task {self.task_id}, {self.blob_bytes} bytes, lie beside the "
-                "log; retry runs it with them"
-            )
         if self.codec == "pickle" and not allow_pickle:
             raise CodecRefusedError("the arguments are pickled, which is code; give allow_pickle")
+        buffers = [download() for download in _downloads.get(id(self), ())]
+        if self.blob_bytes and not buffers:
+            raise HustingsError(f"the arguments of task {self.task_id} are large: list it again")
+        payload = buffers.pop(0) if self.blob_bytes else self.payload
         if self.codec == "pickle":
-            args, kwargs = pickle.loads(self.payload)
+            args, kwargs = pickle.loads(payload, buffers=buffers)
         elif self.codec == "safe":
-            args, kwargs = _core.safe_loads(self.payload)
+            args, kwargs = _core.safe_loads(payload)
         else:
-            call = json.loads(self.payload)
+            call = json.loads(bytes(payload))
             args, kwargs = call.get("args", []), call.get("kwargs", {})
         return tuple(args), dict(kwargs)
+
+
+_downloads: dict[int, list[Callable[[], Any]]] = {}
+"""How to get the large values of a ``FailedTask``, by its ``id()``. Not a field, as the fields are
+plain data for tables."""
 
 
 @dataclass(frozen=True)
@@ -177,9 +184,14 @@ def _alike(error: str) -> str:
     return re.sub(r"\b[0-9a-fA-F]{8,}\b|\d+", "0", error)
 
 
-def build_failed(row: Mapping[str, Any]) -> FailedTask:
+def build_failed(client: _core.Client, row: Mapping[str, Any]) -> FailedTask:
     """The task in what the native client was told."""
-    return FailedTask(**{name: value for name, value in row.items() if name != "type"})
+    task = FailedTask(**{name: row[name] for name in row if name not in ("type", "blobs")})
+    if row["blobs"]:
+        identity = task_id_bytes(task.task_id)
+        _downloads[id(task)] = [partial(client.download, identity, *blob) for blob in row["blobs"]]
+        weakref.finalize(task, _downloads.pop, id(task))
+    return task
 
 
 def build_filter(

@@ -49,7 +49,7 @@ impl Upload {
 }
 
 impl Client {
-    /// Downloads the large result of a step of `task`. Waits as long as there is no quorum.
+    /// Downloads a large value of `task`. Waits as long as there is no quorum.
     pub async fn get_blob(&self, blob: BlobRef, task: TaskId) -> Result<Bytes> {
         fetch(&self.shared, blob, &task.to_string()).await
     }
