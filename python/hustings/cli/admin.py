@@ -38,6 +38,8 @@ QUIET_S = 0.3
 LOOK_S = 0.1
 MAX_LISTED = 100_000
 """Tasks a cluster lists at most."""
+MAX_DOWNLOADED_BYTES = 64 << 10
+"""Of larger arguments of a failed task only the size is shown."""
 NAME_COLUMNS = 12
 STEADY = ("scored", "score_corrected", "loaded")
 """What is written several times a second; shown where it is asked for."""
@@ -256,14 +258,15 @@ def _all_about(task: FailedTask, allow_pickle: bool) -> str:
 def _arguments(task: FailedTask, allow_pickle: bool) -> str:
     if not task.has_arguments:
         return "not kept"
-    if task.blob_bytes:
-        return f"{task.blob_bytes} bytes"
+    size = task.blob_bytes or len(task.payload)
+    if task.blob_bytes > MAX_DOWNLOADED_BYTES:
+        return f"{size} bytes"
     if task.codec == "pickle" and not allow_pickle:
-        return f"{len(task.payload)} bytes, pickled; --allow-pickle shows them"
+        return f"{size} bytes, pickled; --allow-pickle shows them"
     try:
         args, kwargs = task.arguments(allow_pickle)
     except Exception as error:  # of another version, or of modules that are not here
-        return f"{len(task.payload)} bytes, which cannot be read here: {error}"
+        return f"{size} bytes, which cannot be read here: {error}"
     told = [*map(reprlib.repr, args), *(f"{k}={reprlib.repr(v)}" for k, v in kwargs.items())]
     return f"({', '.join(told)})"
 
