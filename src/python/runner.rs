@@ -177,7 +177,7 @@ impl<'py> Received<'py> {
     }
 }
 
-/// What a large value is for its task.
+/// The role of a large value in its task.
 #[derive(Clone, Copy)]
 enum Role {
     Arguments,

@@ -15,7 +15,7 @@ const CATCHING_UP: Duration = Duration::from_secs(20);
 const SETTLING: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What happened to large values in a run.
+/// Counts of the transfers of large values in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ValueFigures {
     /// Uploads that the log listed.

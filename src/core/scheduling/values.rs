@@ -24,7 +24,7 @@ const UNCONFIRMED: Duration = Duration::from_secs(5);
 /// Tasks in one command.
 const DELIVERED_PER_COMMAND: usize = 4_096;
 
-/// What the leader knows about values besides the log.
+/// The leader's state about values that is not in the log.
 #[derive(Debug, Default)]
 pub(super) struct ValueTracker {
     pub(super) uploads: Uploads,

@@ -48,7 +48,7 @@ pub struct Failures {
     /// Tasks with their arguments, by age.
     complete: BTreeSet<(u64, TaskId)>,
     argument_bytes: u64,
-    /// Those of them with large arguments.
+    /// The tasks in `complete` whose arguments are large values.
     large: BTreeSet<(u64, TaskId)>,
     functions: BTreeMap<FunctionHash, Use>,
 }

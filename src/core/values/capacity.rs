@@ -11,7 +11,7 @@ const TASK_BYTES: u64 = 1_500;
 const OUTCOME_BYTES: u64 = 700;
 const ID_BYTES: u64 = 50;
 
-/// What a voter has, in bytes; 0: unknown.
+/// The memory and storage of a voter, in bytes; 0: unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
     pub memory: u64,

@@ -9,7 +9,9 @@
 //!    that it keeps the copy while the value is listed.
 //! 3. A command that refers to a value that is not listed is refused, and its sender uploads the value again.
 //!
-//! Timers only decide how long an unused value stays listed, which affects cost and nothing else.
+//! No timer drops a value that an accepted task refers to. If a claim ends before its command comes, an argument is
+//! uploaded again, and the task of a result runs again. Timers also decide when a result may be evicted whose download
+//! no client confirms.
 
 pub mod capacity;
 pub mod copies;

@@ -6,7 +6,7 @@ use crate::core::shared_map::SharedMap;
 use crate::proto as pb;
 use std::collections::BTreeSet;
 
-/// What refers to a value. Its bytes count for the first kind that does.
+/// The kind of a reference. A value's bytes count for the first kind that refers to the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
     /// An unfinished task, a schedule or a function.

@@ -13,7 +13,7 @@ pub struct Peer {
     pub address: String,
 }
 
-/// What the receiver of a value does with it.
+/// The kind of a transfer: an upload to the leader, or a copy for a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Put {
     /// The leader stores it on a majority and lists it.

@@ -33,7 +33,7 @@ pub struct Attachments {
     pub inputs: Vec<Arc<Handle>>,
 }
 
-/// What a client can do about an input that the cluster does not know.
+/// Whether a client can supply an input that the cluster does not know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Supply {
     /// The task carries the values of its inputs now.
