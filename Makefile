@@ -87,11 +87,9 @@ test-exits: $(VENV)/.installed  ## 200 scripts that end in every state: no abort
 	$(IN_VENV) EXIT_ROUNDS=8 $(BIN)/python -m pytest tests/python/test_exits.py
 
 test-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes at its minimum: nearly all values are large
-	@# Left out: tests that send gRPC messages by hand or count the files of values, and one that fails because a
-	@# client's first large argument is not queued while there is no quorum.
+	@# Left out: tests that write gRPC messages by hand, with arguments of more than 16 bytes in them.
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile --no-loadscope-reorder \
-	$(patsubst %,--ignore tests/python/test_%.py,bad_tasks grpc value_copies value_store) \
-	--deselect tests/python/test_cluster.py::test_without_a_quorum_nothing_is_accepted
+	$(patsubst %,--ignore tests/python/test_%.py,bad_tasks grpc)
 
 test-otel:  ## spans of real nodes reach a collector: the build with the cargo feature otel
 	$(CARGO) test --locked --features otel --lib spans

@@ -13,10 +13,12 @@ import hustings as hs
 from conftest import eventually, whole
 
 OPTIONS = ("--allow-pickle", "--metrics", "127.0.0.1:0")
+INLINE = {"HUSTINGS_LIMITS__PAYLOAD_BYTES": "65536"}
+"""The tests count files, so small values must stay in the log, also in ``make test-values``."""
 
 
 def group_in(folder, **spec):
-    return Group(Spec(folder, profile="ci", slots=1, options=OPTIONS, **spec))
+    return Group(Spec(folder, profile="ci", slots=1, options=OPTIONS, environment=INLINE, **spec))
 
 
 def connect(group):

@@ -67,7 +67,7 @@ def test_inputs_that_can_never_fit_fail_their_task_and_name_the_setting():
 
 
 def test_a_full_store_holds_no_slot_and_why_names_it():
-    with small_store(slots=1) as cluster:
+    with small_store(slots=1, limits={"payload_bytes": 65_536}) as cluster:
         gate = cluster.options(delay=1).submit(int, 3 * MIB)
         pieces = [cluster.submit(os.urandom, gate) for _ in range(8)]
         holders = [cluster.options(delay=3600).submit(len, piece) for piece in pieces]
@@ -170,7 +170,9 @@ def test_a_closed_cluster_frees_its_values():
 
 
 def test_a_voter_with_little_memory_refuses_a_backlog_that_does_not_fit(tmp_path):
-    group = Group(Spec(tmp_path, voters=1, disk=False, options=["--allow-pickle"]))
+    inline = {"HUSTINGS_LIMITS__PAYLOAD_BYTES": "65536"}
+    spec = Spec(tmp_path, voters=1, disk=False, options=["--allow-pickle"], environment=inline)
+    group = Group(spec)
     node = group["n1"]
     node.command[:0] = ["sh", "-c", 'ulimit -d 524288 && exec "$@"', "sh"]
     with group, hs.Cluster.connect(node.place, allow_pickle=True, timeout=60) as cluster:
