@@ -99,7 +99,7 @@ impl Client {
     /// Uploads all values of a task and its function, even those that were uploaded before.
     pub async fn upload_all(&self, task: &TaskSpec, attachments: &Attachments) -> Result<()> {
         for (upload, lease) in self.shared.uploads_of(task, attachments) {
-            self.shared.upload(&upload, (Purpose::Argument, lease), PATIENCE).await?;
+            self.shared.upload(&upload, (Purpose::Argument, lease), || PATIENCE).await?;
         }
         Ok(())
     }
@@ -135,7 +135,8 @@ pub(super) async fn upload_again(shared: Arc<Shared>, id: TaskId) {
         let Some(uploads) = shared.awaited_uploads(id) else { return };
         let mut error = None;
         for (upload, lease) in &uploads[done.min(uploads.len())..] {
-            error = shared.upload(upload, (Purpose::Argument, *lease), Duration::ZERO).await.err();
+            error =
+                shared.upload(upload, (Purpose::Argument, *lease), || Duration::ZERO).await.err();
             if error.is_some() {
                 break;
             }

@@ -64,14 +64,13 @@ impl Client {
     /// cluster will ask for the value, so that a large task is queued like a small one.
     pub async fn put_blob(&self, upload: &Upload, purpose: Purpose, lease: Lease) -> Result<()> {
         self.check_open()?;
-        let can_wait = self.lists_uploads();
-        let patience = match can_wait {
-            true if self.connected_to().is_none() || self.leaderless().is_some() => Duration::ZERO,
-            true => SHORT_PATIENCE,
-            false => PATIENCE,
-        };
+        if self.lists_uploads() && (self.connected_to().is_none() || self.leaderless().is_some()) {
+            return Ok(());
+        }
+        // A client that connected while the cluster was founded may learn this only during the upload.
+        let patience = || if self.lists_uploads() { SHORT_PATIENCE } else { PATIENCE };
         match self.shared.upload(upload, (purpose, lease), patience).await {
-            Err(Error::NoQuorum { .. }) if can_wait => Ok(()),
+            Err(Error::NoQuorum { .. }) if self.lists_uploads() => Ok(()),
             uploaded => uploaded,
         }
     }
@@ -98,7 +97,7 @@ impl Shared {
         &self,
         upload: &Upload,
         (purpose, lease): (Purpose, Lease),
-        patience: Duration,
+        patience: impl Fn() -> Duration,
     ) -> Result<()> {
         let (Upload { blob, content }, put) = (upload, Put::Upload(purpose, lease));
         let (clock, mut problem) = (Clock::start(), String::new());
@@ -141,7 +140,7 @@ impl Shared {
                     Err(_) => problem = format!("{address} did not take it"),
                 }
             }
-            if clock.now() >= answered.after(patience) {
+            if clock.now() >= answered.after(patience()) {
                 return Err(Error::NoQuorum {
                     detail: format!("waited for the arguments; {problem}"),
                 });

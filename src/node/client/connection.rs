@@ -52,7 +52,7 @@ pub(super) async fn run(shared: Arc<Shared>, first: Found) {
     let mut target = first;
     let mut backoff = Backoff::new();
     loop {
-        shared.heed_limit(target.payload_bytes);
+        shared.heed_rules(target.rules);
         lock(&shared.table).restart();
         let heard = shared.heard.load(Ordering::Relaxed);
         let end = serve(&shared, &target).await;

@@ -398,9 +398,14 @@ impl Client {
         let mut grpc = self.shared.peers.grpc(&address)?;
         let call = async {
             match grpc.inject_faults(request.clone()).await {
-                // The channel may report a failed connection attempt from before the node was started, so try once
-                // more.
-                Err(status) if status.code() == tonic::Code::Unavailable => {
+                // The channel may report a connection that failed before the node was started or resumed, so try
+                // once more.
+                Err(status)
+                    if matches!(
+                        status.code(),
+                        tonic::Code::Unavailable | tonic::Code::Cancelled
+                    ) =>
+                {
                     tokio::time::sleep(PAUSE).await;
                     grpc.inject_faults(request).await
                 }

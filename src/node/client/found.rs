@@ -18,8 +18,24 @@ pub(super) struct Found {
     pub term: u64,
     /// Other nodes say that it leads this term. It may not have won the election or may not be ready yet.
     pub expected: bool,
-    /// Maximum size of arguments in bytes, if the node reported it.
-    pub payload_bytes: Option<u64>,
+    /// `None` if no node reported them.
+    pub rules: Option<ValueRules>,
+}
+
+/// How the cluster takes arguments.
+#[derive(Clone, Copy)]
+pub(super) struct ValueRules {
+    /// Maximum size of arguments in the log.
+    pub payload_bytes: u64,
+    /// True if the cluster refuses requests whose large values it does not have.
+    pub lists_uploads: bool,
+}
+
+impl From<&StatusResponse> for ValueRules {
+    fn from(status: &StatusResponse) -> Self {
+        let lists_uploads = status.store.is_some_and(|store| store.limit > 0);
+        ValueRules { payload_bytes: status.payload_bytes, lists_uploads }
+    }
 }
 
 impl Found {
@@ -36,14 +52,14 @@ impl From<&Respondent> for Found {
             node: own_id(status),
             term: status.term,
             expected: false,
-            payload_bytes: Some(status.payload_bytes),
+            rules: Some(status.into()),
         }
     }
 }
 
 impl From<Whereabouts> for Found {
     fn from(Whereabouts { term, node, address }: Whereabouts) -> Self {
-        Found { address, node, term, expected: true, payload_bytes: None }
+        Found { address, node, term, expected: true, rules: None }
     }
 }
 
@@ -58,8 +74,7 @@ pub(super) fn leader_in(answer: &Respondent, after: Option<u64>) -> Option<Found
     let elsewhere = !leader_address.is_empty() && NodeId(*leader_node) != own_id(&answer.status);
     (news && elsewhere).then(|| {
         let (term, node, address) = (*term, NodeId(*leader_node), leader_address.clone());
-        let payload_bytes = Some(answer.status.payload_bytes);
-        Found { payload_bytes, ..Whereabouts { term, node, address }.into() }
+        Found { rules: Some((&answer.status).into()), ..Whereabouts { term, node, address }.into() }
     })
 }
 

@@ -178,9 +178,13 @@ impl Shared {
         })
     }
 
-    /// Sets the maximum size of arguments in the log, if the connected node reported it.
-    fn heed_limit(&self, payload_bytes: Option<u64>) {
+    /// Adopts the rules for arguments, if the connected node reported them.
+    fn heed_rules(&self, rules: Option<found::ValueRules>) {
+        let payload_bytes = rules.map(|rules| rules.payload_bytes);
         lock(&self.table).heed_limit(payload_bytes);
+        if rules.is_some_and(|rules| rules.lists_uploads) {
+            self.lists_uploads.store(true, Ordering::Relaxed);
+        }
         if let Some(bytes) = payload_bytes.filter(|bytes| *bytes > 0) {
             self.payload_limit.store(bytes as usize, Ordering::Relaxed);
         }
@@ -188,7 +192,7 @@ impl Shared {
 
     /// Remembers the state of the quorum if the asked node knows no leader.
     fn note_leader(&self, status: &StatusResponse) {
-        if status.store.is_some_and(|store| store.limit > 0) {
+        if found::ValueRules::from(status).lists_uploads {
             self.lists_uploads.store(true, Ordering::Relaxed);
         }
         let nobody = !found::leads(status) && status.leader_node == 0;
@@ -249,7 +253,7 @@ impl Client {
         };
         let found = found.map_err(|_| shared.nobody_answers(addresses))?;
         *lock(&shared.connected) = Some(found.address.clone());
-        shared.heed_limit(found.payload_bytes);
+        shared.heed_rules(found.rules);
         if shared.options.watch {
             tokio::spawn(watch::watch_members(shared.clone()));
         }
