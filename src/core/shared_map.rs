@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// Most entries in one block.
 const BLOCK: usize = 1_024;
+/// A block grows by at most this many entries. Doubling would leave most blocks that were split half empty.
+const GROWTH: usize = 128;
 
 /// Sorted keys, and the value of each at the same position.
 #[derive(Clone, Debug)]
@@ -42,6 +44,11 @@ impl<K: Copy + Ord, V> Block<K, V> {
     }
 
     fn insert(&mut self, at: usize, key: K, value: V) {
+        if self.keys.len() == self.keys.capacity() {
+            let more = self.keys.len().clamp(4, GROWTH);
+            self.keys.reserve_exact(more);
+            self.values.reserve_exact(more);
+        }
         self.keys.insert(at, key);
         self.values.insert(at, value);
     }
@@ -85,6 +92,10 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
     pub fn first_key_value(&self) -> Option<(&K, &V)> {
         let (_, block) = self.blocks.first()?;
         block.keys.front().zip(block.values.front())
+    }
+
+    pub fn last_value(&self) -> Option<&V> {
+        self.blocks.last()?.1.values.back()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
@@ -193,6 +204,7 @@ mod tests {
         assert!(shared.iter().eq(expected) && shared.keys().eq(expected.keys()));
         assert!(shared.values().eq(expected.values()));
         assert_eq!(shared.first_key_value(), expected.first_key_value());
+        assert_eq!(shared.last_value(), expected.values().next_back());
         for from in [0, 77_777, 300_000, u128::MAX] {
             assert!(shared.range(from..).eq(expected.range(from..)), "from {from}");
         }
@@ -255,6 +267,16 @@ mod tests {
         assert_eq!((shared.len(), *shared[&1]), (10 * BLOCK, 2));
         let same = before.blocks.iter().zip(&shared.blocks);
         assert_eq!(same.filter(|(a, b)| Arc::ptr_eq(&a.1, &b.1)).count(), 9);
+    }
+
+    #[test]
+    fn keys_that_arrive_roughly_in_order_leave_little_room_unused() {
+        let (mut chance, mut shared) = (Chance::seeded(3), SharedMap::default());
+        for key in 0..100 * BLOCK {
+            shared.insert(key * 1_000 + chance.below(600_000), 0_u64);
+        }
+        let room: usize = shared.blocks.iter().map(|(_, block)| block.keys.capacity()).sum();
+        assert!(room < shared.len() * 5 / 4, "{room} places for {} keys", shared.len());
     }
 
     #[test]

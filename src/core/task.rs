@@ -974,8 +974,8 @@ impl Ended {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Value(Payload),
-    /// User code raised an exception, and no retry is left.
-    Failure(Failure),
+    /// User code raised an exception, and no retry is left. Boxed, because voters keep a million outcomes.
+    Failure(Box<Failure>),
     /// The task was cancelled before it finished.
     Cancelled,
     /// Runners or nodes died under the task more often than the crash budget allows.
@@ -993,7 +993,7 @@ impl Outcome {
         use pb::outcome::Result as R;
         Ok(match result.ok_or("outcome.result: missing, or of a later version")? {
             R::Value(payload) => Outcome::Value(Payload::from_proto(payload)?),
-            R::Failure(failure) => Outcome::Failure(Failure::from_proto(failure)),
+            R::Failure(failure) => Outcome::Failure(Box::new(Failure::from_proto(failure))),
             R::Cancelled(_) => Outcome::Cancelled,
             R::Lost(reason) => Outcome::Lost(reason),
             R::TimedOutMs(ms) => Outcome::TimedOut(ms),

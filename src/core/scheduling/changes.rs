@@ -309,7 +309,7 @@ impl Leader {
 
 fn failure_record(state: &ClusterState, finished: &Finished) -> Option<Record> {
     let error = finished.outcome.error()?;
-    let function = state.retention().get(finished.task).map_or("", |done| done.function.as_str());
+    let function = state.retention().get(finished.task).map_or("", |done| &*done.function);
     let failed = state.failures().get(finished.task);
     let key = failed.and_then(|failed| failed.spec.dedup_key.as_ref());
     let key = key.map_or_else(String::new, |dedup_key| format!(" key={}", dedup_key.key));

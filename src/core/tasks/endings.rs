@@ -95,7 +95,7 @@ impl ClusterState {
                 if live.failures > live.spec.retries || failure.retry == Retry::Never {
                     self.decide(task, token);
                     let told = Failure { retry: Retry::default(), ..failure.clone() };
-                    self.finish(task, Outcome::Failure(told), out);
+                    self.finish(task, Outcome::Failure(told.into()), out);
                 } else {
                     self.requeue(task, token, RequeueReason::Failed, failure.retry, out);
                 }

@@ -143,19 +143,19 @@ impl ClusterState {
 /// The outcome of a task whose input `parent` ended without a value.
 fn follows(parent: TaskId, outcome: &Outcome) -> Outcome {
     let late = |how: String| {
-        Outcome::Failure(Failure {
+        Outcome::Failure(Box::new(Failure {
             type_name: "hustings.errors.TaskTimeoutError".into(),
             message: format!("task {parent}, which it waited for, {how}"),
             traceback: String::new(),
             pickled: Bytes::new(),
             retry: Default::default(),
-        })
+        }))
     };
     let seconds = |ms: &u64| *ms as f64 / 1_000.0;
     match outcome {
         Outcome::Failure(failure) if !failure.traceback.starts_with(BECAUSE) => {
             let traceback = format!("{BECAUSE}{parent}, which failed:\n{}", failure.traceback);
-            Outcome::Failure(Failure { traceback, ..failure.clone() })
+            Outcome::Failure(Box::new(Failure { traceback, ..(**failure).clone() }))
         }
         Outcome::Lost(reason) if !reason.contains(BECAUSE) => {
             Outcome::Lost(format!("{BECAUSE}{parent}, which was lost: {reason}"))

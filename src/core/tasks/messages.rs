@@ -340,10 +340,8 @@ impl Finished {
     pub(super) fn kept(mut self, keep: Keep<'_>) -> Self {
         self.output = keep(&self.output);
         match &mut self.outcome {
-            Outcome::Value(Payload { body, .. })
-            | Outcome::Failure(Failure { pickled: body, .. }) => {
-                *body = keep(body);
-            }
+            Outcome::Value(Payload { body, .. }) => *body = keep(body),
+            Outcome::Failure(failure) => failure.pickled = keep(&failure.pickled),
             _ => {}
         }
         self

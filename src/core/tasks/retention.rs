@@ -58,7 +58,8 @@ pub struct Retention {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Done {
     pub finished: Arc<Finished>,
-    pub function: String,
+    /// Shared with neighbouring outcomes of the same function.
+    pub function: Arc<str>,
     /// The client session that submitted the task.
     pub session: SessionId,
     /// The attempt that was live at the end; 0: the task was queued.
@@ -71,7 +72,7 @@ pub struct Done {
     pub finished_ms: u64,
     /// What happened before the outcome.
     pub story: Story,
-    joined: Vec<TaskId>,
+    joined: Box<[TaskId]>,
     fingerprint: u64,
     acknowledged: bool,
     undelivered: bool,
@@ -108,7 +109,7 @@ impl Done {
     pub(super) fn to_proto(&self) -> pb::FinishedTask {
         pb::FinishedTask {
             outcome: Some(self.finished.to_proto()),
-            function_name: self.function.clone(),
+            function_name: self.function.to_string(),
             session_id: id_bytes(self.session.to_bytes()),
             token: self.token.0,
             attempt: self.attempt,
@@ -128,14 +129,14 @@ impl Done {
             finished: Arc::new(
                 Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?.kept(keep),
             ),
-            function: task.function_name,
+            function: task.function_name.into(),
             session: session_id(&task.session_id)?,
             token: Token(task.token),
             attempt: task.attempt,
             reported: Token(task.reported),
             finished_ms: task.finished_ms,
             story: Story::from_proto(task.history.unwrap_or_default())?,
-            joined: ids_from_proto(&task.joined)?,
+            joined: ids_from_proto(&task.joined)?.into(),
             fingerprint: task.fingerprint,
             acknowledged: task.acknowledged,
             undelivered: task.undelivered,
@@ -176,7 +177,10 @@ impl Retention {
     /// Reads a snapshot. Lists arrive in the order in which they were written.
     pub(super) fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
         match record {
-            Record::Finished(task) => self.insert(Done::from_proto(task, keep)?),
+            Record::Finished(task) => {
+                let done = Done::from_proto(task, keep)?;
+                self.insert(Done { function: self.shared_name(&done.function), ..done });
+            }
             Record::Dated(list) => {
                 pairs(&list)?.into_iter().for_each(|(task, print)| self.dated.insert(task, print));
             }
@@ -263,14 +267,14 @@ impl Retention {
         let spec: &TaskSpec = &live.spec;
         let is_large = matches!(&finished.outcome, Outcome::Value(value) if value.blob.is_some());
         let done = Done {
-            function: spec.function.name.clone(),
+            function: self.shared_name(&spec.function.name),
             session: spec.session,
             token: live.token(),
             attempt: live.holder.map_or(live.attempt, |holder| holder.attempt),
             reported: live.reported,
             finished_ms: at_ms,
             story: live.story,
-            joined: live.joined,
+            joined: live.joined.into(),
             fingerprint: live.fingerprint,
             acknowledged: false,
             undelivered: is_large && awaits_delivery,
@@ -281,6 +285,12 @@ impl Retention {
             blobs.hold(blob, kind);
         }
         self.insert(done);
+    }
+
+    /// Returns the name of a function, without an allocation if the newest outcome has the same.
+    fn shared_name(&self, name: &str) -> Arc<str> {
+        let newest = self.done.last_value().map(|done| &done.function);
+        newest.filter(|newest| ***newest == *name).map_or_else(|| name.into(), Arc::clone)
     }
 
     fn insert(&mut self, done: Done) {

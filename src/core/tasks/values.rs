@@ -89,7 +89,7 @@ impl ClusterState {
             ValueCommand::Abandon { task, reason } => {
                 if self.live.contains_key(task) {
                     let failure = Failure::final_error("PayloadTooLargeError", reason.clone());
-                    self.finish(*task, Outcome::Failure(failure), out);
+                    self.finish(*task, Outcome::Failure(failure.into()), out);
                 }
             }
         }

@@ -116,7 +116,7 @@ fn message_samples() -> Vec<(&'static str, Vec<u8>)> {
     };
     let finished = Finished {
         task: TaskId(1),
-        outcome: Outcome::Failure(failure),
+        outcome: Outcome::Failure(failure.into()),
         attempts: 1,
         node: NodeId(7),
         output: "printed".into(),

@@ -340,7 +340,7 @@ fn done_out(state: &ClusterState, leader: &Leader, done: &Done) -> pb::TaskInfo 
     let key = failed.and_then(|failed| Some(failed.spec.dedup_key.as_ref()?.key.clone()));
     pb::TaskInfo {
         task_id: wire::id_bytes(done.finished.task.to_bytes()),
-        function_name: done.function.clone(),
+        function_name: done.function.to_string(),
         state: match done.finished.outcome {
             Outcome::Value(_) => pb::TaskState::Succeeded as i32,
             Outcome::Failure(_) | Outcome::TimedOut(_) => pb::TaskState::Failed as i32,
