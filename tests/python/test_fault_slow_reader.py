@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pickle
 import uuid
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,6 +17,15 @@ from conftest import eventually
 grpc = pytest.importorskip("grpc")
 TASKS = 600
 SIZE = 60_000
+
+
+@pytest.fixture
+def cluster() -> Iterator[hs.Cluster]:
+    """Results must travel with their outcomes to fill the stream, whatever the environment says."""
+    config = hs.Config(profile="ci", limits=hs.Limits(payload_bytes=64 << 10))
+    with hs.Cluster.local(3, name="slow", config=config) as made:
+        made.wait_leader()
+        yield made
 
 
 def test_a_slow_reader_waits_alone_and_loses_nothing(

@@ -121,15 +121,21 @@ def test_a_timeout_before_the_first_line_leaves_the_thread_alive(cluster: hs.Clu
     # An attempt waits this long until it may run any Python code.
     sys.setswitchinterval(0.05)
     busy.start()
-    try:
-        late = thread_tasks.where.options(timeout=0.01)
+    late = thread_tasks.where.options(timeout=0.01)
+    errors = []
+
+    def one_times_out() -> bool:
+        # An attempt that gets the interpreter at once is in time.
         jobs = [cluster.submit(late) for _ in range(10)]
-        errors = [job.exception(60) for job in jobs]
+        errors.extend(job.exception(60) for job in jobs)
+        return any(errors)
+
+    try:
+        eventually(one_times_out, 60)
     finally:
         over.set()
         sys.setswitchinterval(interval)
         busy.join()
-    assert any(errors)
     assert all(error is None or isinstance(error, hs.TaskTimeoutError) for error in errors)
 
 

@@ -3,7 +3,6 @@ is none stops nothing."""
 
 from __future__ import annotations
 
-import json
 import uuid
 from collections.abc import Iterator
 from typing import Any
@@ -118,7 +117,7 @@ def test_nor_does_it_from_a_client_in_another_language(
 ) -> None:
     grpc = pytest.importorskip("grpc")
     messages, services = stubs
-    payload = json.dumps({"args": [], "kwargs": {}}).encode()
+    payload = b"{}"  # Never read, and within the least `limits.payload_bytes`.
     tasks = [
         messages.TaskSpec(
             task_id=uuid.uuid4().bytes,
