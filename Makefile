@@ -132,8 +132,7 @@ sim-hours: $(VENV)/.fast  ## schedules and waiting tasks for HOURS=10000 virtual
 	$(BIN)/hustings sim --hours $(HOURS) --seed $(SEED)
 
 sim-values:  ## large values in a small store for VALUE_HOURS=1000 virtual hours of faults and rolling restarts; SEED=7
-	HOURS=$(VALUE_HOURS) SEED=$(SEED) $(CARGO) test --profile quick --locked --lib -- --ignored --nocapture \
-	large_values_keep_their_promises_for_many_hours
+	$(CARGO) bench --locked --bench value_hours -- $(SEED) $(VALUE_HOURS)
 
 bench-sim: $(VENV)/.fast  ## ten thousand imagined elections, a virtual day of noise, and how fast time passes
 	for section in chaos winners calm speed places; do \

@@ -225,7 +225,9 @@ impl Client {
     async fn step(&mut self, connection: &mut Connection) -> bool {
         let now = self.world.elapsed();
         let silent = !self.table.is_empty() && now > self.heard + PATIENCE;
-        if now >= connection.breaks || (silent && self.waits()) {
+        if now >= connection.breaks
+            || (silent && (self.waits() || self.is_replaced(&connection.place)))
+        {
             return false;
         }
         let next = self.next_task.min(now + TICK).min(connection.breaks);
@@ -239,6 +241,12 @@ impl Client {
             () = self.world.clock.sleep(next.saturating_sub(now)) => self.tick(connection),
         }
         true
+    }
+
+    /// True if another node leads now. A real client learns that from other nodes while its own is silent.
+    fn is_replaced(&self, connected: &Place) -> bool {
+        let serves = |place: &Place| place.leads() && !place.life.is_frozen();
+        !serves(connected) && self.world.places().iter().any(serves)
     }
 
     /// True if the client waits for an answer to a submission.
@@ -337,9 +345,16 @@ impl Client {
     fn send_new(&mut self, connection: &Connection) {
         let mut tasks = Vec::new();
         let at = self.world.elapsed();
+        // Only a cluster that lists uploads refuses a task whose upload was interrupted. With any other, a real client
+        // finishes the upload first.
+        let is_checked = || {
+            let consensus = connection.place.consensus.as_ref();
+            consensus.is_some_and(|consensus| consensus.state().lock().lists_uploads())
+        };
         for (id, entry) in self.table.iter_mut().filter(|(_, entry)| entry.stage == Stage::New) {
             entry.stage = Stage::Sent;
-            match entry.spec.blob.filter(|_| std::mem::take(&mut entry.needs_upload)) {
+            let needs_upload = std::mem::take(&mut entry.needs_upload);
+            match entry.spec.blob.filter(|_| needs_upload || !is_checked()) {
                 Some(blob) => connection.upload_and_submit(&self.world, entry.spec.clone(), blob),
                 None => tasks.push(entry.spec.clone()),
             }

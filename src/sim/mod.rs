@@ -282,13 +282,14 @@ async fn imagine(spec: Spec) -> Result<Run> {
     }
     if spec.work.is_some() {
         tokio::spawn(audit::run(world.clone()));
+    }
+    if spec.work.as_ref().is_some_and(|work| work.schedules) {
         tokio::spawn(timetable::keep(world.clone(), crowd.clone()));
     }
     let (ledger, director) = (Arc::new(Ledger::default()), Director { nodes });
-    let lease = config.election.lease;
     tokio::spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
     tokio::spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
-    tokio::spawn(workload::dispatch(world.clone(), lease));
+    tokio::spawn(workload::dispatch(world.clone(), config.election.clone()));
     let mut playing = vec![tokio::spawn(director.clone().play(spec.script))];
     for name in names.iter().chain(&workers) {
         if let Some(failures) = spec.failures.clone() {

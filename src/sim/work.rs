@@ -56,6 +56,8 @@ pub struct Work {
     pub connection: Duration,
     /// Share of arguments and of results that are large values. `limits.payload_bytes` must be below [`LARGE`].
     pub large: f64,
+    /// True if an operator declares schedules, which create about one task a second.
+    pub schedules: bool,
 }
 
 impl Default for Work {
@@ -73,6 +75,7 @@ impl Default for Work {
             waits: 0.2,
             connection: Duration::from_secs(20),
             large: 0.0,
+            schedules: true,
         }
     }
 }

@@ -4,6 +4,7 @@ use super::bugs::Bug;
 use super::invariants::Fact;
 use super::nodes::digest;
 use super::world::{Post, World};
+use crate::config::ElectionConfig;
 use crate::core::election::RaftRole;
 use crate::core::ids::{LogIndex, NodeId, TaskId};
 use crate::core::tasks::command::{Batch, Command};
@@ -228,10 +229,12 @@ impl WallLease {
 }
 
 /// Notes which nodes dispatch, and excuses elections while there is a fault.
-pub(super) async fn dispatch(world: Arc<World>, lease: Duration) {
+pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
+    // With slow heartbeats, leaders change too slowly for the shortest interval to see more.
+    let (every, lease) = (DISPATCH_EVERY.max(election.heartbeat / 4), election.lease);
     let mut wall_leases: BTreeMap<NodeId, WallLease> = BTreeMap::new();
     loop {
-        world.clock.sleep(DISPATCH_EVERY).await;
+        world.clock.sleep(every).await;
         let mut posts = world.living();
         posts.retain(|(_, post)| !post.life.is_frozen());
         let views = posts.iter().map(|(_, post)| (post, post.consensus.view()));

@@ -22,3 +22,4 @@ mod spans;
 mod storage;
 mod threads;
 mod tidy;
+mod value_scenarios;
