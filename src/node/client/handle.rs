@@ -301,7 +301,12 @@ impl Handle {
         let mut watchers = lock(&self.watchers);
         if self.settled.get().is_some() {
             drop(watchers);
-            return Ok(Some(make()));
+            let watcher = make();
+            // As in `settle`. The script's callback runs on another thread, perhaps after its next flush.
+            if matches!(watcher, Watcher::Call(_)) {
+                self.known.fetch_or(TOLD, Ordering::AcqRel);
+            }
+            return Ok(Some(watcher));
         }
         // Dropped queues leave dead entries behind; remove them before there are many.
         let len = watchers.list.len();
@@ -405,6 +410,15 @@ mod tests {
                 .unwrap();
             assert_eq!(calls.load(Ordering::SeqCst), if early { 0 } else { 2 });
         }
+    }
+
+    #[test]
+    fn a_callback_that_comes_just_after_the_outcome_counts_as_told() {
+        let handle = Handle::new(TaskId(1));
+        handle.settle(cancelled());
+        assert!(!handle.is_known());
+        handle.on_settled(|| {}).unwrap();
+        assert!(handle.is_known());
     }
 
     #[test]
