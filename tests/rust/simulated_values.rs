@@ -1,14 +1,20 @@
 //! Checks the promises about large values in the simulator.
 
-use crate::integration::value_scenarios::{FATES, checked, spec};
+use crate::integration::value_scenarios::{FATES, STORE_BYTES, checked, spec};
 use hustings::sim::bugs::{Bug, VALUE_BUGS};
 use hustings::sim::{Spec, simulate};
 
 #[test]
 fn large_values_keep_their_promises_whatever_fails() {
     for fate in FATES {
-        let run = |seed| checked(spec(fate, seed, 90), &format!("{fate:?}, seed {seed}")).values;
-        let all: Vec<_> = (0..4).map(run).collect();
+        let run = |(seed, store_bytes)| {
+            let mut spec = spec(fate, seed, 90);
+            spec.config.limits.blobs_bytes = store_bytes;
+            checked(spec, &format!("{fate:?}, seed {seed}")).values
+        };
+        // The usual store fills up only with some seeds.
+        let stores = [STORE_BYTES, STORE_BYTES, STORE_BYTES, STORE_BYTES, STORE_BYTES / 4];
+        let all: Vec<_> = (0..).zip(stores).map(run).collect();
         eprintln!("{fate:?}: {all:?}");
         assert!(all.iter().all(|values| values.stored > 0 && values.downloaded > 0), "{all:?}");
         assert!(all.iter().any(|values| values.repaired > 0), "no copy was missing: {all:?}");
