@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The store holds about 25 values.
 pub const STORE_BYTES: u64 = 64 << 10;
 
-/// What happens to the voters.
+/// The faults that a scenario injects into the voters.
 #[derive(Clone, Copy, Debug)]
 pub enum Fate {
     /// Any fault; a restarted voter has its data.
