@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import hustings as hs
-from hustings.failures import IMAGINED_KINDS, KINDS
+from hustings._local.failures import KINDS, SIMULATED_KINDS
 
 DAY_S = 86_400.0
 
@@ -55,7 +55,7 @@ def chaos(options: argparse.Namespace) -> dict[str, Any]:
                 failures=hs.RandomFailures(
                     8,
                     1.5,
-                    kinds=(*KINDS, *IMAGINED_KINDS),
+                    kinds=(*KINDS, *SIMULATED_KINDS),
                     spare_majority=seed % 2 == 0,
                 ),
             )
@@ -331,7 +331,7 @@ def places(options: argparse.Namespace) -> dict[str, Any]:
 def speed(options: argparse.Namespace) -> dict[str, Any]:
     """Virtual seconds per second on one core, medians of five."""
     result: dict[str, Any] = {}
-    faults = hs.RandomFailures(8, 1.5, kinds=(*KINDS, *IMAGINED_KINDS))
+    faults = hs.RandomFailures(8, 1.5, kinds=(*KINDS, *SIMULATED_KINDS))
     runs: dict[str, dict[str, Any]] = {
         "elections only": {"nodes": 5, "writes_per_s": 0},
         "20 entries/s": {"nodes": 5, "writes_per_s": 20},

@@ -20,10 +20,10 @@ from typing import Any
 
 import hustings as hs
 from hustings import _core
-from hustings.failures import DISK_KINDS, IMAGINED_KINDS, KINDS
+from hustings._local.failures import DISK_KINDS, KINDS, SIMULATED_KINDS
 from hustings.simulation.verdict import check_history
 
-EVERYTHING = (*KINDS, *IMAGINED_KINDS, *DISK_KINDS)
+EVERYTHING = (*KINDS, *SIMULATED_KINDS, *DISK_KINDS)
 # Slow heartbeats make a virtual hour affordable; every rule is the same.
 SLOW = hs.ElectionConfig(
     heartbeat_s=0.5, suspicion_min_s=2.0, suspicion_max_s=6.0, lease_s=3.0, score_period_s=1.0

@@ -23,22 +23,23 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from . import certs, errors, loads, testing, viz
+    from ._client.members import Leader, Member, Snapshot, StealCounts
+    from ._client.schedules import Schedule
+    from ._client.stream import Stream
+    from ._local.failures import RandomFailures
     from .cluster import Cluster, current_cluster
     from .config import Config, ElectionConfig, Limits, ScoreWeights, StealPolicy
     from .context import Progress, TaskContext, get_context
     from .errors import *  # noqa: F403
     from .executor import Executor
-    from .failures import RandomFailures
     from .future import as_completed, gather, wait
     from .history.elections import Election, Failover, Handover, Reign
     from .history.events import EventLog, ScoreHistory, Steal
     from .history.faults import Fault
     from .history.summary import Steadiness, Summary
     from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
-    from .members import Leader, Member, Snapshot, StealCounts
     from .node import Node
     from .options import Limit
-    from .schedules import Schedule
     from .simulation import (
         WORKLOADS,
         LeaderChange,
@@ -52,7 +53,6 @@ if TYPE_CHECKING:
         Workload,
         grid,
     )
-    from .stream import Stream
     from .tasks import Task, task
 
 # A runner, a node's process and `hustings --help` need little of this: the rest is imported when it
@@ -81,7 +81,7 @@ _HOMES = {
     "FailedGroup": "history.tasks",
     "FailedTask": "history.tasks",
     "FailedTasks": "history.tasks",
-    "RandomFailures": "failures",
+    "RandomFailures": "_local.failures",
     "LeaderChange": "simulation",
     "Outcome": "simulation",
     "Run": "simulation",
@@ -92,14 +92,14 @@ _HOMES = {
     "as_completed": "future",
     "gather": "future",
     "wait": "future",
-    "Leader": "members",
-    "Member": "members",
-    "Snapshot": "members",
-    "StealCounts": "members",
+    "Leader": "_client.members",
+    "Member": "_client.members",
+    "Snapshot": "_client.members",
+    "StealCounts": "_client.members",
     "Node": "node",
     "Limit": "options",
-    "Schedule": "schedules",
-    "Stream": "stream",
+    "Schedule": "_client.schedules",
+    "Stream": "_client.stream",
     "Steadiness": "history.summary",
     "Summary": "history.summary",
     "TaskRun": "simulation",
@@ -111,6 +111,24 @@ _HOMES = {
     "Workload": "simulation",
 }
 _MODULES = ("certs", "errors", "loads", "testing", "viz")
+# Modules that were attributes of this package before they moved; see `_moved`.
+_MOVED_ATTRIBUTES = (
+    "changes",
+    "controls",
+    "digest",
+    "failures",
+    "faults",
+    "live",
+    "live_page",
+    "local",
+    "main_guard",
+    "members",
+    "runners",
+    "schedules",
+    "script",
+    "stream",
+    "submission",
+)
 _ERRORS = (
     "AuthError",
     "BindError",
@@ -172,7 +190,7 @@ _ERRORS = (
 def __getattr__(name: str) -> Any:
     from importlib import import_module
 
-    if name in _MODULES:
+    if name in _MODULES or name in _MOVED_ATTRIBUTES:
         return import_module(f".{name}", __name__)
     home = "errors" if name in _ERRORS else _HOMES.get(name)
     if home is None:

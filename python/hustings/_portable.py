@@ -23,15 +23,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from enum import EnumMeta
 from types import FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from ._unpickling import PROCESS, call_carried, call_closure, keeping
 from .names import find, here, main_module, unwrap
 
 if TYPE_CHECKING:
     from mmap import mmap
-
-    from .script import FunctionSnapshot
 
 MAX_SCRIPTS = 8
 """Main modules that a process keeps. The least recently used one is dropped first."""
@@ -61,6 +59,24 @@ class Script:
     arguments: list[str] = field(default_factory=list)
     source: bytes | None = None
     """Compressed; ``None`` if the script cannot be imported."""
+
+
+class Snapshot(Protocol):
+    """The globals of a function at the time when it was submitted."""
+
+    def is_current(self) -> bool:
+        """Return True if none of them has changed since."""
+
+
+@dataclass
+class _Submitter:
+    """Hooks that ``_capture.script`` sets when this process first submits a function."""
+
+    reloaded_sources: Callable[[], Mapping[str, str]] | None = None
+    find_snapshot: Callable[[PortableFunction], Snapshot | None] | None = None
+
+
+submitter = _Submitter()
 
 
 class _Importing(threading.local):
@@ -108,7 +124,7 @@ class MainModule:
         if not os.path.isfile(script.file):
             self.problem = f"{script.file} is not on this node"
             return
-        from .main_guard import as_imported
+        from ._capture.main_guard import as_imported
 
         text = zlib.decompress(script.source).decode()
         # Tracebacks show these lines, also if the file was edited since the script was started.
@@ -175,7 +191,7 @@ class MainModule:
         owner, attribute = _owner(self.module, name)
         if not hasattr(owner, attribute):
             return not function.definitions[name]
-        from .changes import content_of
+        from ._capture.changes import content_of
 
         return content_of(getattr(owner, attribute)).digest == function.definitions[name]
 
@@ -212,7 +228,7 @@ class MainModule:
         }
         if not classes:
             return {}
-        from .changes import same_object
+        from ._capture.changes import same_object
 
         first = b"" if self.is_imported else None
         known = {name: self._definitions.get(name, first) for name in classes}
@@ -318,7 +334,7 @@ class PortableFunction:
     its variables, ``pickled``; or ``call``, if it comes with the arguments."""
     _bare: tuple[MainModule | None, FunctionType] | None = None
     _main: MainModule | None = None
-    _snapshot: FunctionSnapshot | None = None
+    _snapshot: Snapshot | None = None
 
     def prepare(self) -> None:
         """Does the imports, which may take long. The timeout of a task begins after them."""
@@ -380,8 +396,8 @@ class PortableFunction:
         ``None``: the function was submitted by this process, and its globals did not change.
         """
         with _lock:
-            own = getattr(sys.modules.get("hustings.script"), "reloads", None)
-            if own is None or own.sources() != self.modules:
+            own = submitter.reloaded_sources
+            if own is None or own() != self.modules:
                 _reload(self)
             if self.script is None:
                 return None
@@ -401,10 +417,8 @@ class PortableFunction:
             return main
 
     def _is_unchanged(self) -> bool:
-        if self._snapshot is None:
-            from .script import find_snapshot
-
-            self._snapshot = find_snapshot(self)
+        if self._snapshot is None and submitter.find_snapshot is not None:
+            self._snapshot = submitter.find_snapshot(self)
         return self._snapshot is not None and self._snapshot.is_current()
 
 

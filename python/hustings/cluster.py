@@ -1,5 +1,4 @@
-"""A cluster as a script sees it: started here or connected to, submitted to, looked at, broken on
-purpose, and left."""
+"""The ``Cluster`` class: start or connect to a cluster, inspect it, inject faults, and close it."""
 
 from __future__ import annotations
 
@@ -15,32 +14,27 @@ import warnings
 import weakref
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextvars import ContextVar
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _core
-from ._portable import refuse_import
-from ._runner.limits import DOOR, here
-from .certs import check_folder
-from .config import Config
-from .errors import (
-    ConfigError,
-    HustingsError,
-    HustingsWarning,
-    NoClusterError,
-    NoQuorumError,
-    StoppedError,
-    UnacceptedError,
-    WaitTimeoutError,
+from ._client import current
+from ._client.current import current_cluster
+from ._client.current import has_opened_cluster as has_opened_cluster
+from ._client.members import (
+    ClockFault,
+    Leader,
+    LinkFault,
+    Member,
+    Snapshot,
+    html_table,
+    quorum_text,
 )
-from .failures import RandomFailures
-from .faults import AnyNode, FailureInjector, LinkFaults, unknown_node
-from .future import Deadline
-from .history.tasks import FailedTasks, When, build_failed, build_filter
-from .imports import asyncio
-from .loads import LoadsArgument, LoadSource, resolve
-from .local import (
+from ._client.stream import Stream
+from ._client.submission import BaseCluster, Submission
+from ._local.failures import RandomFailures
+from ._local.faults import AnyNode, FailureInjector, LinkFaults, unknown_node
+from ._local.nodes import (
     MAX_NODES,
     POLL_S,
     InProcessNode,
@@ -53,23 +47,38 @@ from .local import (
     share_gpus,
     wait_admitted,
 )
-from .members import ClockFault, Leader, LinkFault, Member, Snapshot, html_table, quorum_text
+from ._local.runners import pack_initializer, runner_env, runner_settings
+from ._portable import refuse_import
+from ._runner.limits import DOOR
+from .certs import check_folder
+from .config import Config
+from .errors import (
+    ConfigError,
+    HustingsError,
+    HustingsWarning,
+    NoQuorumError,
+    StoppedError,
+    UnacceptedError,
+    WaitTimeoutError,
+)
+from .future import Deadline
+from .history.tasks import FailedTasks, When, build_failed, build_filter
+from .imports import asyncio
+from .loads import LoadsArgument, LoadSource, resolve
 from .node import MAX_VOTERS, Position, check_data_dir, check_position, check_slots, cores
 from .options import check_labels, check_resources, task_id_bytes
 from .registry import check_modules
-from .runners import pack_initializer, runner_env, runner_knobs
-from .stream import Stream
-from .submission import BaseCluster, Submission
 
 if TYPE_CHECKING:
+    from ._dashboard.server import LivePage
+    from .executor import Executor
     from .history.events import EventLog, Row
     from .history.tasks import AnyTask
-    from .live_page import LivePage
 
 MAX_EVENTS = 100_000
-"""Rows a cluster keeps on this side."""
-MAX_DEEDS = 1_000
-"""Of what a script did to its nodes: rows for views that have not seen them yet."""
+"""Maximum number of events that the client keeps."""
+MAX_FAULT_ROWS = 1_000
+"""Maximum number of injected-fault events that are kept for dashboards."""
 MAX_NAMES = 10_000
 """Nodes whose names are remembered for the history."""
 MAX_SHOWN = 12
@@ -84,64 +93,14 @@ UNNAMED = "local"
 """The name of a local cluster that was given none."""
 _POLL_S = 0.02
 _LISTED = 1_000
-"""Tasks in a list whose length nobody named."""
+"""Default limit of a task list."""
 _STATUS_TIMEOUT_S = 1.0
 _PATIENCE_S = 3.0
-"""Whoever waits longer at the end of a ``with`` is told for what; again after twice as long."""
+"""Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
 _UNREAD_S = 5.0
 """A generator whose items nobody takes for so long at the end of a ``with`` is cancelled."""
 _DELIVERY_S = 30.0
 """How long the last outcomes may take from the cluster to their futures."""
-
-_live: dict[str, Cluster] = {}
-"""Every open cluster of this process by name, oldest first."""
-_live_lock = threading.RLock()
-_entered: ContextVar[tuple[Cluster, ...]] = ContextVar("hustings_entered", default=())
-
-
-def current_cluster() -> Cluster:
-    """The innermost ``with``, else the newest open cluster. In a task that has opened none it is
-    the one that runs the task.
-
-    A thread does not know in which ``with`` it was started (``asyncio.to_thread`` does). Where
-    several clusters are open it gets the one that a ``with`` of the script holds, if that is one.
-
-    Raises:
-        NoClusterError: None is open, or a thread would have to guess.
-    """
-    entered = _entered.get()
-    if entered:
-        return entered[-1]
-    with _live_lock:
-        live = list(_live.values())
-    # A thread that runs a task has its node's process, and the script's clusters, around it.
-    if not live or here.info is not None:
-        from ._runner.nested import find_cluster
-
-        if (found := find_cluster()) is not None:
-            return found
-    if not live:
-        raise NoClusterError(
-            "there is no cluster here; start one (with hustings.Cluster.local(5) as c: ...) or "
-            "connect to one "
-            '(hustings.Cluster.connect("host:port"))'
-        )
-    if len(live) > 1 and threading.current_thread() is not threading.main_thread():
-        live = [cluster for cluster in live if cluster._entries] or live
-        if len(live) > 1:
-            names = ", ".join(repr(cluster.name) for cluster in live)
-            raise NoClusterError(
-                f"{len(live)} clusters are open ({names}), and a thread does not know which `with` "
-                "it belongs to; name one: cluster.submit(fn, ...), or start the thread with the "
-                "context of its `with`: "
-                "Thread(target=contextvars.copy_context().run, args=(fn, ...))"
-            )
-    return live[-1]
-
-
-def has_opened_cluster() -> bool:
-    """Whether this process has started or connected to a cluster by itself."""
-    return bool(_entered.get() or _live)
 
 
 class Cluster(BaseCluster):
@@ -176,8 +135,8 @@ class Cluster(BaseCluster):
         self._pid = os.getpid()
         self._rows: deque[Row] = deque(maxlen=MAX_EVENTS)
         self._next_row = 0
-        self._deeds: deque[Row] = deque(maxlen=MAX_DEEDS)
-        """Rows of what this script did to its nodes, for live views."""
+        self._fault_rows: deque[Row] = deque(maxlen=MAX_FAULT_ROWS)
+        """Events of the faults that this script injected, for dashboards."""
         self._names: dict[str, str] = {}
         self._nameless: set[str] = set()
         self._links = LinkFaults(client, local)
@@ -187,8 +146,8 @@ class Cluster(BaseCluster):
         self._rows_lock = threading.Lock()
         if is_listed:
             _close_with_process()
-            with _live_lock:
-                _live[name] = self
+            with current.lock:
+                current.open_clusters[name] = self
 
     @classmethod
     def local(
@@ -215,8 +174,8 @@ class Cluster(BaseCluster):
         """Starts ``n`` nodes on this machine; ``isolated``: each in a process of its own.
 
         The end of its ``with`` waits for everything that was submitted, as executors do; faults
-        made on purpose are mended first. What is delayed until later is cancelled then, and so is
-        everything after an exception, or with ``on_exit="cancel"``.
+        made on purpose are repaired first. What is delayed until later is cancelled then, and so
+        is everything after an exception, or with ``on_exit="cancel"``.
 
         A cluster of the same name is closed first, so that a notebook cell can be run again. If no
         ``name`` is given, clusters stay that are inside their ``with`` or belong to other threads.
@@ -234,11 +193,8 @@ class Cluster(BaseCluster):
         bytes is a ``TaskMemoryError``.
         """
         refuse_import()
-        if DOOR in os.environ:
-            from ._runner.nested import find_module_cluster
-
-            if (found := find_module_cluster()) is not None:
-                return found
+        if DOOR in os.environ and (found := current.find_module_cluster()) is not None:
+            return found
         count, voting = plan_voters(n, voters)
         if config is not None and not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
@@ -247,7 +203,7 @@ class Cluster(BaseCluster):
         names = [f"n{i + 1}" for i in range(count)]
         places = plan_places(count, positions, labels, resources)
         modules = check_modules(tasks)
-        knobs = runner_knobs((config or Config()).resolved(), max_tasks_per_runner, memory)
+        settings = runner_settings((config or Config()).resolved(), max_tasks_per_runner, memory)
         each = max(1, cores() // count) if slots is None else check_slots(slots)
         prepared = runner_env(
             modules,
@@ -266,15 +222,15 @@ class Cluster(BaseCluster):
                 "allow_threads": True,
                 "allow_faults": True,
                 "load": load,
-                "config": knobs,
+                "config": settings,
                 "data_dir": node_dir(check_data_dir(data_dir), names[i]),
                 "runner_env": prepared,
             }
             options = share_gpus(options, nodes)
             nodes.append((ProcessNode if isolated else InProcessNode)(options, voter=i < voting))
         name = _free_name(name)
-        with _live_lock:
-            namesake = _live.get(name)
+        with current.lock:
+            namesake = current.open_clusters.get(name)
         if namesake is not None:
             namesake.close()
         local = LocalNodes(nodes, voting)
@@ -349,7 +305,19 @@ class Cluster(BaseCluster):
         """:meth:`connect` for a coroutine."""
         return await asyncio.to_thread(cls.connect, *addresses, **options)
 
-    # --- looking
+    def executor(self, *, max_workers: int | None = None, **options: Any) -> Executor:
+        """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
+
+        Args:
+            max_workers: Most of its tasks that the cluster has at once; the others wait on this
+                side. ``None``: no bound but the cluster's.
+            **options: Options of all its tasks, as in ``options``.
+        """
+        from .executor import Executor
+
+        return Executor(max_workers, cluster=self, **options)
+
+    # --- inspection
 
     @property
     def nodes(self) -> list[LocalNode] | list[Member]:
@@ -491,7 +459,7 @@ class Cluster(BaseCluster):
             ConfigError: ``port`` is none, or this cluster was not started by this script: nodes
                 have pages of their own (``hustings node --http``).
         """
-        from .live_page import LivePage
+        from ._dashboard.server import LivePage
 
         self._check_open()
         return LivePage(self, port, buttons=buttons)
@@ -555,7 +523,7 @@ class Cluster(BaseCluster):
             options["slots"] = check_slots(slots)
         if voter:
             self._check_seat(str(options["name"]))
-        fresh = self._local.add(options, voter, before_enter=self._links.tell_again)
+        fresh = self._local.add(options, voter, before_enter=self._links.reapply)
         self._wait_member(fresh, timeout)
         return fresh
 
@@ -659,7 +627,7 @@ class Cluster(BaseCluster):
         except HustingsError:
             return ""
 
-    # --- breaking and mending nodes
+    # --- node faults
 
     def kill(self, node: AnyNode | None) -> LocalNode:
         """Ends a node as a crash would: SIGKILL where it is a process, abort where it lives
@@ -683,14 +651,14 @@ class Cluster(BaseCluster):
         found = self._local_node(node)
         found.resume()
         self._note(found, "resumed")
-        self._links.tell_again(found)
+        self._links.reapply(found)
         return found
 
     def restart(self, node: AnyNode | None) -> LocalNode:
         """Starts a killed node again, empty and under a new id."""
         found = self._local_node(node)
         assert self._local is not None
-        fresh = self._local.restart(found, before_enter=self._links.tell_again)
+        fresh = self._local.restart(found, before_enter=self._links.reapply)
         self._note(fresh, "restarted")
         return fresh
 
@@ -716,10 +684,10 @@ class Cluster(BaseCluster):
         target = None if to is None else self._member(to).id
         return self._client.handover(target, timeout)
 
-    # --- breaking and mending links and clocks
+    # --- link and clock faults
 
     def partition(self, *groups: Iterable[AnyNode] | AnyNode) -> None:
-        """Cuts all words between nodes of different groups, both ways, at once.
+        """Cut all links between nodes of different groups, in both directions.
 
         Args:
             groups: Names of nodes, or nodes; nodes in no group keep all their links.
@@ -732,7 +700,7 @@ class Cluster(BaseCluster):
         self._links.partition(*groups)
 
     def cut(self, source: AnyNode, target: AnyNode) -> None:
-        """From now on ``target`` hears nothing of ``source``; the other way stays open."""
+        """Drop all messages from ``source`` to ``target``. The other direction stays open."""
         self._check_open()
         self._links.cut(source, target)
 
@@ -744,13 +712,13 @@ class Cluster(BaseCluster):
         jitter: float = 0.0,
     ) -> None:
         """Every message of ``source`` to ``target`` takes ``seconds`` longer, and up to ``jitter``
-        seconds more by chance; ``None``: of all, to all. Zero mends it. Order is kept."""
+        seconds more by chance; ``None``: of all, to all. Zero ends it. Order is kept."""
         self._check_open()
         self._links.delay(source, target, seconds, jitter)
 
     def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
         """Loses this share of the messages of ``source`` to ``target``, in [0, 1]; ``None``: of
-        all, to all. Zero mends it.
+        all, to all. Zero ends it.
 
         A question or answer that is lost is gone; what travels on a stream is sent again after
         0.2 s, as TCP would, and everything behind it waits.
@@ -921,9 +889,9 @@ class Cluster(BaseCluster):
             "detail": what,
         }
         self._keep(row)
-        self._deeds.append(row)
+        self._fault_rows.append(row)
 
-    # --- life
+    # --- flushing and closing
 
     def flush(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
         """Blocks until everything submitted so far is accepted, which is when a majority holds it.
@@ -963,9 +931,9 @@ class Cluster(BaseCluster):
             if not self._open:
                 return
             self._open = False
-            with _live_lock:
-                if _live.get(self.name) is self:
-                    del _live[self.name]
+            with current.lock:
+                if current.open_clusters.get(self.name) is self:
+                    del current.open_clusters[self.name]
             if self._failing is not None:
                 self._failing.stop(mend=False)
             try:
@@ -991,9 +959,9 @@ class Cluster(BaseCluster):
 
     def __enter__(self) -> Cluster:
         self._check_open()
-        with _live_lock:
+        with current.lock:
             self._entries += 1
-        _entered.set((*_entered.get(), self))
+        current.entered.set((*current.entered.get(), self))
         return self
 
     def __exit__(
@@ -1029,11 +997,11 @@ class Cluster(BaseCluster):
         """Whether that was the last ``with`` of this cluster; a forked child has none."""
         if self._pid != os.getpid():
             return False
-        entered = list(_entered.get())
+        entered = list(current.entered.get())
         if self in entered:
             del entered[len(entered) - 1 - entered[::-1].index(self)]
-        _entered.set(tuple(entered))
-        with _live_lock:
+        current.entered.set(tuple(entered))
+        with current.lock:
             self._entries -= 1
             return self._entries <= 0
 
@@ -1078,7 +1046,7 @@ class Cluster(BaseCluster):
         """Waits until everything submitted is done, but what is delayed until later, as long as a
         majority of the voters lives; returns why not all is, if it is not."""
         assert self._local is not None
-        self._mend()
+        self._repair()
         began, patience = time.monotonic(), _PATIENCE_S
         untouched: dict[Stream[Any], tuple[int, float]] = {}
         while (left := self._unfinished()) != 0 and self._open:
@@ -1095,8 +1063,8 @@ class Cluster(BaseCluster):
         except HustingsError as error:
             return str(error)
 
-    def _mend(self) -> None:
-        """Ends every fault that this script made, but killed nodes stay dead."""
+    def _repair(self) -> None:
+        """Repair every fault that this script injected, except that killed nodes stay dead."""
         assert self._local is not None
         if self._failing is not None:
             self._failing.stop()
@@ -1124,7 +1092,7 @@ class Cluster(BaseCluster):
         return int(here + counts["pending"] + counts["assigned"] - later)
 
     def _describe(self, left: int | None) -> str:
-        """What a cluster that is left still does, in a few words."""
+        """Summarize the unfinished tasks of a closing cluster."""
         with contextlib.suppress(HustingsError):
             if left is None:
                 return f"nobody leads it now, {self.quorum}"
@@ -1206,8 +1174,8 @@ def _free_name(name: str) -> str:
     if name != UNNAMED:
         return name
     me = threading.get_ident()
-    with _live_lock:
-        used = {x.name for x in _live.values() if x._entries or x._thread != me}
+    with current.lock:
+        used = {x.name for x in current.open_clusters.values() if x._entries or x._thread != me}
     others = (f"{name}-{number}" for number in itertools.count(2))
     return next(found for found in itertools.chain([name], others) if found not in used)
 
@@ -1218,13 +1186,13 @@ def _seconds(timeout: float) -> float:
 
 
 def _say(text: str) -> None:
-    """Says something to whoever runs the script."""
+    """Print a notice to stderr."""
     with contextlib.suppress(OSError, ValueError):  # nobody listens
         print(f"hustings: {text}", file=sys.stderr, flush=True)
 
 
 def _say_all(rest: UnacceptedError) -> None:
-    """Says what is not accepted where no exception can."""
+    """Print the unaccepted tasks where no exception can be raised."""
     ids = rest.task_ids[:MAX_PRINTED]
     more = len(rest.task_ids) - len(ids)
     _say("\n  ".join([str(rest), *ids, *([f"... and {more} more"] if more else [])]))
@@ -1232,7 +1200,7 @@ def _say_all(rest: UnacceptedError) -> None:
 
 @atexit.register
 def _close_all() -> None:
-    for cluster in list(_live.values()):
+    for cluster in list(current.open_clusters.values()):
         cluster._end_with_script()
 
 

@@ -79,10 +79,12 @@ def encode_pickle(
     kwargs: dict[str, Any],
     carried: tuple[str, Any] | None = None,
     share: Callable[[pickle.PickleBuffer], bool] | None = None,
+    reset: Callable[[], None] | None = None,
 ) -> tuple[bytes, Mapping[str, None]]:
     """The payload of one call, and the names of the script that it refers to. ``carried``: how
     errors call what comes first among the arguments, and what that belongs to. ``share``: as the
-    ``buffer_callback`` of pickle."""
+    ``buffer_callback`` of pickle. ``reset``: called if pickling starts over, to drop the buffers
+    that ``share`` has received."""
     try:
         body = pickle.dumps((args, kwargs), 5, buffer_callback=share)
     except Exception:
@@ -92,10 +94,8 @@ def encode_pickle(
             return body, _NO_NAMES
     from .pickling import dumps
 
-    if share is not None:
-        from .parts import forget
-
-        forget()
+    if reset is not None:
+        reset()
     try:
         return dumps((args, kwargs), share)
     except Exception as error:

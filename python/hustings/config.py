@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from . import _core
+from ._local.failures import RandomFailures
 from .errors import ConfigError, did_you_mean
-from .failures import RandomFailures
 from .text_file import read_text
 
 PROFILES = ("lan", "lan_fast", "wan", "ci", "raft", "classic")

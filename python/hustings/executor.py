@@ -17,10 +17,11 @@ from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, cast
 
 from . import _core
+from ._client.current import current_cluster
+from ._client.submission import BaseCluster, Send, Submission
 from .errors import QueueFullError
 from .future import Deadline, check_map, chunks
 from .imports import asyncio
-from .submission import BaseCluster, Send, Submission
 from .tasks import Task, chunked
 from .tracing import pinned
 
@@ -89,8 +90,6 @@ class Executor(concurrent.futures.Executor):
                     f"max_workers must be greater than 0, or None for no bound; it is {max_workers}"
                 )
         if cluster is None:
-            from .cluster import current_cluster
-
             cluster = current_cluster()
         self._cluster = cluster
         self._submission = Submission(cluster, options)

@@ -13,15 +13,15 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from . import _core, certs
+from ._client.members import Leader, Member, Snapshot, html_table
+from ._local.runners import pack_initializer, runner_argv, runner_env, runner_settings
 from ._portable import refuse_import
 from .config import Config
 from .errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError
 from .loads import LoadSource
-from .members import Leader, Member, Snapshot, html_table
 from .options import check_labels, check_resources
 from .registry import check_modules, declare_schedules, import_tasks, own_options
-from .runners import pack_initializer, runner_argv, runner_env, runner_knobs
-from .tasks import Task, as_task
+from .tasks import Task, as_task, task
 
 if TYPE_CHECKING:
     from .history.events import EventLog
@@ -237,7 +237,7 @@ class Node:
             allow_threads=bool(allow_threads),
             allow_faults=bool(allow_faults),
             load=load.for_node(0) if isinstance(load, LoadSource) else load,
-            config=runner_knobs(_check_config(config).resolved(), max_tasks_per_runner, memory),
+            config=runner_settings(_check_config(config).resolved(), max_tasks_per_runner, memory),
             data_dir=check_data_dir(data_dir),
             runner_argv=runner_argv(),
             runner_env=runner_env(
@@ -255,8 +255,8 @@ class Node:
             otlp=_check_otlp(otlp),
         )
         self._allow_pickle, self._state = bool(allow_pickle), "new"
-        for task, reference in functions.items():
-            self._node.register(task, reference=reference, own=own_options(reference))
+        for function, reference in functions.items():
+            self._node.register(function, reference=reference, own=own_options(reference))
         declare_schedules(self._node, functions, self._allow_pickle)
 
     def register(self, name: str, fn: Callable[..., Any] | str) -> None:
@@ -280,7 +280,6 @@ class Node:
 
     def task(self, fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
         """``@node.task``: makes a function a task and registers it on this node."""
-        from .tasks import task
 
         def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:
             made: Task[..., Any] = task(**options)(wrapped)

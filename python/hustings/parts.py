@@ -196,7 +196,7 @@ class Ref(Generic[T]):
                 "sides (allow_pickle=True, --allow-pickle)"
             )
         try:
-            body, self.needs = codec.encode_pickle((value,), {}, share=set_aside)
+            body, self.needs = codec.encode_pickle((value,), {}, share=set_aside, reset=forget)
         except BaseException:
             forget()
             raise

@@ -29,18 +29,19 @@ from typing import (
     overload,
 )
 
+from ._client.current import current_cluster
+from ._client.schedules import Every, Pace, take_pace
 from .errors import ConfigError
 from .imports import asyncio
 from .names import find, is_one_line, named, reference_of, unwrap
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
-from .schedules import Every, Pace, take_pace
 
 if TYPE_CHECKING:
+    from ._capture.script import CallPacker
+    from ._client.stream import Stream
+    from ._client.submission import Bound
     from ._core import Future
     from .future import Results
-    from .script import CallPacker
-    from .stream import Stream
-    from .submission import Bound
 
 P = ParamSpec("P")
 Q = ParamSpec("Q")
@@ -198,8 +199,6 @@ class Task(Generic[P, R]):
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Future[R]: ...
     def submit(self, *args: Any, **kwargs: Any) -> Future[Any]:
         """Queues a call on the current cluster and returns its future at once."""
-        from .cluster import current_cluster
-
         return current_cluster()._submit(self, args, kwargs)
 
     @overload
@@ -209,8 +208,6 @@ class Task(Generic[P, R]):
     def stream(self: Task[..., Any], *args: Any, **kwargs: Any) -> Stream[Any]:
         """Queues a call of a generator on the current cluster; iterates over what it yields, as
         it is yielded. See ``Cluster.stream``."""
-        from .cluster import current_cluster
-
         return current_cluster().stream(self, *args, **kwargs)
 
     @overload
@@ -244,8 +241,6 @@ class Task(Generic[P, R]):
     ) -> Results[Any]:
         """Calls the function for every tuple of arguments on the current cluster; see
         ``Cluster.map``."""
-        from .cluster import current_cluster
-
         return current_cluster().map(
             self,
             *iterables,
@@ -285,7 +280,7 @@ class Task(Generic[P, R]):
     def packer(self) -> CallPacker:
         """Packs calls of the function."""
         if self._packer is None:
-            from .script import CallPacker
+            from ._capture.script import CallPacker
 
             self._packer = CallPacker(self._travels_as or self._function, self._name)
         return self._packer

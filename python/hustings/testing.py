@@ -19,9 +19,12 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import Any, NoReturn, cast
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from . import _core, cluster
+from ._client import current
+from ._client.stream import Stream
+from ._client.submission import BaseCluster
 from ._portable import PortableFunction
 from ._runner import coroutine, execution, threads
 from ._runner.limits import here
@@ -29,8 +32,9 @@ from .errors import ConfigError, StoppedError, WaitTimeoutError
 from .future import Deadline
 from .names import find
 from .registry import check_modules, import_tasks
-from .stream import Stream
-from .submission import BaseCluster
+
+if TYPE_CHECKING:
+    from .executor import Executor
 
 MAX_SKIP_S = 366 * 86_400.0
 """The longest step of an inline cluster's clock, in seconds."""
@@ -116,8 +120,14 @@ class InlineCluster(BaseCluster):
         """Ends it. Tasks that wait are forgotten."""
         self._open = False
         self._native.drive_by(None)
-        with cluster._live_lock:
-            cluster._live.pop(self.name, None)
+        with current.lock:
+            current.open_clusters.pop(self.name, None)
+
+    def executor(self, *, max_workers: int | None = None, **options: Any) -> Executor:
+        """Return a ``concurrent.futures.Executor`` on this cluster; see ``Cluster.executor``."""
+        from .executor import Executor
+
+        return Executor(max_workers, cluster=self, **options)
 
     def stream(self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any) -> Stream[Any]:
         """Refused: what yields needs a process of its own."""
@@ -126,9 +136,9 @@ class InlineCluster(BaseCluster):
     def __enter__(self) -> InlineCluster:
         self._check_open()
         as_cluster = cast("cluster.Cluster", self)
-        cluster._entered.set((*cluster._entered.get(), as_cluster))
-        with cluster._live_lock:
-            cluster._live[self.name] = as_cluster
+        current.entered.set((*current.entered.get(), as_cluster))
+        with current.lock:
+            current.open_clusters[self.name] = as_cluster
             self._entries += 1
         return self
 
@@ -138,7 +148,7 @@ class InlineCluster(BaseCluster):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        cluster._entered.set(tuple(c for c in cluster._entered.get() if c.name != self.name))
+        current.entered.set(tuple(c for c in current.entered.get() if c.name != self.name))
         self.close()
 
     def __getattr__(self, name: str) -> NoReturn:

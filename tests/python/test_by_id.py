@@ -20,7 +20,7 @@ import pytest
 import hustings as hs
 import sample_tasks
 from conftest import eventually
-from hustings import digest
+from hustings._capture import digest
 
 
 @pytest.fixture(scope="module")

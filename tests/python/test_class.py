@@ -15,9 +15,9 @@ from processes import free_ports
 
 import hustings as hs
 from conftest import eventually
-from hustings.controls import Controls
-from hustings.live import KEPT_ROWS, KEPT_TERM_ROWS, KeptRows
-from hustings.live_page import MAX_BODY_BYTES, LivePage
+from hustings._dashboard.controls import Controls
+from hustings._dashboard.feed import KEPT_ROWS, KEPT_TERM_ROWS, KeptRows
+from hustings._dashboard.server import MAX_BODY_BYTES, LivePage
 
 
 @pytest.fixture(scope="module")

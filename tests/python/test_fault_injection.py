@@ -13,7 +13,7 @@ import hustings as hs
 import sample_tasks
 from conftest import eventually, run_command
 from fault_views import leaders, other_names, settle, views, wait_successor
-from hustings.faults import unknown_node
+from hustings._local.faults import unknown_node
 
 
 @pytest.fixture(scope="module")

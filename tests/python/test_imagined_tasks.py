@@ -11,9 +11,9 @@ import pytest
 
 import hustings as hs
 from hustings import _core
-from hustings.failures import DISK_KINDS, IMAGINED_KINDS, KINDS
+from hustings._local.failures import DISK_KINDS, KINDS, SIMULATED_KINDS
 
-EVERYTHING = (*KINDS, *IMAGINED_KINDS, *DISK_KINDS)
+EVERYTHING = (*KINDS, *SIMULATED_KINDS, *DISK_KINDS)
 
 
 def storm(seed: int) -> hs.Simulation:

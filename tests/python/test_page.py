@@ -17,8 +17,8 @@ import fault_tasks
 import hustings as hs
 from conftest import eventually
 from hustings import _core
+from hustings._dashboard.feed import Feed
 from hustings.integrations import notebook as watch
-from hustings.live import Feed
 from rows import IDS, START_US, Rows
 
 sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")

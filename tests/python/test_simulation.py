@@ -12,10 +12,10 @@ import pytest
 import hustings as hs
 from conftest import run_command
 from hustings import _core
-from hustings.failures import IMAGINED_KINDS, KINDS
+from hustings._local.failures import KINDS, SIMULATED_KINDS
 from hustings.simulation.hours import run_hours
 
-EVERYTHING = hs.RandomFailures(6, 1.5, kinds=(*KINDS, *IMAGINED_KINDS), seed=7)
+EVERYTHING = hs.RandomFailures(6, 1.5, kinds=(*KINDS, *SIMULATED_KINDS), seed=7)
 
 
 def test_a_script_kills_the_leader_and_the_best_survivor_takes_over():
@@ -65,7 +65,7 @@ def test_hours_of_schedules_are_judged_and_a_planted_bug_is_found():
 
 def test_the_same_seed_gives_the_same_run_in_two_processes():
     command = [sys.executable, "-m", "hustings", "sim", "--json", "--seed", "7", "--seconds", "40"]
-    command += ["--mtbf", "6", "--mttr", "1.5", "--kinds", ",".join((*KINDS, *IMAGINED_KINDS))]
+    command += ["--mtbf", "6", "--mttr", "1.5", "--kinds", ",".join((*KINDS, *SIMULATED_KINDS))]
     first, second = (
         subprocess.run(command, capture_output=True, check=True, timeout=100).stdout
         for _ in range(2)
@@ -146,7 +146,7 @@ def test_the_example_of_the_page_runs():
 
 
 def test_what_can_only_be_imagined_does_not_befall_live_nodes():
-    from hustings.faults import FailureInjector
+    from hustings._local.faults import FailureInjector
 
     with pytest.raises(hs.ConfigError, match="'one_way' can only be imagined"):
         FailureInjector(None, hs.RandomFailures(1, 1, kinds=("kill", "one_way")), ["n1"])

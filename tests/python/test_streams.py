@@ -132,7 +132,7 @@ def test_by_registered_name_and_without_pickle() -> None:
 
 
 def test_the_example_of_its_docstring() -> None:
-    done = doctest.testmod(importlib.import_module("hustings.stream"))
+    done = doctest.testmod(importlib.import_module("hustings._client.stream"))
     assert (done.attempted, done.failed) == (3, 0)
 
 

@@ -10,8 +10,8 @@ import pytest
 import fault_tasks
 import hustings as hs
 from conftest import run_command
+from hustings._client.members import Snapshot
 from hustings.cli import admin, table, top
-from hustings.members import Snapshot
 from rows import IDS
 
 

@@ -17,9 +17,9 @@ import pytest
 import hustings as hs
 import trouble_tasks
 from conftest import HERE, eventually
+from hustings._dashboard.feed import Feed
 from hustings.cli.admin import fold_repeated
 from hustings.integrations import notebook
-from hustings.live import Feed
 from rows import Rows
 from test_http import ask
 from test_page import MARKUP, Tab, Told, browser, make_status

@@ -35,7 +35,7 @@ from .._unpickling import check_version
 from ..errors import Retry, StreamUnreadError, TaskTimeoutError
 from ..names import class_names, find, unwrap
 from . import alarm, coroutine, messages, process
-from .limits import payload_limit, pickle_allowed, require_pickle, too_large
+from .limits import here, payload_limit, pickle_allowed, require_pickle, too_large
 
 MAX_MESSAGE_BYTES = 4 << 10
 """Most bytes of an exception's text that travel."""
@@ -59,6 +59,8 @@ Answer = tuple[bool, str, Body, str, str, str, tuple[str, ...], "int | None"]
 info: dict[str, Any] | None = None
 """The attempt that runs in this process: ``task_id``, ``attempt``, ``fencing_token``, ``key``,
 ``codec``, ``timeout_s``, ``end_by``, ``traceparent``; or ``None``."""
+cluster: Any = None
+"""The cluster that tasks of this process submit to, once ``nested`` has connected to it."""
 _initializer = b""
 """The initializer of this process: a pickled function, or its reference, and its arguments."""
 started_at = 0.0
@@ -207,9 +209,9 @@ def answer_of(codec: str, value: Any) -> Answer:
 def finish_children(attempt: dict[str, Any]) -> None:
     """Waits until the tasks that an attempt submitted are accepted, if there are any."""
     if "children" in attempt:
-        from .nested import finish_attempt
-
-        finish_attempt(attempt)
+        submitted_to = cluster if here.seat is None else here.cluster
+        if submitted_to is not None and submitted_to._open:
+            submitted_to.flush()
 
 
 def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:

@@ -1,25 +1,18 @@
-"""The cluster as a task sees it, through the node that runs it: tasks that submit tasks.
-
-The id of such a child follows from its parent, the call, and how many equal ones came before. So a
-parent that runs again finds the children that it had.
-"""
+"""The cluster as seen by a task, connected through the node that runs the task."""
 
 from __future__ import annotations
 
-import hashlib
 import os
 import sys
 import threading
-import uuid
 from typing import Any
 
 from .. import _core
-from ..cluster import CLOSE_TIMEOUT_S, Cluster
+from ..cluster import Cluster
 from . import execution, messages
 from .limits import DOOR, NODE, here, pickle_allowed
 
 _lock = threading.Lock()
-_of_process: TaskCluster | None = None
 
 
 class TaskCluster(Cluster):
@@ -83,38 +76,11 @@ def find_cluster() -> TaskCluster | None:
 
 
 def _cluster_of_process() -> TaskCluster:
-    global _of_process
     with _lock:
-        if _of_process is None or not _of_process._open or _of_process._pid != os.getpid():
-            _of_process = TaskCluster(os.environ[DOOR], os.environ[NODE])
-        return _of_process
+        cluster: TaskCluster | None = execution.cluster
+        if cluster is None or not cluster._open or cluster._pid != os.getpid():
+            cluster = execution.cluster = TaskCluster(os.environ[DOOR], os.environ[NODE])
+        return cluster
 
 
-def describe_child(digest: bytes, has_own_id: bool) -> dict[str, Any]:
-    """The fields of ``TaskSpec`` that make a call a child of the task that runs here."""
-    info = execution.info if here.seat is None else here.info
-    if info is None:
-        return {}
-    parent = uuid.UUID(info["task_id"]).bytes
-    told: dict[str, Any] = {"parent": {"task_id": list(parent), "depth": info["depth"] + 1}}
-    with _lock:
-        children: dict[bytes, int] = info.setdefault("children", {})
-        count = children[digest] = children.get(digest, 0) + 1
-    if not has_own_id:
-        named = hashlib.blake2b(parent + digest + count.to_bytes(8, "big"), digest_size=16).digest()
-        # A UUID of version 8, which says no time.
-        whole = bytearray(named)
-        whole[6], whole[8] = whole[6] & 0x0F | 0x80, whole[8] & 0x3F | 0x80
-        # What failed or was cancelled runs again with its parent.
-        told.update(task_id=list(whole), renew=True)
-    return told
-
-
-def finish_attempt(attempt: dict[str, Any]) -> None:
-    """Waits until all that a task submitted is accepted. Raises ``UnacceptedError``."""
-    cluster = _of_process if here.seat is None else here.cluster
-    if "children" in attempt and cluster is not None and cluster._open:
-        cluster.flush(CLOSE_TIMEOUT_S)
-
-
-__all__ = ["TaskCluster", "describe_child", "find_cluster", "finish_attempt"]
+__all__ = ["TaskCluster", "find_cluster", "find_module_cluster"]

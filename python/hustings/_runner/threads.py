@@ -17,8 +17,10 @@ from .. import tracing
 from .._portable import PortableFunction, entered
 from ..errors import TaskTimeoutError
 from ..imports import asyncio
-from . import alarm, coroutine, execution
+from . import alarm, coroutine, execution, hooks
 from .limits import here
+
+hooks.install()
 
 Work = tuple[str, bytes, dict[str, Any]]
 

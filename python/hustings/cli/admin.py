@@ -19,15 +19,16 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._client.members import Snapshot
+from .._client.schedules import Schedule, find_schedule
 from ..cluster import Cluster
 from ..errors import ConfigError, TaskNotFoundError
-from ..history.events import KINDS, EventLog, natural_order
+from ..history.events import KINDS, EventLog
 from ..history.missing import lack_of_voters
+from ..history.ordering import natural_order
 from ..history.tasks import FailedGroup, FailedTask, build_filter, parse_when, show_time
-from ..members import Snapshot
 from ..names import in_one_line
 from ..options import task_id_bytes
-from ..schedules import Schedule, find_schedule
 from . import table
 
 Repeated = dict[tuple[Any, ...], dict[str, Any]]

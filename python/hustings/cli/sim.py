@@ -10,9 +10,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from .._local.failures import RandomFailures
 from ..config import Config
 from ..errors import ConfigError
-from ..failures import RandomFailures
 from ..simulation import Run, Simulation, Step
 from ..simulation.hours import run_hours
 

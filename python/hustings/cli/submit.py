@@ -11,14 +11,14 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
+from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
 from ..future import as_completed
-from ..submission import check_options
 from ..text_file import decode_text, read_text
 
 if TYPE_CHECKING:
+    from .._client.submission import Submission
     from .._core import Future
-    from ..submission import Submission
 
 OK, FAILED, CUT_SHORT = 0, 1, 3
 MAX_COUNT = 1_000_000

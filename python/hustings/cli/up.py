@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._local.nodes import node_dir, plan_voters
+from .._local.runners import package_env, runner_argv
 from ..config import Config
 from ..errors import BindError, ConfigError, HustingsError
-from ..local import node_dir, plan_voters
 from ..registry import check_modules, import_tasks
-from ..runners import package_env, runner_argv
 
 STATE_LIMIT_BYTES = 1 << 20
 ASK_TIMEOUT_S = 2.0

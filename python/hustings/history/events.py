@@ -3,7 +3,6 @@ made a data frame."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, overload
 from ..errors import ConfigError, did_you_mean
 from .elections import Election, ElectionHistory, ElectionReader, Failover, Handover, Reign
 from .faults import Fault, read_faults
+from .ordering import natural_order
 from .summary import Steadiness, Summary, summarise
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
 
@@ -313,9 +313,3 @@ class EventLog(Sequence[Row]):
 
     def _repr_html_(self) -> str:
         return self.summary()._repr_html_() + self.elections()._repr_html_()
-
-
-def natural_order(name: str) -> list[tuple[int, int, str]]:
-    """Sorts ``n2`` before ``n10``."""
-    parts = re.split(r"(\d+)", name)
-    return [(1, int(part), "") if part.isdigit() else (0, 0, part) for part in parts]

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ..members import Member, Snapshot
+from .._client.members import Member, Snapshot
 
 _HEARD_AGAIN = ("false_suspicion", "member_joined")
 

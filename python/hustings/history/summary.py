@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..members import html_table
+from .._client.members import html_table
 from .elections import Election, ElectionHistory, milliseconds
 from .faults import Fault
 

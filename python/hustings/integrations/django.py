@@ -16,6 +16,8 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.utils import timezone as django_time
 
+from .._client.schedules import take_pace
+from .._client.submission import check_options
 from .._runner.nested import find_cluster
 from ..cluster import Cluster, current_cluster
 from ..errors import (
@@ -28,8 +30,6 @@ from ..errors import (
 )
 from ..exceptions import causes
 from ..options import MAX_TIMEOUT_S
-from ..schedules import take_pace
-from ..submission import check_options
 
 try:
     from django.tasks import base, signals

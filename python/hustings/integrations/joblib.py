@@ -15,9 +15,10 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
     ThreadingBackend,
 )
 
+from .._client.current import current_cluster, has_opened_cluster
 from .._runner import execution
 from .._runner.limits import here
-from ..cluster import Cluster, current_cluster, has_opened_cluster
+from ..cluster import Cluster
 from ..executor import Executor
 from ..parts import trusting
 

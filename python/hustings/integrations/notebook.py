@@ -8,16 +8,14 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .. import _core
-from ..controls import Controls
+from .._dashboard.controls import Controls
+from .._dashboard.feed import Feed, Message
+from .._dashboard.source import DashboardSource
 from ..errors import ConfigError, HustingsError
 from ..history.tables import optional_module
-from ..live import Feed, Message
-
-if TYPE_CHECKING:
-    from ..cluster import Cluster
 
 Send = Callable[[Message], None]
 
@@ -30,7 +28,7 @@ MAX_ASKED = 32
 """Questions of the view that wait at once."""
 
 
-def watch(cluster: Cluster, interval: float = 0.4, buttons: bool = True) -> Any:
+def watch(cluster: DashboardSource, interval: float = 0.4, buttons: bool = True) -> Any:
     """The widget of ``cluster``; it ends when it is closed, or with the cluster. ``buttons``: those
     that break and heal the nodes of a local one.
 

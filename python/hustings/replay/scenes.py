@@ -7,15 +7,18 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..errors import ConfigError
 from ..history.elections import Election
-from ..history.events import EventLog, natural_order
 from ..history.faults import Fault
+from ..history.ordering import natural_order
 from .messages import TYPICAL_US, Message, Recording, Row, find_missing, infer
 from .steps import Part, Step, Teller, ms, say
 from .voters import Voters
+
+if TYPE_CHECKING:
+    from ..history.events import EventLog
 
 MOST_SCENES = 40
 """Elections on one page."""

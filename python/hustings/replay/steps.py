@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..history.elections import Election
-from ..history.events import natural_order
 from ..history.faults import Fault, fault_word
+from ..history.ordering import natural_order
 from .messages import Recording
 from .voters import Voters
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._client.members import html_table
+from .._local.failures import RandomFailures
 from ..config import Config
 from ..errors import ConfigError, HustingsError, did_you_mean
-from ..failures import RandomFailures
 from ..history.events import EventLog
 from ..loads import LoadsArgument, resolve
-from ..members import html_table
 from ..node import cores
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from .. import _core
+from .._client.members import html_table
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
-from ..members import html_table
 from ..node import cores
 from .workloads import Workload, number, whole
 

@@ -27,10 +27,17 @@ _STEPS = {
 }
 
 
+def dress_lanes(story: Story, ax: Axes) -> None:
+    """Label the y axis with the node names, one lane per node."""
+    lanes = sorted(story.lanes.values(), key=lambda lane: lane.y)
+    ax.set_yticks([lane.y for lane in lanes], [style.literal(lane.name) for lane in lanes])
+    ax.set_ylim(-0.6, len(lanes) - 0.4)
+    style.plain(ax)
+    ax.tick_params(axis="y", length=0)
+
+
 def draw_change(story: Story, election: Election, ax: Axes) -> None:
     """Draws the lanes around ``election``, whose duration is known."""
-    from .timeline import dress_lanes
-
     story = _crop(story, election)
     length = max(float(election.duration_s or 0.0), 1e-3) * 1e3
     zero_us = election.at_us - length * 1e3

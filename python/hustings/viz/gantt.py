@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ..history.events import EventLog, natural_order
+from ..history.events import EventLog
+from ..history.ordering import natural_order
 from . import style
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..history.events import EventLog, Steal, natural_order
+from ..history.events import EventLog, Steal
+from ..history.ordering import natural_order
 from . import style
 
 if TYPE_CHECKING:

@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..history.elections import Election, Handover
-from ..history.events import EventLog, natural_order
+from ..history.events import EventLog
 from ..history.faults import Fault
+from ..history.ordering import natural_order
 
 MAX_LANES = 64
 """Nodes drawn; more would be unreadable."""

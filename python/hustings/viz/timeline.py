@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from . import style
-from .closeup import MOST_LANES, draw_change
+from .closeup import MOST_LANES, draw_change, dress_lanes
 from .story import Lane, Story, change_to_enlarge, tell_story
 from .troubles import Troubles
 
@@ -243,15 +243,6 @@ def _in_vain(campaigns: list[float], lane: Lane) -> list[float]:
         if place == len(begins) or begins[place] - at > 0.5:
             vain.append(at)
     return vain
-
-
-def dress_lanes(story: Story, ax: Axes) -> None:
-    """Names at the left, one lane below the other."""
-    lanes = sorted(story.lanes.values(), key=lambda lane: lane.y)
-    ax.set_yticks([lane.y for lane in lanes], [style.literal(lane.name) for lane in lanes])
-    ax.set_ylim(-0.6, len(lanes) - 0.4)
-    style.plain(ax)
-    ax.tick_params(axis="y", length=0)
 
 
 def _count(number: int, noun: str) -> str:

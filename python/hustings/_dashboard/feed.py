@@ -1,17 +1,15 @@
-"""What live views of a cluster are told by the script that has it: in notebooks and on its page."""
+"""Events and status for the dashboards of a script, in notebooks and in the browser."""
 
 from __future__ import annotations
 
 import json
 import threading
 from collections import deque
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
+from ..errors import HustingsError
 from .controls import Controls
-from .errors import HustingsError
-
-if TYPE_CHECKING:
-    from .cluster import Cluster
+from .source import DashboardSource
 
 Message = dict[str, Any]
 
@@ -32,14 +30,14 @@ OF_TERMS = frozenset(
     )
 )
 QUESTIONS = ("about", "tasks", "why", "trouble", "task")
-"""Questions of a view. An answer changes nothing in the cluster."""
+"""Read-only requests of a view."""
 MAX_LISTED = 100
 READ_ROWS = 4_096
 STATUS_TIMEOUT_S = 1.5
 
 
 class KeptRows:
-    """The last rows, and older ones that tell who led: many steals must not push them out."""
+    """Recent rows plus older leadership rows, which a burst of steals must not evict."""
 
     def __init__(self) -> None:
         self._rows: deque[Message] = deque()
@@ -47,7 +45,7 @@ class KeptRows:
         self._end = 0
 
     def add(self, rows: list[Message]) -> None:
-        """Keeps ``rows`` too."""
+        """Append ``rows``."""
         for row in rows:
             if len(self._rows) >= KEPT_ROWS:
                 oldest = self._rows.popleft()
@@ -57,7 +55,7 @@ class KeptRows:
             self._end += 1
 
     def after(self, position: int | None) -> tuple[int, list[Message]]:
-        """The next position, and what came since this one; ``None``: everything that is kept."""
+        """Return the next position and the rows since ``position``, or all rows for ``None``."""
         if position is None:
             return self._end, [*self._old, *self._rows]
         count = min(self._end - position, len(self._rows))
@@ -67,16 +65,17 @@ class KeptRows:
 class Feed:
     """Collects what happens in a cluster, for any number of views."""
 
-    def __init__(self, cluster: Cluster, controls: Controls | None) -> None:
+    def __init__(self, cluster: DashboardSource, controls: Controls | None) -> None:
         self.cluster = cluster
         self.controls = controls
         self._kept = KeptRows()
         self._after = 0
-        self._deed: Message | None = None
+        self._last_fault_row: Message | None = None
         self._reading = threading.Lock()
 
     def read(self) -> None:
-        """Reads on. To be called now and then also while nobody looks: clients forget too."""
+        """Fetch new events. Call this regularly even without viewers, because the client's buffer
+        is bounded."""
         with self._reading:
             full = True
             while full:
@@ -84,11 +83,10 @@ class Feed:
                 self._after, rows = self.cluster._client.records(before, READ_ROWS, True)
                 self._kept.add(rows)
                 full = self._after - before >= READ_ROWS
-            self._kept.add([{**row, "count": 1} for row in self._new_deeds()])
+            self._kept.add([{**row, "count": 1} for row in self._new_fault_rows()])
 
     def news(self, position: int | None) -> tuple[int, Message]:
-        """What a view does not know yet that was told everything up to ``position``, and the next
-        position."""
+        """Return the next position and the update for a view that is at ``position``."""
         self.read()
         status = self._status()
         with self._reading:
@@ -99,7 +97,7 @@ class Feed:
         return end, news
 
     def answer(self, what: object, parameters: Message) -> Message:
-        """Answers one of the :data:`QUESTIONS` of a view, or does what a button says: ``act``."""
+        """Answer one of the :data:`QUESTIONS`, or run a button's action if ``what`` is ``act``."""
         if what == "act":
             if self.controls is None:
                 raise HustingsError("only the script that started a cluster can break its nodes")
@@ -117,11 +115,11 @@ class Feed:
             return {"tasks": tasks, "total": len(tasks)}
         return self.cluster._explain(str(parameters.get("task")))
 
-    def _new_deeds(self) -> list[Message]:
-        deeds = list(self.cluster._deeds)
-        known = next((i for i, row in enumerate(deeds) if row is self._deed), -1)
-        self._deed = deeds[-1] if deeds else None
-        return deeds[known + 1 :]
+    def _new_fault_rows(self) -> list[Message]:
+        rows = list(self.cluster._fault_rows)
+        known = next((i for i, row in enumerate(rows) if row is self._last_fault_row), -1)
+        self._last_fault_row = rows[-1] if rows else None
+        return rows[known + 1 :]
 
     def _status(self) -> Message:
         try:

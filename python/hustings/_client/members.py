@@ -1,4 +1,4 @@
-"""Frozen views of a cluster: leader, members, snapshot. Cheap, comparable, never live."""
+"""Immutable, comparable snapshots of a cluster's state: its leader, members and faults."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Leader:
-    """The node that leads."""
+    """The current leader."""
 
     name: str
     address: str
@@ -24,7 +24,7 @@ class Leader:
 
     @classmethod
     def from_status(cls, status: Mapping[str, Any]) -> Leader | None:
-        """The leader as ``status`` knows it, or ``None``."""
+        """Return the leader named in ``status``, or ``None``."""
         leader = str(status.get("leader_node") or "")
         me = status.get("me") or {}
         if status.get("role") == "leader" and (not leader or leader == me.get("id")):
@@ -50,8 +50,8 @@ class Leader:
 
 @dataclass(frozen=True)
 class Member:
-    """A node as the leader knows it. A voter that is gone keeps its seat until it comes back, is
-    replaced or removed; of it no more is known than id, name and address."""
+    """A node as the leader sees it. An unreachable voter remains a member until it returns, is
+    replaced or is removed; only its id, name and address are known."""
 
     id: str
     name: str
@@ -68,7 +68,7 @@ class Member:
     labels: Mapping[str, str] = field(default_factory=dict)
     resources: Mapping[str, float] = field(default_factory=dict)
     draining: bool = False
-    """It takes no more work."""
+    """True if the node accepts no more tasks."""
     missing_copies: int = 0
     """Large values of which this voter has no copy yet."""
 
@@ -85,7 +85,7 @@ class Member:
 
     @classmethod
     def from_row(cls, row: Mapping[str, Any]) -> Member:
-        """A member out of a status."""
+        """Build a member from a row of a status."""
         return cls(
             id=str(row["id"]),
             name=str(row.get("name") or ""),
@@ -108,7 +108,7 @@ class Member:
 
 @dataclass(frozen=True)
 class LinkFault:
-    """What words of ``source`` to ``target`` suffer (names of nodes)."""
+    """A fault that affects messages from ``source`` to ``target`` (node names)."""
 
     source: str
     target: str
@@ -119,7 +119,7 @@ class LinkFault:
 
     @classmethod
     def from_row(cls, row: Mapping[str, Any], names: Mapping[str, str]) -> LinkFault:
-        """A fault out of a status; ``names`` by id."""
+        """Build a fault from a row of a status. ``names`` maps node ids to names."""
         return cls(
             source=names.get(str(row["source"]), str(row["source"])),
             target=names.get(str(row["target"]), str(row["target"])),
@@ -131,7 +131,7 @@ class LinkFault:
 
     @property
     def quiet(self) -> bool:
-        """It is none."""
+        """True if the fault has no effect."""
         return not (self.cut or self.drop or self.delay_s or self.jitter_s)
 
     def __str__(self) -> str:
@@ -157,7 +157,7 @@ class ClockFault:
 
 @dataclass(frozen=True)
 class StealCounts:
-    """What became of idle nodes' requests for work, since the leader leads."""
+    """Results of steal requests since the current leader was elected."""
 
     asked: int
     """How often idle nodes asked."""
@@ -171,7 +171,7 @@ class StealCounts:
 
     @classmethod
     def from_row(cls, row: Mapping[str, Any] | None) -> StealCounts | None:
-        """The counts out of a status."""
+        """Build the counts from a row of a status."""
         if row is None:
             return None
         return cls(int(row["asked"]), int(row["granted"]), dict(row["refused"]))
@@ -187,22 +187,22 @@ class Snapshot:
     members: tuple[Member, ...]
     counters: Mapping[str, int]
     faults: tuple[LinkFault | ClockFault, ...] = ()
-    """Faults made on purpose that the node which was asked is an end of."""
+    """Injected faults that involve the queried node."""
     node: str = ""
-    """Whose view it is."""
+    """The node that was queried."""
     role: str = ""
     """What that node is: ``"leader"`` (with its quorum's lease), ``"candidate"`` (also a leader
     without), ``"follower"`` or ``"worker"``."""
     problem: str | None = None
-    """Why that node can never be a member, or is none any more."""
+    """Why the node cannot join, or is no longer a member."""
     refusals: Mapping[str, int] = field(default_factory=dict)
     """Calls of other nodes it refused: ``wrong_cluster``, ``wrong_node``, ``strangers`` (polls and
     votes of nodes that are no voters)."""
     steals: StealCounts | None = None
     """Steals since that node leads; ``None`` where it does not."""
     seats: int = 0
-    """Voters of the group; also those that are gone and whose place nobody has taken yet, which
-    are no ``members``."""
+    """Number of voters in the configuration, including lost ones that have not been replaced and
+    are not in ``members``."""
     succession: tuple[str, ...] = ()
     """Names of the living voters that would lead next, the first one first, as the leader told all
     voters beforehand."""
@@ -223,7 +223,7 @@ class Snapshot:
 
     @classmethod
     def from_status(cls, status: Mapping[str, Any]) -> Snapshot:
-        """A snapshot out of a status."""
+        """Build a snapshot from a status."""
         members = [Member.from_row(row) for row in status.get("members") or ()]
         me = str((status.get("me") or {}).get("name") or "")
         names = {m.id: m.name for m in members}
@@ -263,13 +263,13 @@ def quorum_text(status: Mapping[str, Any]) -> str:
 
 
 def future_card(task_id: str, state: str, node: str | None, attempts: int) -> str:
-    """A future in a notebook."""
+    """Render a future as HTML for a notebook."""
     header = ("task", "state", "node", "attempts")
     return html_table(f"Future: {state}", header, [(task_id, state, node or "", attempts or "")])
 
 
 def html_table(title: str, header: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
-    """A card without script, every value escaped, readable on light and dark."""
+    """Render an HTML table with all values escaped, for light and dark themes."""
 
     def cells(tag: str, values: Iterable[object]) -> str:
         style = "text-align:left;padding:2px 10px 2px 0"

@@ -1,4 +1,4 @@
-"""What a generator task yields, as its submitter reads it: item by item, each once and in order."""
+"""Iterator over the items of a generator task, each delivered once and in order."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator, Iterator
 from types import TracebackType
 from typing import Any, Generic, TypeVar
 
-from ._core import Future, ItemReader
-from .errors import ConfigError, WaitTimeoutError
-from .options import TaskOptions
+from .._core import Future, ItemReader
+from ..errors import ConfigError, WaitTimeoutError
+from ..options import TaskOptions
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ class Stream(Generic[T]):
 
     def __init__(self, future: Future[Any]) -> None:
         self.future = future
-        """Its outcome: what the generator returns, or raises."""
+        """The generator's return value or exception."""
         self._over = False
         self._count = 0
         self._waiting = 0
@@ -50,7 +50,7 @@ class Stream(Generic[T]):
 
     @property
     def count(self) -> int:
-        """Items given so far."""
+        """Number of items delivered so far."""
         return self._count
 
     @property
@@ -81,7 +81,7 @@ class Stream(Generic[T]):
         return taken[0]  # type: ignore[no-any-return]
 
     def is_read(self) -> bool:
-        """Whether somebody waits for an item now, or there are no more."""
+        """Return True if a reader is waiting for an item, or the stream has ended."""
         return self._over or self._waiting > 0
 
     def __iter__(self) -> Iterator[T]:
@@ -118,7 +118,7 @@ class Stream(Generic[T]):
         self._reader.close()
 
     async def aclose(self) -> None:
-        """As ``close``, which blocks for nothing."""
+        """Like ``close``, which never blocks."""
         self.close()
 
     def _end(self) -> Any:
@@ -159,7 +159,7 @@ class Stream(Generic[T]):
 
 
 def check_stream(options: TaskOptions) -> None:
-    """Refuses options with which two streams would be one task: it has one reader."""
+    """Reject options that could make two streams share a task, which has only one reader."""
     for name in ("key", "task_id"):
         if (value := getattr(options, name)) is not None:
             raise ConfigError(

@@ -3,31 +3,29 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from .errors import ConfigError, HustingsError
-
-if TYPE_CHECKING:
-    from .cluster import Cluster
-    from .local import LocalNode
+from .._local.nodes import LocalNode
+from ..errors import ConfigError, HustingsError
+from .source import DashboardSource
 
 ACTIONS = ("kill", "freeze", "cut", "heal")
 MAX_WAITING = 8
-"""Deeds that wait for the one under way."""
+"""Maximum number of actions that wait for the running one."""
 
 
 class Controls:
-    """What the buttons of a view do. Only the script that started a cluster has them."""
+    """The actions of a dashboard's buttons. Only the script that started the cluster has them."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: DashboardSource) -> None:
         self._cluster = cluster
         self._places = threading.BoundedSemaphore(MAX_WAITING + 1)
         self._turn = threading.Lock()
-        """Held by one deed at a time: a node may be starting still."""
+        """Serializes actions, because a node may still be starting."""
 
     @classmethod
-    def of(cls, cluster: Cluster) -> Controls | None:
-        """Those of a cluster that this script started; ``None`` for a connection."""
+    def of(cls, cluster: DashboardSource) -> Controls | None:
+        """Return the controls of a local cluster, or ``None`` for a connection."""
         return None if cluster._local is None else cls(cluster)
 
     def state(self) -> dict[str, Any]:
@@ -38,8 +36,8 @@ class Controls:
         }
 
     def act(self, action: object, name: object) -> str:
-        """Does what a button says to the node ``name``; ``heal`` without one mends everything.
-        Returns what was done, in words.
+        """Apply an action to the node ``name`` and return a description of what was done. ``heal``
+        without a name repairs everything.
 
         Raises:
             ConfigError: An unknown action or node, or one that the cluster would not survive.
@@ -87,7 +85,7 @@ class Controls:
         raise ConfigError(f"node={name!r}: no such node; they are {known}")
 
     def _heal(self, node: LocalNode) -> str:
-        """What was mended; nothing if the node was well."""
+        """Repair a node and describe what was done; empty if it was healthy."""
         done = []
         if node.state == "frozen":
             self._cluster.resume(node)

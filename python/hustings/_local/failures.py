@@ -1,4 +1,4 @@
-"""How often nodes fail by chance: one description for live clusters and simulated ones."""
+"""Settings of random node failures, for both live and simulated clusters."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from .errors import ConfigError, did_you_mean
+from ..errors import ConfigError, did_you_mean
 
 KINDS = ("kill", "freeze", "partition")
-"""What can befall a node by chance, live and imagined."""
-IMAGINED_KINDS = ("one_way", "loss", "delay", "clock", "handover")
-"""What else can befall a simulated node: it is not heard, or does not hear; its messages are lost
-or late; its clock runs at half or double speed; leadership moves whatever the scores say."""
+"""Failure kinds of both live and simulated clusters."""
+SIMULATED_KINDS = ("one_way", "loss", "delay", "clock", "handover")
+"""Failure kinds that exist only in simulation: one-way links, message loss, delay, a clock at half
+or double speed, and forced handovers."""
 DISK_KINDS = ("power_cut", "torn", "rot", "full", "sync_error", "slow_disk")
-"""What can befall the imagined disks of simulated voters (``disk="imagined"``): the power of all of
-them goes at once, or of one; a bit turns over while its node is down; nothing more fits; a sync
-fails; everything durable takes 50 to 500 ms."""
+"""Failure kinds of simulated disks (``disk="imagined"``): power loss on all voters or on one, a bit
+flip while the node is down, a full disk, a failed sync, and 50 to 500 ms of latency for each
+durable write."""
 MIN_S, MAX_S = 0.01, 1e9
 """Bounds of both times, in seconds: from a hundredth to some thirty years."""
 MAX_SEED = 2**64 - 1
@@ -24,7 +24,7 @@ MAX_SEED = 2**64 - 1
 
 @dataclass(frozen=True)
 class RandomFailures:
-    """Every node fails by itself, again and again, after times drawn from exponential laws.
+    """Nodes fail independently and repeatedly, at exponentially distributed intervals.
 
     Args:
         mtbf_s: Mean seconds from a node's repair to its next failure, in [0.01, 1e9].
@@ -32,7 +32,7 @@ class RandomFailures:
         kinds: What may happen, each equally likely: ``"kill"`` (and a restart, empty and under a
             new id), ``"freeze"`` (and a resume), ``"partition"`` (the node alone on one side, and a
             healing). A simulation also knows ``"one_way"``, ``"loss"``, ``"delay"``, ``"clock"``
-            and ``"handover"``, and with imagined disks ``"power_cut"``, ``"torn"``, ``"rot"``,
+            and ``"handover"``, and with simulated disks ``"power_cut"``, ``"torn"``, ``"rot"``,
             ``"full"``, ``"sync_error"`` and ``"slow_disk"``.
         seed: Of the generator, from 0 to 2**64 - 1. In a simulation the same seed gives the same
             failures; on a live cluster the same plan, but the machine's clock decides the moments.
@@ -74,7 +74,7 @@ def _seconds(name: str, value: object) -> float:
 def _kinds(value: object) -> tuple[str, ...]:
     if isinstance(value, str) or not isinstance(value, Iterable):
         raise ConfigError(f'kinds={value!r}: give a tuple of names, e.g. ("kill", "freeze")')
-    kinds, known = tuple(value), (*KINDS, *IMAGINED_KINDS, *DISK_KINDS)
+    kinds, known = tuple(value), (*KINDS, *SIMULATED_KINDS, *DISK_KINDS)
     for kind in kinds:
         if kind not in known:
             hint = did_you_mean(str(kind), known)
@@ -84,4 +84,7 @@ def _kinds(value: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(kinds))
 
 
-__all__ = ["DISK_KINDS", "IMAGINED_KINDS", "KINDS", "RandomFailures"]
+IMAGINED_KINDS = SIMULATED_KINDS
+"""Alias from earlier releases."""
+
+__all__ = ["DISK_KINDS", "IMAGINED_KINDS", "KINDS", "SIMULATED_KINDS", "RandomFailures"]

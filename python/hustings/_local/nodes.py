@@ -13,8 +13,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from . import _core, errors
-from .errors import (
+from .. import _core, errors
+from ..errors import (
     BindError,
     ConfigError,
     HustingsError,
@@ -22,22 +22,22 @@ from .errors import (
     StorageError,
     WaitTimeoutError,
 )
-from .node import MAX_VOTERS, Position, check_position, check_voters
-from .options import check_labels, check_resources
-from .registry import declare_schedules, import_tasks, own_options
+from ..node import MAX_VOTERS, Position, check_position, check_voters
+from ..options import check_labels, check_resources
+from ..registry import declare_schedules, import_tasks, own_options
 from .runners import count_gpus, name_gpus, node_argv, package_env, python_path, runner_argv
 
 MAX_NODES = 256
-"""Nodes of one local cluster."""
+"""Maximum number of nodes in a local cluster."""
 START_TIMEOUT_S = 60.0
 """How long a node's process may take until it listens, and a cluster until it is complete."""
 POLL_S = 0.005
-"""How often a starting cluster is looked at."""
+"""Polling interval while a cluster starts."""
 
 
 def plan_voters(n: object, voters: object) -> tuple[int, int]:
-    """How many nodes, and how many of them vote: the largest odd number up to min(n, 5) unless
-    told."""
+    """Return the numbers of nodes and voters. The default for voters is the largest odd number up
+    to min(n, 5)."""
     if isinstance(n, bool) or not isinstance(n, int) or not 1 <= n <= MAX_NODES:
         raise ConfigError(f"n={n!r}: give a whole number of nodes from 1 to {MAX_NODES}")
     if voters is not None:
@@ -52,7 +52,8 @@ def plan_places(
     labels: Sequence[Mapping[str, str] | None] | None,
     resources: Sequence[Mapping[str, float] | None] | None,
 ) -> list[dict[str, Any]]:
-    """Where each node stands and what it offers; each is given for all nodes, or for none."""
+    """Return each node's position, labels and resources. Each is given for all nodes or for
+    none."""
     for what, given in (("positions", positions), ("labels", labels), ("resources", resources)):
         if given is not None and len(given) != count:
             raise ConfigError(f"{what}: {len(given)} for {count} nodes; give one per node")
@@ -67,7 +68,7 @@ def plan_places(
 
 
 def share_gpus(options: dict[str, Any], others: Sequence[LocalNode]) -> dict[str, Any]:
-    """The options of a node, with the names of its GPUs: none that others of this machine have."""
+    """Return a node's options, with GPUs that no other local node uses."""
     first = sum(count_gpus(node.options["resources"]) for node in others)
     names = name_gpus(os.environ.get("CUDA_VISIBLE_DEVICES", ""), first, options["resources"])
     return {**options, "runner_env": {**options["runner_env"], "HUSTINGS_GPUS": names}}
@@ -125,7 +126,7 @@ class LocalNode:
         return self.state in ("running", "frozen")
 
     def answers(self) -> bool:
-        """Running, as far as this process can see."""
+        """Return True if the node is running, as far as this process knows."""
         return self.state == "running"
 
     def __repr__(self) -> str:
@@ -133,14 +134,14 @@ class LocalNode:
         return f"LocalNode({self.name}, {role}, {self.state}, {self.address}, pid={self.pid})"
 
     def launch(self) -> None:
-        """Starts what takes long, without waiting for it."""
+        """Begin the slow part of startup without waiting for it."""
 
     def listen(self) -> None:
         """Waits until it listens."""
         raise NotImplementedError
 
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:
-        """Founds or joins."""
+        """Create the cluster or join it."""
         raise NotImplementedError
 
     def kill(self) -> None:
@@ -148,11 +149,11 @@ class LocalNode:
         raise NotImplementedError
 
     def freeze(self) -> None:
-        """Stops it, its runners excepted."""
+        """Suspend the node, but not its runners."""
         self._turn("running", "frozen", self._halt)
 
     def resume(self) -> None:
-        """Lets it go on."""
+        """Resume the frozen node."""
         self._turn("frozen", "running", self._go_on)
 
     def _halt(self) -> None:
@@ -169,19 +170,19 @@ class LocalNode:
 
     @property
     def options(self) -> Mapping[str, Any]:
-        """What it was started with."""
+        """The options that the node was started with."""
         return self._options
 
     def like(self, options: dict[str, Any], voter: bool) -> LocalNode:
-        """A fresh node of the same kind."""
+        """Return a new node of the same class."""
         return type(self)(options, voter)
 
     def again(self) -> LocalNode:
-        """A fresh node with the same name at the same place."""
+        """Return a new node with the same name and address."""
         return self.like({**self._options, "listen": self.address}, self.voter)
 
     def anywhere(self) -> LocalNode:
-        """A fresh node with the same name at any free port."""
+        """Return a new node with the same name on any free port."""
         return self.like({**self._options, "listen": "127.0.0.1:0"}, self.voter)
 
 
@@ -203,7 +204,7 @@ class InProcessNode(LocalNode):
         self.id, self.pid, self.state = self._node.id, os.getpid(), "running"
 
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:
-        """Founds or joins."""
+        """Create the cluster or join it."""
         self._node.enter(founders=founders, join=join, voter=self.voter)
 
     def kill(self) -> None:
@@ -220,7 +221,7 @@ class InProcessNode(LocalNode):
 
 
 class ProcessNode(LocalNode):
-    """A node in an operating system process of its own, tethered to this one."""
+    """A node in a child process, which exits when this process does."""
 
     _process: subprocess.Popen[bytes]
     _answers: int
@@ -265,7 +266,7 @@ class ProcessNode(LocalNode):
         self.address, self.id, self.pid = answer["address"], answer["id"], answer["pid"]
 
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:
-        """Founds or joins."""
+        """Create the cluster or join it."""
         self._tell({"founders": list(founders), "join": list(join), "voter": self.voter})
 
     def kill(self) -> None:
@@ -280,7 +281,7 @@ class ProcessNode(LocalNode):
         self._process.wait(timeout=10.0)
 
     def answers(self) -> bool:
-        """Running, as far as this process can see."""
+        """Return True if the node is running, as far as this process knows."""
         return self.state == "running" and self._process.poll() is None
 
     def _halt(self) -> None:
@@ -329,7 +330,7 @@ class LocalNodes:
         self._voters = voters
 
     def start(self) -> None:
-        """Starts all, side by side; on failure none remains."""
+        """Start all nodes concurrently. On failure, stop them all."""
         try:
             for node in self.nodes:
                 node.launch()
@@ -343,7 +344,7 @@ class LocalNodes:
             raise
 
     def addresses(self) -> list[str]:
-        """Where the living ones listen."""
+        """Return the addresses of the live nodes."""
         return [node.address for node in self.nodes if node.alive]
 
     def has_majority(self) -> bool:
@@ -388,13 +389,14 @@ class LocalNodes:
         return fresh
 
     def dismiss(self, node: LocalNode) -> None:
-        """Ends a node that is no member any more, and forgets it."""
+        """Stop and forget a node that is no longer a member."""
         node.kill()
         node.state = "stopped"
         self.nodes.remove(node)
 
     def close(self) -> None:
-        """Ends all at once: state in memory ends with them, state on disk needs no goodbye."""
+        """Stop all nodes at once. State in memory is lost; state on disk needs no clean
+        shutdown."""
         for node in self.nodes:
             with contextlib.suppress(Exception):
                 node.kill()

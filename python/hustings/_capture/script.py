@@ -22,12 +22,13 @@ from pathlib import Path
 from types import CellType, FunctionType, ModuleType
 from typing import Any
 
-from . import _unpickling, changes, codec, digest
-from ._portable import PortableFunction, Script
-from .errors import NotSerializableError
+from .. import _unpickling, codec
+from .._portable import PortableFunction, Script, submitter
+from ..errors import NotSerializableError
+from ..names import here, is_installed, is_named, reference_of
+from ..parts import forget, set_aside
+from . import changes, digest
 from .main_guard import Imported, as_imported
-from .names import here, is_installed, is_named, reference_of
-from .parts import set_aside
 
 WATCHED_BYTES = 4 << 10
 """Data with smaller pickles is compared at each submit, because it may be changed in place. Larger
@@ -107,9 +108,9 @@ class GlobalsWatch:
         self.values: dict[str, Any] = {}
         self.unpicklable: set[str] = set()
         self._attributes: list[tuple[Mapping[str, Any], tuple[Any, ...]]] = []
-        """Of classes and functions."""
+        """Attributes of classes and functions."""
         self._variables: list[tuple[CellType, Any]] = []
-        """Of closures."""
+        """Variables of closures."""
         self._small: list[tuple[Any, bytes]] = []
         """Data with their pickles."""
         self._odd: list[tuple[Any, bytes]] = []
@@ -257,7 +258,7 @@ class FunctionSnapshot:
 
     def _take(self, what: str, roots: Iterable[str]) -> bool:
         """Pickles the globals. Returns False if one failed: then begin again without it."""
-        from .pickling import Bounded, GlobalsPickler
+        from ..pickling import Bounded, GlobalsPickler
 
         self._file = Bounded()
         self._pickler = GlobalsPickler(self._file)
@@ -312,7 +313,7 @@ class FunctionSnapshot:
                 self._pickler.dump((path, held))
 
     def _leave_out(self, what: str, left_out: _LeftOutError) -> None:
-        from .pickling import TooLargeError
+        from ..pickling import TooLargeError
 
         name, error = left_out.name, left_out.__cause__
         assert isinstance(error, Exception)
@@ -335,7 +336,7 @@ class FunctionSnapshot:
         return {name: value for part in found for name, value in part.items()}
 
     def hash_at(self, client: Any, name: str) -> bytes:
-        """Sends the function once by a client, and returns its hash."""
+        """Register the function with ``client`` if necessary, and return its hash."""
         sent = self._sent
         if sent is None or sent[0]() is not client or sent[1] != name:
             known = client.function(name, pickled=pickle.dumps(self.function, 5))
@@ -441,7 +442,7 @@ class CallPacker:
             self._target = "call", None
 
     def _pickle_without_variables(self, fn: FunctionType) -> bytes:
-        from .pickling import dumps, global_names
+        from ..pickling import dumps, global_names
 
         cells = tuple(CellType() for _ in fn.__code__.co_freevars)
         bare = FunctionType(fn.__code__, fn.__globals__, fn.__name__, None, cells)
@@ -492,7 +493,7 @@ class CallPacker:
         if kind in ("call", "closure"):
             first = self._what, self._fn
             args = self._fn if kind == "call" else _unpickling.variables_of(self._fn), *args
-        body, needs = codec.encode_pickle(args, kwargs, first, set_aside)
+        body, needs = codec.encode_pickle(args, kwargs, first, set_aside, forget)
         if needs and (taken is None or not needs.keys() <= taken.watch.values.keys()):
             self._needs.update(needs)
             self._roots.update(needs)
@@ -503,8 +504,8 @@ class CallPacker:
         return body, taken
 
     def pack_function(self) -> FunctionSnapshot:
-        """Returns the function complete, for calls whose payload can only hold data."""
-        from .pickling import dumps
+        """Returns the fully serialized function, for calls whose payload can only hold data."""
+        from ..pickling import dumps
 
         self._find()
         if self._target[0] in ("import", "name"):
@@ -590,3 +591,5 @@ def _times_of_files() -> dict[str, float]:
 
 reloads = Reloads()
 sys.meta_path.insert(0, reloads)
+submitter.reloaded_sources = reloads.sources
+submitter.find_snapshot = find_snapshot

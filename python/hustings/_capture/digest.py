@@ -1,7 +1,7 @@
 """Digests that are equal for equal values in every process.
 
 The order of sets and the line numbers of code do not count. Clusters store digests to recognise
-calls, so a value keeps its digest in every release. :mod:`hustings.changes` looks closer.
+calls, so a value keeps its digest in every release. :mod:`hustings._capture.changes` looks closer.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from .names import is_task, named
+from ..names import is_task, named
 
 LARGE = 64 << 10
 """Larger pickles are digested as they are, which is much faster than part by part."""

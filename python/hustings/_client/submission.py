@@ -1,5 +1,4 @@
-"""What every kind of cluster can: it takes calls and says what became of them. How a call reaches
-the nodes: what is found under a name, with which options and in which codec."""
+"""Task submission and lookup, shared by all cluster classes."""
 
 from __future__ import annotations
 
@@ -12,34 +11,33 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
-from . import _core, parts
-from ._core import Future
-from .codec import encode_call, encode_pickle
-from .errors import ConfigError, HustingsError, TaskNotRegisteredError
-from .future import Deadline, Results, check_map, chunks, gather
-from .history.tasks import Explanation, TaskEvent, build_explanation, build_history
-from .options import TaskOptions, Variants, task_id_bytes
-from .parts import Ref, bring, forget
+from .. import _core, parts
+from .._capture.script import FULL, QUICK, UNCHECKED
+from .._core import Future
+from ..codec import encode_call, encode_pickle
+from ..errors import ConfigError, HustingsError, TaskNotRegisteredError
+from ..future import Deadline, Results, check_map, chunks, gather
+from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
+from ..options import TaskOptions, Variants, task_id_bytes
+from ..parts import Ref, bring, forget
+from ..tasks import Task, as_task, chunked
+from ..tracing import carrying, current
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
-from .script import FULL, QUICK, UNCHECKED
 from .stream import Stream, check_stream
-from .tasks import Task, as_task, chunked
-from .tracing import carrying, current
 
 if TYPE_CHECKING:
-    from .executor import Executor
-    from .script import FunctionSnapshot
+    from .._capture.script import FunctionSnapshot
 
 R = TypeVar("R")
 
 MAX_CANCELLED = 10_000
-"""Tasks cancelled by one question to the leader."""
+"""Maximum number of tasks cancelled by one request to the leader."""
 CALL_CARRIED = "hustings._unpickling:call_carried"
-"""Calls a function that comes with the arguments."""
+"""Entry point for a callable that is sent with its arguments."""
 CARRIED = "call", "closure"
-"""How callables are sent of which a part comes with the arguments; see ``CallPacker``."""
+"""Kinds of callables that are partly sent with the arguments; see ``CallPacker``."""
 MAX_CACHED = 1024
-"""Functions whose options or travelling form are kept for their next call."""
+"""Maximum number of functions whose options or serialized form are cached."""
 Send = Callable[..., "_core.Future[Any]"]
 """Submits a payload of one task with its options."""
 
@@ -52,13 +50,13 @@ class NamedCall:
         self._options = options or TaskOptions()
         self._variants: Variants[NamedCall] = Variants()
         self._keyless: NamedCall | None = None
-        """The same without the key that ``options(key=...)`` gave it."""
+        """This call without the key from ``options(key=...)``."""
         self._key: str | None = None
         self._bound: Bound | None = None
         self._bound_stream: Bound | None = None
 
     def options(self, **options: Any) -> NamedCall:
-        """The same name with other options."""
+        """Return a copy with different options."""
         key = options.pop("key") if options.get("key") is not None else None
         made = self._variants.get(options, self._with_options) if options else self
         if key is None:
@@ -72,18 +70,18 @@ class NamedCall:
 
 
 class BaseCluster:
-    """What every kind of cluster can: it takes tasks and says what became of them."""
+    """Base class of clusters: submits tasks and reports their state."""
 
     _client: _core.Client
     _allow_pickle: bool
     _is_nested = False
-    """Whether a task submits."""
+    """True if the submitter is itself a task."""
     _streams: weakref.WeakSet[Stream[Any]]
-    """Those that somebody may read."""
+    """Streams that may still have a reader."""
     _streamed: list[_core.Future[Any]]
-    """Tasks of streams, also of those that were left and whose tasks are being cancelled."""
+    """Futures of all streams, including abandoned ones that are being cancelled."""
     _streamed_before = 0
-    """How many of them had no outcome when that was last looked at."""
+    """Length of ``_streamed`` when finished futures were last removed."""
 
     @overload
     def submit(self, fn: str, /, *args: Any, **kwargs: Any) -> _core.Future[Any]: ...
@@ -237,9 +235,9 @@ class BaseCluster:
         )
 
     def put(self, value: R) -> Ref[R]:
-        """Brings an object to the cluster, for many tasks: each that is given the ``Ref`` gets the
-        object. It travels once to each machine, and goes when neither the script has the ``Ref``
-        nor a task it was given to is left.
+        """Upload an object for use by many tasks. A task that is passed the ``Ref`` receives the
+        object. It is sent once to each machine, and freed when neither the script nor a task refers
+        to it.
 
         Raises:
             CodecRefusedError: The cluster does not allow pickle.
@@ -260,18 +258,6 @@ class BaseCluster:
     def _submissions(self) -> Variants[Submission]:
         return Variants()
 
-    def executor(self, *, max_workers: int | None = None, **options: Any) -> Executor:
-        """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
-
-        Args:
-            max_workers: Most of its tasks that the cluster has at once; the others wait on this
-                side. ``None``: no bound but the cluster's.
-            **options: Options of all its tasks, as in ``options``.
-        """
-        from .executor import Executor
-
-        return Executor(max_workers, cluster=self, **options)
-
     def schedule(
         self,
         fn: Callable[..., Any] | str,
@@ -285,7 +271,7 @@ class BaseCluster:
         name: str | None = None,
         **kwargs: Any,
     ) -> Schedule:
-        """Has the cluster run a call again and again, also when this script is gone.
+        """Run a call periodically, even after this script has exited.
 
         Args:
             fn: A task, a function, or a registered name.
@@ -313,7 +299,7 @@ class BaseCluster:
         return find_schedule(self.schedules(), name)
 
     def schedules(self) -> list[Schedule]:
-        """What the cluster runs again and again, by name."""
+        """Return the cluster's schedules, sorted by name."""
         return [build_schedule(self._client, told) for told in self._client.schedules()]
 
     def gather(
@@ -327,7 +313,7 @@ class BaseCluster:
         return gather(*fs, timeout=timeout, progress=progress, return_exceptions=return_exceptions)
 
     def future(self, task_id: uuid.UUID | str | bytes) -> _core.Future[Any]:
-        """A future on a task that was submitted before, by anybody.
+        """Return a future for a task that any client has submitted.
 
         Its ``state``, ``done()`` and ``running()`` ask the cluster, so they are true at once. Where
         nobody can say, ``state`` raises ``NoQuorumError``, and the other two are false. Whoever
@@ -344,11 +330,11 @@ class BaseCluster:
         return bool(self._client.cancel([task_id_bytes(identity)], kill=kill))
 
     def why(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> Explanation:
-        """Why a task is where it is, whoever submitted it."""
+        """Explain the current state of a task that any client has submitted."""
         return build_explanation(self._explain(task))
 
     def history(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> list[TaskEvent]:
-        """What happened to a task so far, whoever submitted it."""
+        """Return the events of a task that any client has submitted."""
         return build_history(self._explain(task))
 
     def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
@@ -377,7 +363,7 @@ class BaseCluster:
         kept: str = "_bound",
         check: int = QUICK,
     ) -> tuple[Send, bytes]:
-        """A call as it is now, and what sends it."""
+        """Serialize a call, and return its send function and payload."""
         bound: Bound | None = getattr(call, kept)
         if bound is None or bound.cluster is not self:
             if kept == "_bound" and isinstance(call, Task) and call.yields:
@@ -391,8 +377,8 @@ class BaseCluster:
         return bound.pack(args, kwargs, check)
 
     def _cancel_many(self, futures: Iterable[_core.Future[Any]], *, kill: bool = False) -> None:
-        """Cancels what has not begun, in few questions; ``kill``: also what runs. A cluster that
-        does not answer has its futures say so."""
+        """Cancel tasks in batches; with ``kill``, running ones too. Errors are reported by the
+        futures."""
         ids = [task_id_bytes(f.task_id) for f in futures if not f.done()]
         for start in range(0, len(ids), MAX_CANCELLED):
             with contextlib.suppress(HustingsError):
@@ -411,7 +397,7 @@ class Submission:
         options: Mapping[str, Any],
         others: Submission | None = None,
     ) -> None:
-        """``others``: has further options, and keeps what was prepared with them."""
+        """``others`` supplies further options and caches the calls prepared with them."""
         check_options(options)  # refuses bad ones here, not at the first submit
         self._others = others
         self._cluster = cluster
@@ -451,13 +437,13 @@ class Submission:
         return self._cluster.stream(cast("Any", self.call_of(fn)), *args, **kwargs)
 
     def call_of(self, fn: Callable[..., Any] | str) -> Task[..., Any] | NamedCall:
-        """``fn`` with the options; the same object for the same function, so that it is prepared
-        for the cluster once."""
+        """Return ``fn`` with the options. The result is cached, so that each function is prepared
+        for the cluster only once."""
         if self._others is not None:
             return self._others.call_of(fn).options(**self._options)
         if not self._options:
             return task_of(fn)
-        if not (isinstance(fn, (str, Task)) or _is_lasting(fn)):
+        if not (isinstance(fn, (str, Task)) or _is_cacheable(fn)):
             return task_of(fn).options(**self._options)
         call = self._calls.get(fn)
         if call is None:
@@ -468,17 +454,17 @@ class Submission:
 
 
 def check_options(options: Mapping[str, Any]) -> TaskOptions:
-    """The options of a call; refuses unknown and bad ones."""
+    """Validate the options of a call and return them."""
     return _NOTHING.options(**options)._options
 
 
 @Task
 def _NOTHING() -> None:
-    """A function to hang options on."""
+    """Placeholder task for validating options."""
 
 
 def task_of(fn: Callable[..., Any] | str | NamedCall) -> Task[..., Any] | NamedCall:
-    """What ``fn`` names or is, as something that can be submitted."""
+    """Convert a function, task or registered name to an object that can be submitted."""
     if isinstance(fn, (Task, NamedCall)):
         return fn
     if isinstance(fn, str):
@@ -487,12 +473,12 @@ def task_of(fn: Callable[..., Any] | str | NamedCall) -> Task[..., Any] | NamedC
         raise TypeError(
             f"fn={fn!r} ({type(fn).__name__}): give a function, a task or a registered name"
         )
-    return _plain(fn) if _is_lasting(fn) else as_task(fn)
+    return _plain(fn) if _is_cacheable(fn) else as_task(fn)
 
 
-def _is_lasting(fn: Callable[..., Any]) -> bool:
-    """A function, a class or a builtin: to keep it keeps no caller's object alive, as a bound
-    method would."""
+def _is_cacheable(fn: Callable[..., Any]) -> bool:
+    """Return True if ``fn`` can be cached without keeping an object alive, as a bound method
+    would."""
     if type(fn) is BuiltinFunctionType:
         return isinstance(fn.__self__, ModuleType)
     return isinstance(fn, (FunctionType, type))
@@ -509,7 +495,7 @@ def _named(name: str) -> NamedCall:
 
 
 class Bound:
-    """A task on one cluster, which knows its function and its options."""
+    """A task bound to one cluster, with its function and options prepared."""
 
     __slots__ = ("_call", "_codec", "_has_id", "_packer", "_pickles", "_sent", "cluster")
 
@@ -526,7 +512,7 @@ class Bound:
         self._sent: tuple[FunctionSnapshot | None, Send] | None = None
 
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any], check: int) -> tuple[Send, bytes]:
-        """The payload of a call, and what sends it."""
+        """Serialize a call, and return its send function and payload."""
         packer, sent, taken = self._packer, self._sent, None
         if self._pickles:
             payload, taken = self._pickle(args, kwargs, check)
@@ -539,7 +525,7 @@ class Bound:
             digest = _call_digest(self._call, args, kwargs, taken)
             lineage = {}
             if self.cluster._is_nested:
-                from ._runner.nested import describe_child
+                from .._runner.children import describe_child
 
                 yields = isinstance(self._call, Task) and self._call.yields
                 lineage = describe_child(digest, self._has_id or yields)
@@ -553,10 +539,14 @@ class Bound:
     def _pickle(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], check: int
     ) -> tuple[Any, FunctionSnapshot | None]:
-        """The payload of a call, whose large buffers travel apart, and the function to send."""
+        """Return the pickled payload and the function to send. Large buffers are uploaded
+        separately."""
         try:
             if self._packer is None:
-                payload, taken = encode_pickle(args, kwargs, share=parts.set_aside)[0], None
+                payload, taken = (
+                    encode_pickle(args, kwargs, share=parts.set_aside, reset=forget)[0],
+                    None,
+                )
             else:
                 payload, taken = self._packer.pack(args, kwargs, check)
         except BaseException:
@@ -565,7 +555,7 @@ class Bound:
         return bring(self.cluster._client, payload), taken
 
     def schedule(self, args: tuple[Any, ...], kwargs: dict[str, Any], pace: str) -> None:
-        """Has the cluster make the call again and again."""
+        """Register the call as a schedule."""
         prepared, payload = self._prepare(args, kwargs)
         prepared.schedule(payload, pace)
 
@@ -603,7 +593,7 @@ class Bound:
         if told is not None and (self._has_id or self.cluster._is_nested):
             digest = _call_digest(call, *told, taken)
             if self.cluster._is_nested:
-                from ._runner.nested import describe_child
+                from .._runner.children import describe_child
 
                 lineage = describe_child(digest, self._has_id)
         options = call._options.to_json(digest, lineage)
@@ -616,8 +606,8 @@ def _call_digest(
     kwargs: dict[str, Any],
     taken: FunctionSnapshot | None,
 ) -> bytes:
-    """What an id of the user's own stands for, the same in each process."""
-    from . import digest
+    """Return the digest that identifies a call; it is the same in every process."""
+    from .._capture import digest
 
     fn = None if isinstance(call, NamedCall) else call._function
     return digest.call(fn, {} if taken is None else taken.used, args, kwargs)
@@ -631,7 +621,7 @@ def _sender(
     digest: bytes = b"",
     lineage: Mapping[str, Any] = {},
 ) -> Send:
-    """What submits a payload of one task."""
+    """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
     function = _function_hash(cluster, call, taken)
     bound = client.call(call.name, function, codec, options.to_json(digest, lineage))
@@ -641,7 +631,8 @@ def _sender(
 def _function_hash(
     cluster: BaseCluster, call: Task[..., Any] | NamedCall, taken: FunctionSnapshot | None
 ) -> bytes | None:
-    """How the nodes find the function; ``None``: by its registered name only."""
+    """Return the hash by which nodes find the function, or ``None`` if they use its registered
+    name."""
     if isinstance(call, NamedCall):
         return None
     client = cluster._client
@@ -670,7 +661,7 @@ Inputs = list[tuple[Future[Any], int, str]]
 def take_futures(
     args: tuple[Any, ...], kwargs: dict[str, Any]
 ) -> tuple[tuple[Any, ...], dict[str, Any], Inputs]:
-    """The arguments with ``None`` in the place of futures, and those."""
+    """Return the arguments with futures replaced by ``None``, and those futures."""
     inputs: Inputs = [(x, at, "") for at, x in enumerate(args, 1) if isinstance(x, Future)]
     inputs += [(x, 0, name) for name, x in kwargs.items() if isinstance(x, Future)]
     plain = tuple(None if isinstance(x, Future) else x for x in args)
@@ -679,5 +670,5 @@ def take_futures(
 
 
 def named_by_id(value: Any) -> Any:
-    """What stands for a future where a call is told from others."""
+    """Replace a future by a text with its task id, for the digest of a call."""
     return f"the value of task {value.task_id}" if isinstance(value, Future) else value

@@ -1,5 +1,4 @@
-"""Faults that a script makes in a live cluster: broken links and wrong clocks, and random failures
-of nodes by a plan drawn from a seed."""
+"""Fault injection for live clusters: link faults, clock drift, and seeded random node failures."""
 
 from __future__ import annotations
 
@@ -16,24 +15,24 @@ from random import Random
 from types import TracebackType
 from typing import Any, Protocol, TypeAlias
 
-from . import _core
-from .errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError, did_you_mean
+from .. import _core
+from .._client.members import ClockFault, Leader, LinkFault, Member, Snapshot
+from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError, did_you_mean
 from .failures import KINDS, RandomFailures
-from .local import LocalNode, LocalNodes
-from .members import ClockFault, Leader, LinkFault, Member, Snapshot
+from .nodes import LocalNode, LocalNodes
 
 AnyNode: TypeAlias = "LocalNode | Leader | Member | str"
 
 MAX_DELAY_S = 60.0
 """The longest delay of one message, and the longest jitter."""
 RATES = (0.01, 100.0)
-"""How wrong a clock may be made to run."""
+"""Bounds of a clock's rate."""
 CALL_TIMEOUT_S = 5.0
 """How long a node may take to answer one fault call."""
 FAULTS_TIMEOUT_S = 1.0
-"""How long a node may take to say which faults it suffers."""
+"""How long a node may take to list its faults."""
 MAX_TROUBLES = 100
-"""Failures of the failing that are remembered."""
+"""Maximum number of injector errors that are kept."""
 RETRY_S = 1.0
 """A repair that did not work is tried again after this."""
 END_TIMEOUT_S = 30.0
@@ -41,7 +40,7 @@ END_TIMEOUT_S = 30.0
 
 
 class LinkFaults:
-    """Breaks and mends the links between the nodes of a cluster, and their clocks.
+    """Injects and repairs link faults and clock faults.
 
     Needs nodes that take fault calls: those of :meth:`Cluster.local`, or ones started with
     ``allow_faults=True``. Links between scripts and nodes are never broken.
@@ -51,13 +50,13 @@ class LinkFaults:
         self._client = client
         self._local = local
         self._wanted: dict[tuple[str, str], LinkFault] = {}
-        """What this script asked for and has not healed, by names; a restarted node gets it too."""
+        """Active link faults by node names. They are applied again to a restarted node."""
         self._rates: dict[str, float] = {}
-        """Clocks this script made wrong."""
+        """Injected clock rates by node name."""
         self._apart: set[str] = set()
-        """Nodes that random failures keep from all others."""
-        self._breaking = threading.RLock()
-        """Held by whoever breaks or mends: random failures have a thread of their own."""
+        """Nodes that are isolated from all others."""
+        self._lock = threading.RLock()
+        """Guards all changes, because random failures run in their own thread."""
 
     @property
     def count(self) -> int:
@@ -100,26 +99,26 @@ class LinkFaults:
         seconds: float,
         jitter: float = 0.0,
     ) -> None:
-        """Delays what ``source`` tells ``target``; ``None``: all."""
+        """Delay messages from ``source`` to ``target``; ``None`` means all nodes."""
         seconds = _bounded("seconds", seconds, 0.0, MAX_DELAY_S)
         jitter = _bounded("jitter", jitter, 0.0, MAX_DELAY_S)
         self._change(self._pairs(source, target), delay_s=seconds, jitter_s=jitter)
 
     def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
-        """Loses a share of what ``source`` tells ``target``; ``None``: all."""
+        """Drop a share of the messages from ``source`` to ``target``; ``None`` means all nodes."""
         self._change(self._pairs(source, target), drop=_bounded("ratio", ratio, 0.0, 1.0))
 
     def clock_rate(self, node: AnyNode, rate: float) -> None:
         """Has a node's clock run at another rate."""
         rate = _bounded("rate", rate, *RATES)
-        with self._breaking:
+        with self._lock:
             name = self._name(node)
             self._inject(self._ids()[name][1], clock_rate=rate)
             self._rates[name] = rate
 
     def heal(self) -> None:
-        """Mends all links and clocks."""
-        with self._breaking:
+        """Repair all links and clocks."""
+        with self._lock:
             self._wanted.clear()
             self._rates.clear()
             self._apart.clear()
@@ -129,13 +128,13 @@ class LinkFaults:
                     try:
                         self._inject(address, heal=True, note=note)
                         note = ""
-                    except HustingsError as error:  # the others are mended all the same
+                    except HustingsError as error:  # the others are still repaired
                         problem = problem or error
             if problem is not None:
                 raise problem
 
     def in_force(self) -> list[LinkFault | ClockFault]:
-        """What the nodes say is broken; who is down or frozen is left out."""
+        """Return the faults that the nodes report. Dead and frozen nodes are skipped."""
         ids = self._ids()
         names = {identity: name for name, (identity, _) in ids.items()}
         links: dict[tuple[str, str], LinkFault] = {}
@@ -182,7 +181,7 @@ class LinkFaults:
     # --- one change, at both of its ends
 
     def _change(self, pairs: list[tuple[str, str]], note: str = "", **values: Any) -> None:
-        with self._breaking:
+        with self._lock:
             wanted = dict(self._wanted)
             for pair in pairs:
                 wanted[pair] = replace(wanted.get(pair, LinkFault(*pair)), **values)
@@ -205,7 +204,8 @@ class LinkFaults:
         quiet: bool = False,
         note: str = "",
     ) -> None:
-        """Sets those of ``faults`` that concern ``name`` there; one that is down is told later."""
+        """Send the node ``name`` the faults that concern it. A node that is down gets them on
+        restart."""
         ids = self._ids()
         if name not in ids or not self._is_up(name):
             return
@@ -219,9 +219,9 @@ class LinkFaults:
             if name in pair and all(end in ids for end in pair)
         ]
 
-    def tell_again(self, node: LocalNode) -> None:
-        """A node is back, perhaps under a new id: it and the others learn what is still broken."""
-        with self._breaking:
+    def reapply(self, node: LocalNode) -> None:
+        """Apply the active faults again after a node has returned, possibly with a new id."""
+        with self._lock:
             concerned = {pair: f for pair, f in self._wanted.items() if node.name in pair}
             others = {end for pair in concerned for end in pair} - {node.name}
             for name in others:
@@ -280,14 +280,14 @@ class LinkFaults:
         return {n.name: (n.id, n.address) for n in self._local.nodes}
 
     def _is_up(self, name: str) -> bool:
-        """It can answer, as far as this script knows."""
+        """Return True if the node can answer, as far as this script knows."""
         if self._local is None:
             return True
         return any(n.name == name and n.state == "running" for n in self._local.nodes)
 
 
 def unknown_node(wanted: str, known: Iterable[str]) -> ConfigError:
-    """What is raised for a node that is not there."""
+    """Return the exception for an unknown node."""
     names = sorted(known)
     if not names:
         return ConfigError(f"node={wanted!r}: no node has joined the cluster yet; try again soon")
@@ -310,7 +310,7 @@ def _bounded(field: str, value: object, least: float, most: float) -> float:
 # --- random failures ------------------------------------------------------------------------------
 
 
-class Breakable(Protocol):
+class FaultTarget(Protocol):
     """What the injector needs of a cluster."""
 
     def _down(self, name: str, kind: str) -> None: ...
@@ -328,18 +328,18 @@ class Plan:
         self._random = {name: Random(f"{failures.seed}/{name}") for name in names}
 
     def uptime(self, name: str) -> float:
-        """Seconds until it fails (again)."""
+        """Return the seconds until the node's next failure."""
         return self._random[name].expovariate(1.0 / self._failures.mtbf_s)
 
     def failure(self, name: str) -> tuple[str, float]:
-        """What befalls it, and for how many seconds."""
+        """Return the kind and the duration in seconds of the next failure."""
         random = self._random[name]
         return random.choice(self._failures.kinds), random.expovariate(1.0 / self._failures.mttr_s)
 
 
 def spares_majority(snapshot: Snapshot, standing: set[str], name: str) -> bool:
-    """Whether a majority of the voters stands without ``name``; one that votes no more, or not yet
-    again, may always fail."""
+    """Return True if a quorum remains without ``name``. A node that does not vote may always
+    fail."""
     if snapshot.leader is None:
         return False
     voters = {m.name for m in snapshot.members if m.voter}
@@ -351,20 +351,20 @@ def spares_majority(snapshot: Snapshot, standing: set[str], name: str) -> bool:
 
 
 class FailureInjector:
-    """Failures under way; as a context manager it ends with the ``with`` block."""
+    """Injects random failures. As a context manager it stops at the end of the ``with`` block."""
 
-    def __init__(self, cluster: Breakable, failures: RandomFailures, names: list[str]) -> None:
-        imagined = [kind for kind in failures.kinds if kind not in KINDS]
-        if imagined:
+    def __init__(self, cluster: FaultTarget, failures: RandomFailures, names: list[str]) -> None:
+        simulated = [kind for kind in failures.kinds if kind not in KINDS]
+        if simulated:
             raise ConfigError(
-                f"kinds: {imagined[0]!r} can only be imagined (hustings.Simulation); "
+                f"kinds: {simulated[0]!r} can only be imagined (hustings.Simulation); "
                 f"live nodes fail by {', '.join(KINDS)}"
             )
         self.failures = failures
         self.counts: Counter[str] = Counter()
-        """Failures made, by kind; ``"spared"``: those that would have cost the majority."""
+        """Injected failures by kind. ``"spared"`` counts those skipped to keep a quorum."""
         self.troubles: deque[str] = deque(maxlen=MAX_TROUBLES)
-        """Steps that did not work, the last ones."""
+        """The most recent steps that failed."""
         self._cluster = cluster
         self._plan = Plan(failures, names)
         self._down: dict[str, str] = {}
@@ -378,7 +378,7 @@ class FailureInjector:
 
     @property
     def running(self) -> bool:
-        """It goes on."""
+        """True until the injector has stopped."""
         return self._thread.is_alive() and not self._ending.is_set()
 
     def stop(self, *, mend: bool = True) -> None:
@@ -424,17 +424,17 @@ class FailureInjector:
         if self._allows(name) and self._try(name, partial(self._cluster._down, name, kind)):
             self.counts[kind] += 1
             self._down[name] = kind
-            self._later(due + downtime, name, self._mend)
+            self._later(due + downtime, name, self._repair)
         else:
             self._later(due + downtime + self._plan.uptime(name), name, self._fail)
 
-    def _mend(self, due: float, name: str) -> None:
+    def _repair(self, due: float, name: str) -> None:
         kind = self._down[name]
         if self._try(name, partial(self._cluster._up, name, kind)):
             del self._down[name]
             self._later(due + self._plan.uptime(name), name, self._fail)
         else:
-            self._later(time.monotonic() - self._began + RETRY_S, name, self._mend)
+            self._later(time.monotonic() - self._began + RETRY_S, name, self._repair)
 
     def _allows(self, name: str) -> bool:
         if name not in self._cluster._standing():

@@ -1,5 +1,4 @@
-"""How this interpreter is started again, as a runner of tasks or as a node of its own, and what a
-node is told about its runners."""
+"""Command lines and environment for runner processes and isolated nodes."""
 
 from __future__ import annotations
 
@@ -13,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from .errors import ConfigError, NotSerializableError
-from .names import reference_of, unwrap
+from ..errors import ConfigError, NotSerializableError
+from ..names import reference_of, unwrap
 
 _THREADS = (
     "OMP_NUM_THREADS",
@@ -28,14 +27,14 @@ unless they find a variable of their own, which is left to the user."""
 
 
 def runner_argv() -> list[str]:
-    """How a runner is started: this interpreter, without the working directory slipping into
+    """Return a runner's command line: this interpreter, without the working directory on
     ``sys.path``."""
     safe = ["-P"] if sys.version_info >= (3, 11) else []
     return [sys.executable, *safe, "-m", "hustings._runner"]
 
 
 def node_argv(descriptor: int) -> list[str]:
-    """How a node of an isolated local cluster is started."""
+    """Return the command line of a node in an isolated local cluster."""
     return [*runner_argv()[:-1], "hustings._node_main", str(descriptor)]
 
 
@@ -47,7 +46,7 @@ def python_path() -> list[str]:
 def package_env() -> dict[str, str]:
     """Lets a child find this very package when it lies outside the site directories (a source
     tree)."""
-    root = str(Path(__file__).resolve().parent.parent)
+    root = str(Path(__file__).resolve().parents[2])
     if os.path.basename(root) in ("site-packages", "dist-packages"):
         return {}
     inherited = os.environ.get("PYTHONPATH")
@@ -80,13 +79,13 @@ def runner_env(
 MAX_INITIALIZER = 90 << 10
 """Bytes of an initializer with its arguments: they travel in a variable of the environment."""
 MAX_NUMBERED_GPUS = 4_096
-"""Beyond, ``gpu`` is an amount of something, and nothing is numbered."""
+"""Above this count, ``gpu`` is a plain resource and devices are not numbered."""
 
 
 def pack_initializer(
     initializer: Callable[..., object] | None, initargs: Sequence[Any], *, by_value: bool
 ) -> str:
-    """An initializer as runners take it. ``by_value``: it may be a function of the script.
+    """Serialize an initializer for runners. With ``by_value`` it may be a function of the script.
 
     Raises:
         ConfigError: It cannot be called or imported, or is too large.
@@ -100,8 +99,8 @@ def pack_initializer(
         raise ConfigError(f"initializer={initializer!r}: give a function, or None")
     if not isinstance(initargs, (tuple, list)):
         raise ConfigError(f"initargs={initargs!r}: give a tuple")
-    from ._unpickling import call_carried
-    from .script import CallPacker
+    from .._capture.script import CallPacker
+    from .._unpickling import call_carried
 
     fn = unwrap(initializer)
     try:
@@ -123,23 +122,23 @@ def pack_initializer(
     return base64.b64encode(body).decode()
 
 
-def runner_knobs(
-    knobs: Mapping[str, float | str], max_tasks_per_runner: int | None, memory: float | None
+def runner_settings(
+    settings: Mapping[str, float | str], max_tasks_per_runner: int | None, memory: float | None
 ) -> dict[str, float | str]:
-    """Knobs of a node, with those that were given as arguments. Raises ``ConfigError``."""
-    given = dict(knobs)
+    """Return a node's settings, including those given as arguments. Raises ``ConfigError``."""
+    given = dict(settings)
     named = (
         ("max_tasks_per_runner", "limits.max_tasks_per_runner", max_tasks_per_runner),
         ("memory", "limits.runner_memory", memory),
     )
-    for name, knob, value in named:
+    for name, setting, value in named:
         if value is None:
             continue
         is_number = isinstance(value, (int, float)) and not isinstance(value, bool)
         if not is_number or not math.isfinite(value) or value < 1 or value != int(value):
             what = "bytes" if name == "memory" else "tasks"
             raise ConfigError(f"{name}={value!r}: give a whole number of {what}, at least 1")
-        given[knob] = float(value)
+        given[setting] = float(value)
     return given
 
 
@@ -153,9 +152,9 @@ def name_gpus(visible: str, first: int, offered: Mapping[str, float] | None) -> 
 
 
 def count_gpus(offered: Mapping[str, float] | None) -> int:
-    """How many a node numbers."""
+    """Return how many GPUs a node assigns by number."""
     count = math.ceil((offered or {}).get("gpu", 0))
     return count if count <= MAX_NUMBERED_GPUS else 0
 
 
-__all__ = ["count_gpus", "name_gpus", "pack_initializer", "runner_knobs"]
+__all__ = ["count_gpus", "name_gpus", "pack_initializer", "runner_settings"]

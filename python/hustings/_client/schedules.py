@@ -1,4 +1,4 @@
-"""Tasks that run again and again, once for the whole cluster."""
+"""Periodic tasks. Each run happens once in the whole cluster."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
 
-from .errors import ConfigError, did_you_mean
+from ..errors import ConfigError, did_you_mean
 
 if TYPE_CHECKING:
-    from . import _core
+    from .. import _core
 
 MIN_EVERY_S, MAX_EVERY_S = 1.0, 366 * 86_400.0
 """Bounds of ``every``, in seconds."""
 CATCH_UP = ("once", "all", "never")
 OVERLAP = ("skip", "allow", "replace")
 WORDS = ("every", "cron", "tz", "catch_up", "overlap")
-"""What ``@task`` takes beside the options of a task."""
+"""Arguments of ``@task`` that define a schedule."""
 _UNITS = {"s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "w": 604_800.0}
 _FAR_MS = 253_402_300_000_000
 """The year 9999, in milliseconds since 1970: a time that never comes."""
@@ -32,7 +32,7 @@ Every = str | float | timedelta
 
 @dataclass(frozen=True)
 class Pace:
-    """When a task runs again and again. Raises ``ConfigError``; a pattern is read by the node."""
+    """The timing of a schedule. Raises ``ConfigError``; the node parses cron patterns."""
 
     every: Every | None = None
     cron: str | None = None
@@ -60,7 +60,7 @@ class Pace:
                 raise ConfigError(f"{name}={value!r}: give one of {listed}")
 
     def to_json(self, name: str) -> str:
-        """The schedule of that name as fields of ``Schedule``, without its task."""
+        """Return the ``Schedule`` fields for ``name``, without the task."""
         told: dict[str, Any] = {
             "name": name,
             "catch_up": 1 + CATCH_UP.index(self.catch_up),
@@ -72,7 +72,7 @@ class Pace:
 
 
 def take_pace(options: dict[str, Any]) -> Pace | None:
-    """Takes what says when out of the options of a task; ``None`` if nothing does."""
+    """Remove the scheduling arguments from a task's options and return them, or ``None``."""
     given = {word: options.pop(word) for word in WORDS if word in options}
     return Pace(**given) if given else None
 
@@ -96,7 +96,7 @@ def _seconds(every: Every) -> float:
 
 @dataclass(frozen=True)
 class Schedule:
-    """A schedule as it was when it was asked for, and what can be done with it."""
+    """A snapshot of a schedule, with methods to control it."""
 
     name: str
     function: str
@@ -109,34 +109,35 @@ class Schedule:
     overlap: str
     paused: bool
     declared: bool
-    """The nodes' own code declares it, by ``@task(every=...)``."""
+    """True if code on the nodes declares it with ``@task(every=...)``."""
     waiting: bool
-    """No node that is here declares it any more, so it does not run."""
+    """True if no live node declares it any more, so that it does not run."""
     next_run: datetime | None
     """In UTC; ``None``: never."""
     last_run: datetime | None
     last_task_id: str | None
     runs: int
     skipped: int
-    """Runs that were left out: they were missed, or the one before was not over."""
+    """Number of runs skipped because they were missed or the previous one was still running."""
     _client: _core.Client = field(repr=False, compare=False)
 
     def pause(self) -> None:
-        """No more runs until :meth:`resume`."""
+        """Suspend the schedule until :meth:`resume`."""
         self._client.change_schedule("pause", self.name)
 
     def resume(self) -> None:
-        """Runs again, from its next time on."""
+        """Continue the schedule at its next due time."""
         self._client.change_schedule("resume", self.name)
 
     def run_now(self) -> _core.Future[Any]:
-        """One more run, now; its future."""
+        """Start an additional run now and return its future."""
         task_id = uuid.uuid4().bytes
         self._client.change_schedule("run", self.name, task_id)
         return self._client.future(task_id)
 
     def remove(self) -> None:
-        """Ends it; a run that is busy goes on. One that code declares comes back with that code."""
+        """Delete the schedule; a run in progress continues. A schedule declared in code returns
+        when that code is loaded again."""
         self._client.change_schedule("remove", self.name)
 
     def __str__(self) -> str:
@@ -150,7 +151,7 @@ class Schedule:
 
 
 def build_schedule(client: _core.Client, told: Mapping[str, Any]) -> Schedule:
-    """The schedule in what the native client was told."""
+    """Build a schedule from a row of the native client."""
     return Schedule(
         name=told["name"],
         function=told["function"] or "",
@@ -176,7 +177,7 @@ def _time(ms: int) -> datetime | None:
 
 
 def find_schedule(schedules: list[Schedule], name: str) -> Schedule:
-    """The one of that name. Raises ``ConfigError`` with the nearest name."""
+    """Return the schedule ``name``. Raises ``ConfigError`` with the closest match."""
     for schedule in schedules:
         if schedule.name == name:
             return schedule

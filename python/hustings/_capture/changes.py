@@ -23,8 +23,8 @@ from types import (
 )
 from typing import Any, NamedTuple
 
+from ..names import is_task, named
 from . import digest
-from .names import is_task, named
 
 IMMUTABLE = (int, float, complex, str, bytes, type(None))
 """Types of values for which it does not matter whether they are bound again."""
@@ -65,7 +65,7 @@ class _Digester(digest.Digester):
         self.has_objects = False
         """True if objects of the script's classes are among them."""
         self.weight = 0
-        """About as many bytes as were looked at."""
+        """Approximate number of bytes examined."""
         self._kinds: set[type] = set()
 
     def _too_deep(self) -> bytes:
@@ -140,7 +140,7 @@ class Content(NamedTuple):
 
     digest: bytes
     size: int
-    """In bytes, about."""
+    """Approximate size in bytes."""
     is_pickled: bool
     is_plain: bool
     """True if its pickle tells whether it has changed."""

@@ -1,8 +1,7 @@
-"""The live page that a script serves of its own cluster, with buttons for whoever started it.
+"""HTTP server for the dashboard of a local cluster.
 
-Pages of nodes only tell. This one also does what :class:`~hustings.controls.Controls` can, so it
-listens on loopback alone, and a deed needs the secret of its address, which no other site and no
-other program knows."""
+A node's own dashboard is read-only. This one also runs the actions of ``Controls``, so it listens
+only on loopback, and each action requires the secret in its URL."""
 
 from __future__ import annotations
 
@@ -17,16 +16,14 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import TCPServer
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from . import _core
+from .. import _core
+from ..errors import BindError, ConfigError, HustingsError
 from .controls import Controls
-from .errors import BindError, ConfigError, HustingsError
-from .live import QUESTIONS, Feed
-
-if TYPE_CHECKING:
-    from .cluster import Cluster
+from .feed import QUESTIONS, Feed
+from .source import DashboardSource
 
 HOST = "127.0.0.1"
 MAX_PORT = 65_535
@@ -36,10 +33,10 @@ VIEWERS = 16
 MAX_BODY_BYTES = 4_096
 TELL_EVERY_S = 0.4
 READ_EVERY_S = 1.0
-"""How often the history is read on while nobody looks."""
+"""Interval at which events are fetched while there are no viewers."""
 SLOW_S = 20.0
 """A viewer is disconnected if one message takes longer; so is a request that does not come."""
-GUARDS = {
+SECURITY_HEADERS = {
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "
         "img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -60,9 +57,10 @@ FILES = {
 
 
 class LivePage:
-    """A page under way. As a context manager it ends with the ``with`` block."""
+    """A running dashboard server. As a context manager it stops at the end of the ``with``
+    block."""
 
-    def __init__(self, cluster: Cluster, port: int, *, buttons: bool) -> None:
+    def __init__(self, cluster: DashboardSource, port: int, *, buttons: bool) -> None:
         if isinstance(port, bool) or not isinstance(port, int) or not 0 <= port <= MAX_PORT:
             raise ConfigError(f"port={port!r}: give a whole number from 0 to {MAX_PORT}")
         controls = Controls.of(cluster)
@@ -83,7 +81,7 @@ class LivePage:
             target=self._server.serve_forever, name="hustings-page", daemon=True
         )
         serving.start()
-        threading.Thread(target=self._read_on, name="hustings-page-feed", daemon=True).start()
+        threading.Thread(target=self._poll_feed, name="hustings-page-feed", daemon=True).start()
 
     @property
     def url(self) -> str:
@@ -113,8 +111,8 @@ class LivePage:
         # Not the secret: what a script shows may be seen by others.
         return f"LivePage(http://{self.address}/, {'closed' if self._ended.is_set() else 'open'})"
 
-    def _read_on(self) -> None:
-        """Keeps the history while nobody looks, and ends with the cluster."""
+    def _poll_feed(self) -> None:
+        """Fetch events while there are no viewers, and stop when the cluster closes."""
         while not self._ended.wait(READ_EVERY_S):
             if not self._cluster._open:
                 self.close()
@@ -152,7 +150,7 @@ class _Server(ThreadingHTTPServer):
             self.connections.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A browser that went away is nothing to report."""
+        """Ignore browsers that disconnect."""
 
 
 class _Refused(Exception):
@@ -172,7 +170,7 @@ class _Request(BaseHTTPRequestHandler):
         self._answer(self._post)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Requests are no news."""
+        """Do not log requests."""
 
     def version_string(self) -> str:
         return "hustings"
@@ -206,7 +204,7 @@ class _Request(BaseHTTPRequestHandler):
         raise _Refused(HTTPStatus.NOT_FOUND, "nothing is here; there is /")
 
     def _post(self) -> tuple[str, str]:
-        """A deed: only from this very page, opened with the secret."""
+        """Run an action. It must come from this page and carry the secret."""
         if self.path != "/act" or self.server.feed.controls is None:
             raise _Refused(HTTPStatus.METHOD_NOT_ALLOWED, "this page is for reading only")
         origin = f"http://{self.headers.get('Host')}"
@@ -230,7 +228,7 @@ class _Request(BaseHTTPRequestHandler):
         return "application/json", json.dumps(self.server.feed.answer("act", asked))
 
     def _check_host(self) -> None:
-        """Refuses names that DNS could turn to this machine."""
+        """Reject host names, to prevent DNS rebinding."""
         hosts = self.headers.get_all("Host") or []
         name = urlsplit(f"//{hosts[0]}").hostname if len(hosts) == 1 else None
         if name != "localhost":
@@ -260,7 +258,7 @@ class _Request(BaseHTTPRequestHandler):
     def _begin(self, status: HTTPStatus, kind: str) -> None:
         self.send_response(status)
         self.send_header("Content-Type", kind)
-        for name, value in GUARDS.items():
+        for name, value in SECURITY_HEADERS.items():
             self.send_header(name, value)
         self.end_headers()
 

@@ -1,0 +1,1 @@
+"""Client side of a cluster: task submission, the current cluster, and status objects."""

@@ -1,0 +1,76 @@
+"""The open clusters of this process, and the choice of the current one."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import TYPE_CHECKING
+
+from .._runner.limits import here
+from ..errors import NoClusterError
+
+if TYPE_CHECKING:
+    from ..cluster import Cluster
+
+open_clusters: dict[str, Cluster] = {}
+"""Every open cluster of this process by name, oldest first."""
+lock = threading.RLock()
+"""Guards ``open_clusters`` and each cluster's count of ``with`` blocks."""
+entered: ContextVar[tuple[Cluster, ...]] = ContextVar("hustings_entered", default=())
+"""Clusters whose ``with`` block this context is in, innermost last."""
+
+
+def _no_cluster() -> None:
+    return None
+
+
+# Set by `_runner.hooks` in processes that run tasks.
+find_task_cluster: Callable[[], Cluster | None] = _no_cluster
+"""Returns the cluster that runs the calling task, or ``None`` outside of tasks."""
+find_module_cluster: Callable[[], Cluster | None] = _no_cluster
+"""Returns the cluster for a module that a runner is importing, or ``None``."""
+
+
+def current_cluster() -> Cluster:
+    """Return the cluster of the innermost ``with`` block, or else the newest open cluster.
+
+    In a task that has not opened a cluster, return the cluster that runs the task.
+
+    A thread does not inherit the ``with`` block in which it was started, unless it comes from
+    ``asyncio.to_thread``. If several clusters are open, it gets the one that is inside a ``with``
+    block, provided that there is exactly one.
+
+    Raises:
+        NoClusterError: No cluster is open, or the choice is ambiguous in this thread.
+    """
+    stack = entered.get()
+    if stack:
+        return stack[-1]
+    with lock:
+        live = list(open_clusters.values())
+    # A task that runs in a thread shares its process with the clusters of the script.
+    if (not live or here.info is not None) and (found := find_task_cluster()) is not None:
+        return found
+    if not live:
+        raise NoClusterError(
+            "there is no cluster here; start one (with hustings.Cluster.local(5) as c: ...) or "
+            "connect to one "
+            '(hustings.Cluster.connect("host:port"))'
+        )
+    if len(live) > 1 and threading.current_thread() is not threading.main_thread():
+        live = [cluster for cluster in live if cluster._entries] or live
+        if len(live) > 1:
+            names = ", ".join(repr(cluster.name) for cluster in live)
+            raise NoClusterError(
+                f"{len(live)} clusters are open ({names}), and a thread does not know which `with` "
+                "it belongs to; name one: cluster.submit(fn, ...), or start the thread with the "
+                "context of its `with`: "
+                "Thread(target=contextvars.copy_context().run, args=(fn, ...))"
+            )
+    return live[-1]
+
+
+def has_opened_cluster() -> bool:
+    """Return True if this process has started a cluster or connected to one."""
+    return bool(entered.get() or open_clusters)

@@ -1,0 +1,1 @@
+"""The live dashboard of a cluster, served by the script that holds the cluster."""

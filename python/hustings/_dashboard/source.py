@@ -1,0 +1,31 @@
+"""The interface through which a dashboard reads and controls a cluster."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any, Protocol
+
+from .. import _core
+from .._client.members import Snapshot
+from .._local.faults import LinkFaults
+from .._local.nodes import LocalNode, LocalNodes
+
+
+class DashboardSource(Protocol):
+    """The part of ``Cluster`` that a dashboard uses. The methods are documented there."""
+
+    _client: _core.Client
+    _local: LocalNodes | None
+    _links: LinkFaults
+    _data_dir: str | None
+    _fault_rows: deque[dict[str, Any]]
+    _open: bool
+
+    def snapshot(self) -> Snapshot: ...
+    def tasks(self, state: str | None, limit: int | None) -> list[dict[str, Any]]: ...
+    def kill(self, node: LocalNode) -> LocalNode: ...
+    def freeze(self, node: LocalNode) -> LocalNode: ...
+    def resume(self, node: LocalNode) -> LocalNode: ...
+    def restart(self, node: LocalNode) -> LocalNode: ...
+    def heal(self) -> None: ...
+    def _explain(self, task: str) -> dict[str, Any]: ...

@@ -1,0 +1,1 @@
+"""Local clusters: starting nodes and runners on this machine, and injecting faults."""

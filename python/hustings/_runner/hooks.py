@@ -1,0 +1,31 @@
+"""Lets tasks in this process find the cluster that runs them.
+
+``nested`` imports the whole client, so it is imported only when a task asks for its cluster.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .._client import current
+
+if TYPE_CHECKING:
+    from ..cluster import Cluster
+
+
+def install() -> None:
+    """Install the hooks. Call this before the process imports or runs any task."""
+    current.find_task_cluster = _find_task_cluster
+    current.find_module_cluster = _find_module_cluster
+
+
+def _find_task_cluster() -> Cluster | None:
+    from .nested import find_cluster
+
+    return find_cluster()
+
+
+def _find_module_cluster() -> Cluster | None:
+    from .nested import find_module_cluster
+
+    return find_module_cluster()
