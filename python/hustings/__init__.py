@@ -33,10 +33,10 @@ if TYPE_CHECKING:
     from .errors import *  # noqa: F403
     from .executor import Executor
     from .future import as_completed, gather, wait
-    from .history.elections import Election, Failover, Handover, Reign
+    from .history.elections import Election, Failover, Handover, LeadershipPeriod, Reign
     from .history.events import EventLog, ScoreHistory, Steal
     from .history.faults import Fault
-    from .history.summary import Steadiness, Summary
+    from .history.summary import LeadershipStats, Steadiness, Summary
     from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
     from .node import Node
     from .options import Limit
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
         Outcome,
         Run,
         Simulation,
+        SimulationResult,
         Sweep,
         TaskRun,
         TaskSimulation,
@@ -71,7 +72,7 @@ _HOMES = {
     "Election": "history.elections",
     "Failover": "history.elections",
     "Handover": "history.elections",
-    "Reign": "history.elections",
+    "LeadershipPeriod": "history.elections",
     "EventLog": "history.events",
     "ScoreHistory": "history.events",
     "Steal": "history.events",
@@ -83,7 +84,7 @@ _HOMES = {
     "FailedTasks": "history.tasks",
     "RandomFailures": "_local.failures",
     "LeaderChange": "simulation",
-    "Outcome": "simulation",
+    "SimulationResult": "simulation",
     "Run": "simulation",
     "Simulation": "simulation",
     "Sweep": "simulation",
@@ -100,7 +101,7 @@ _HOMES = {
     "Limit": "options",
     "Schedule": "_client.schedules",
     "Stream": "_client.stream",
-    "Steadiness": "history.summary",
+    "LeadershipStats": "history.summary",
     "Summary": "history.summary",
     "TaskRun": "simulation",
     "TaskSimulation": "simulation",
@@ -109,6 +110,10 @@ _HOMES = {
     "task": "tasks",
     "WORKLOADS": "simulation",
     "Workload": "simulation",
+    # Aliases from earlier releases.
+    "Outcome": "simulation",
+    "Reign": "history.elections",
+    "Steadiness": "history.summary",
 }
 _MODULES = ("certs", "errors", "loads", "testing", "viz")
 # Modules that were attributes of this package before they moved; see `_moved`.
@@ -261,6 +266,8 @@ __all__ = [
     "Handover",
     "Leader",
     "LeaderChange",
+    "LeadershipPeriod",
+    "LeadershipStats",
     "Limit",
     "Limits",
     "Member",
@@ -274,6 +281,7 @@ __all__ = [
     "ScoreHistory",
     "ScoreWeights",
     "Simulation",
+    "SimulationResult",
     "Snapshot",
     "Steadiness",
     "Steal",

@@ -66,6 +66,23 @@ def test_a_moved_module_is_still_an_attribute_of_the_package(name: str) -> None:
     assert hs.__getattr__(name) is importlib.import_module(f"hustings.{MOVED[name]}")
 
 
+@pytest.mark.parametrize(
+    ("module", "old", "new"),
+    [
+        ("history.elections", "Reign", "LeadershipPeriod"),
+        ("history.summary", "Steadiness", "LeadershipStats"),
+        ("simulation", "Outcome", "SimulationResult"),
+        ("simulation.clusters", "Outcome", "SimulationResult"),
+    ],
+)
+def test_a_renamed_class_keeps_its_old_name(module: str, old: str, new: str) -> None:
+    renamed = getattr(hs, new)
+    assert renamed.__name__ == new
+    assert getattr(hs, old) is renamed
+    assert {old, new} <= set(hs.__all__)
+    assert pickle.loads(f"chustings.{module}\n{old}\n.".encode()) is renamed
+
+
 def test_a_pickled_task_names_only_modules_that_earlier_releases_have() -> None:
     pickled = pickle.dumps(hs.task(limit=hs.Limit("api", concurrent=1))(len), 0)
     assert set(re.findall(rb"hustings[\w.]*", pickled)) == {b"hustings.tasks", b"hustings.options"}

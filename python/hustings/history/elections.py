@@ -129,17 +129,21 @@ class Handover:
 
 
 @dataclass(frozen=True)
-class Reign:
-    """From when until when one node led."""
+class LeadershipPeriod:
+    """An interval during which one node was the leader."""
 
     leader: str
     term: int
     since_us: int
     until_us: int | None
     """When it lost its majority, went down, stepped down or was followed; ``None``: it still leads.
-    A leader that gets its majority back leads on in the same term, which is another reign."""
+    A leader that gets its majority back leads on in the same term, as a new period."""
     believed_until_us: int | None = None
     """Until when it went on to believe that it leads, behind a partition or frozen."""
+
+
+Reign = LeadershipPeriod
+"""Alias from earlier releases."""
 
 
 def milliseconds(seconds: float) -> str:
@@ -187,7 +191,7 @@ class ElectionHistory:
 
     elections: list[Election] = field(default_factory=list)
     handovers: list[Handover] = field(default_factory=list)
-    reigns: list[Reign] = field(default_factory=list)
+    reigns: list[LeadershipPeriod] = field(default_factory=list)
     lapses: dict[str, list[Lapse]] = field(default_factory=dict)
     """By the id of the leader."""
 
@@ -612,7 +616,7 @@ class ElectionReader:
                     if cut.separates(leader, name):
                         yield voter, cut.at_us, cut.until_us
 
-    def _reigns(self, reign: _Reign) -> Iterator[Reign]:
+    def _reigns(self, reign: _Reign) -> Iterator[LeadershipPeriod]:
         """The time of a leader without its lapses."""
         name, term = self._name_of(reign.leader), int(reign.start["term"])
         since, until = reign.since_us, reign.until_us
@@ -620,11 +624,11 @@ class ElectionReader:
             if ended == until:
                 until = began
                 break
-            yield Reign(name, term, since, began, ended)
+            yield LeadershipPeriod(name, term, since, began, ended)
             since = ended or since
         downs = (down for down, _ in self._outages.all_since(reign.leader, reign.since_us))
         believed = None if until is None or until in downs else self._last_belief(reign, until)
-        yield Reign(name, term, since, until, believed)
+        yield LeadershipPeriod(name, term, since, until, believed)
 
     def _last_belief(self, reign: _Reign, until: int) -> int | None:
         """When a leader that was followed last wrote as one, unless it learned of it at once."""

@@ -9,10 +9,17 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, overload
 
 from ..errors import ConfigError, did_you_mean
-from .elections import Election, ElectionHistory, ElectionReader, Failover, Handover, Reign
+from .elections import (
+    Election,
+    ElectionHistory,
+    ElectionReader,
+    Failover,
+    Handover,
+    LeadershipPeriod,
+)
 from .faults import Fault, read_faults
 from .ordering import natural_order
-from .summary import Steadiness, Summary, summarise
+from .summary import LeadershipStats, Summary, summarise
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
 
 if TYPE_CHECKING:
@@ -196,7 +203,7 @@ class EventLog(Sequence[Row]):
         """Every attempt of a leader to yield, and what came of it."""
         return Listing("handovers", self._history.handovers)
 
-    def reigns(self) -> Listing[Reign]:
+    def reigns(self) -> Listing[LeadershipPeriod]:
         """From when until when each leader led."""
         return Listing("reigns", self._history.reigns)
 
@@ -224,7 +231,7 @@ class EventLog(Sequence[Row]):
                 history.ranks.append(int(row["rank"]))
         return {name: found[name] for name in sorted(found, key=natural_order)}
 
-    def steadiness(self) -> Steadiness:
+    def steadiness(self) -> LeadershipStats:
         """How often leadership moved, and how long it was missing."""
         return self.summary().steadiness
 

@@ -17,8 +17,8 @@ from .faults import Fault
 
 
 @dataclass(frozen=True)
-class Steadiness:
-    """How steady leadership was, from the first leader to the last row."""
+class LeadershipStats:
+    """Statistics of leader changes, from the first leader to the last event."""
 
     hours: float
     moves: int
@@ -38,7 +38,11 @@ class Steadiness:
     def __repr__(self) -> str:
         rate = f"{self.moves_per_hour:.3g} moves per hour"
         split = f"{self.handovers} handovers, {self.failovers} failovers"
-        return f"Steadiness({rate} over {self.hours:.3g} h: {split})"
+        return f"LeadershipStats({rate} over {self.hours:.3g} h: {split})"
+
+
+Steadiness = LeadershipStats
+"""Alias from earlier releases."""
 
 
 @dataclass(frozen=True)
@@ -61,7 +65,7 @@ class Summary:
     """In how many failovers the best-ranked live voter won, of how many where that is known."""
     failover_s: tuple[float, float, float] | None
     """Median, 99th percentile and maximum of the failovers whose length is known."""
-    steadiness: Steadiness
+    steadiness: LeadershipStats
 
     def lines(self) -> list[tuple[str, str]]:
         """What there is to say, as (name, text)."""
@@ -120,7 +124,7 @@ def summarise(
     )
 
 
-def measure_steadiness(history: ElectionHistory, end_us: int) -> Steadiness:
+def measure_steadiness(history: ElectionHistory, end_us: int) -> LeadershipStats:
     """How steady leadership was until ``end_us``."""
     led: Counter[str] = Counter()
     for reign in history.reigns:
@@ -128,7 +132,7 @@ def measure_steadiness(history: ElectionHistory, end_us: int) -> Steadiness:
         led[reign.leader] += max(0, until - reign.since_us)
     moves = [e for e in history.elections if e.previous is not None and e.previous != e.leader]
     begin_us = history.reigns[0].since_us if history.reigns else end_us
-    return Steadiness(
+    return LeadershipStats(
         hours=max(0, end_us - begin_us) / 3.6e9,
         moves=len(moves),
         handovers=sum(e.cause == "handover" for e in moves),

@@ -1,7 +1,7 @@
-"""Clusters that are imagined under virtual time: the same seed gives the same run.
+"""Clusters simulated under virtual time: the same seed gives the same run.
 
-``Simulation`` imagines elections and faults, ``TaskSimulation`` the placing and stealing of tasks
-among thousands of workers. ``verdict`` judges a history of tasks, imagined or real.
+``Simulation`` covers elections and faults, ``TaskSimulation`` the placement and stealing of tasks
+among thousands of workers. ``verdict`` checks a history of tasks, simulated or real.
 """
 
 from .clusters import (
@@ -13,6 +13,7 @@ from .clusters import (
     Outcome,
     Run,
     Simulation,
+    SimulationResult,
     Step,
     Sweep,
     TaskFigures,
@@ -32,6 +33,7 @@ __all__ = [
     "Outcome",
     "Run",
     "Simulation",
+    "SimulationResult",
     "Stays",
     "Step",
     "Sweep",

@@ -116,8 +116,8 @@ class TaskFigures:
 
 
 @dataclass(frozen=True)
-class Outcome:
-    """What one run came to, without its rows."""
+class SimulationResult:
+    """The result of one simulation run, without its events."""
 
     seed: int
     duration_s: float
@@ -125,7 +125,7 @@ class Outcome:
     changes: tuple[LeaderChange, ...]
     violations: tuple[Violation, ...]
     faults: Mapping[str, int]
-    """Faults made and mended, by kind."""
+    """Faults injected and repaired, by kind."""
     writes: tuple[int, int]
     """Sent, and acknowledged."""
     messages: int
@@ -151,8 +151,12 @@ class Outcome:
         )
 
 
+Outcome = SimulationResult
+"""Alias from earlier releases."""
+
+
 @dataclass(frozen=True, repr=False)
-class Run(Outcome):
+class Run(SimulationResult):
     """What one simulation did: the same rows a live cluster writes, in virtual time."""
 
     events: EventLog = field(default_factory=lambda: EventLog([]))
@@ -198,10 +202,10 @@ class Run(Outcome):
         return html_table(repr(self), header, rows)
 
 
-class Sweep(Sequence[Outcome]):
+class Sweep(Sequence[SimulationResult]):
     """Many runs of one simulation, each with a seed of its own."""
 
-    def __init__(self, outcomes: Iterable[Outcome]) -> None:
+    def __init__(self, outcomes: Iterable[SimulationResult]) -> None:
         self._outcomes = tuple(outcomes)
 
     def changes(self) -> list[LeaderChange]:
@@ -369,7 +373,8 @@ class Simulation:
         spec = {**self._spec, "seconds": _number("seconds", seconds, 1e-3, MAX_SECONDS)}
         results = _core.run_sweep(spec, chosen, cores() if threads is None else threads)
         return Sweep(
-            Outcome(**_outcome(seed, result)) for seed, result in zip(chosen, results, strict=True)
+            SimulationResult(**_outcome(seed, result))
+            for seed, result in zip(chosen, results, strict=True)
         )
 
     def __repr__(self) -> str:
