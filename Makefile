@@ -41,7 +41,7 @@ RUN_NOTEBOOKS = $(IN_VENV) $(BIN)/python -m pytest -o timeout=900 -o filterwarni
 
 # With the least `limits.payload_bytes`, ordinary tests take the path of large values.
 ALL_LARGE = $(IN_VENV) HUSTINGS_LIMITS__PAYLOAD_BYTES=16 $(BIN)/python -m pytest
-ALL_LARGE_SAMPLE = $(patsubst %,tests/python/test_%.py,inputs steps map failed)
+ALL_LARGE_SAMPLE = $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
 # Rust's tests have no time limit of their own. All together take about three minutes; one that hangs is named.
 RUST_TESTS_S ?= 1200
@@ -84,12 +84,12 @@ test-upgrade: $(VENV)/.installed  ## a cluster of an earlier commit becomes one 
 	$(IN_VENV) $(BIN)/python tests/upgrade.py $(FROM)
 
 test-exits: $(VENV)/.installed  ## 200 scripts that end in every state: no abort, no hang, no process left
-	$(IN_VENV) EXIT_ROUNDS=8 $(BIN)/python -m pytest tests/python/test_exits.py
+	$(IN_VENV) EXIT_ROUNDS=8 $(BIN)/python -m pytest tests/python/client/test_exits.py
 
 test-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes at its minimum: nearly all values are large
 	@# Left out: tests that write gRPC messages by hand, with arguments of more than 16 bytes in them.
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile --no-loadscope-reorder \
-	$(patsubst %,--ignore tests/python/test_%.py,bad_tasks grpc)
+	$(patsubst %,--ignore tests/python/%.py,client/test_bad_tasks node/test_grpc)
 
 test-otel:  ## spans of real nodes reach a collector: the build with the cargo feature otel
 	$(CARGO) test --locked --features otel --lib spans
@@ -176,7 +176,7 @@ soak: $(VENV)/.installed  ## 25 minutes: kills, restarts, new voters, values up 
 	$(BIN)/python benches/soak.py --seed $(SEED) --out $(OUT) $(SOAK)
 
 netns: $(VENV)/.installed  ## hosts (network namespaces) inside TLS: one is cut off; 1, 30, 80 and 200 ms apart; wants root
-	RTTS_MS=1,30,80,200 CALM_S=60 $(BIN)/python -m pytest -rA tests/python/test_namespaces.py
+	RTTS_MS=1,30,80,200 CALM_S=60 $(BIN)/python -m pytest -rA tests/python/node/test_namespaces.py
 
 fuzz:  ## an hour: decoders and recovery are fed odd bytes; wants nightly Rust and cargo-fuzz; FUZZ=60 seconds each
 	for target in decoders recovery; do \

@@ -20,7 +20,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "python"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 from namespaces import Cable, Hosts, why_not
 from sites import PATIENCE_S, Site, calm, kill_leader

@@ -14,17 +14,20 @@ import argparse
 import collections
 import json
 import os
+import sys
 import tempfile
 import threading
 import time
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
+
 from election import machine
-from processes import Group, NodeProcess, Spec
 from rig import rss_mib
 
 from hustings import _core
+from processes import Group, NodeProcess, Spec
 
 SAMPLE_S = 1.0
 WINDOW = 5_000

@@ -20,10 +20,12 @@ import statistics
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
-from processes import free_ports
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 import hustings as hs
+from processes import free_ports
 
 FOUNDED_S = 2.0
 JOINED_S = 15.0

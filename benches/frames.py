@@ -20,10 +20,12 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
+
 import numpy as np
-from processes import descendants
 
 from hustings.cli.usage import cpu_seconds
+from processes import descendants
 
 FRAME_MB = 60
 CALLS = 12

@@ -15,12 +15,14 @@ import time
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
+
 from election import machine
-from processes import Group, Spec, wait_until
 from rig import rss_mib
 
 import hustings as hs
 from hustings import _core
+from processes import Group, Spec, wait_until
 
 PATIENCE_S = 120.0
 PROBE_S = 0.5

@@ -8,17 +8,20 @@ import argparse
 import http.client
 import json
 import statistics
+import sys
 import tempfile
 import threading
 import time
 from pathlib import Path
 
-from processes import Group, Spec, free_ports
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
+
 from rig import nothing
 
 import hustings as hs
 from hustings import certs
 from hustings.cli.usage import cpu_seconds
+from processes import Group, Spec, free_ports
 
 WARM_UP = 1_000
 WAYS = ("plain", "counted", "scraped", "tls")
@@ -56,7 +59,7 @@ def measure(way: str, tasks: int, folder: Path) -> tuple[float, float, list[floa
     """Microseconds of processor time per task, the nodes' and the client's, and how long scrapes
     took."""
     ports = free_ports(3) if way in ("counted", "scraped") else []
-    group = Group(Spec(folder, disk=False, tasks=["rig"], profile="ci"))
+    group = Group(Spec(folder, disk=False, tasks=["rig"], profile="ci", cwd=Path(__file__).parent))
     for node, port in zip(group.nodes, ports, strict=False):
         node.command += ["--metrics", f"127.0.0.1:{port}"]
     tls = None

@@ -26,11 +26,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
+
+import hustings as hs
 import soak_tasks
 from nemesis import Nemesis, NeverWholeError
 from processes import Group, Spec, wait_until
-
-import hustings as hs
 
 SCHEDULES = {
     "each second": (1.0, "all", "allow"),

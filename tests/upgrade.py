@@ -24,14 +24,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT / "benches"))
-
-from nemesis import Nemesis  # noqa: E402
-from processes import Group, NodeProcess, Spec, wait_until  # noqa: E402
-from soak import Load, audit, history  # noqa: E402
+sys.path.insert(0, str(ROOT / "tests" / "support"))
 
 import hustings as hs  # noqa: E402
 from hustings.simulation.verdict import check_history  # noqa: E402
+from nemesis import Nemesis  # noqa: E402
+from processes import Group, NodeProcess, Spec, wait_until  # noqa: E402
+from soak_run import Load, audit, history  # noqa: E402
 
 OUT = ROOT / "target" / "upgrade"
 STEPS = 15

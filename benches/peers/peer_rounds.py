@@ -59,9 +59,10 @@ def distinct(system: System) -> dict[str, float]:
 
 def failover_ms(system: Any) -> float:
     """Return the median time from a SIGKILL of hustings' leader to the next accepted task."""
+    from rig import LOOK_EVERY_S
+
     from nemesis import Nemesis
     from processes import wait_until
-    from rig import LOOK_EVERY_S
 
     # A new cluster, because copying the state of the earlier tasks to each restarted voter is slow.
     system.stop()

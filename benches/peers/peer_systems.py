@@ -25,9 +25,8 @@ class Hustings(System):
     allow_pickle = False
 
     def start(self) -> None:
-        from processes import Group, Spec
-
         import hustings as hs
+        from processes import Group, Spec
 
         spec = Spec(
             self.folder,

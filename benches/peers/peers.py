@@ -52,7 +52,7 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-sys.path[:0] = [str(HERE), str(HERE.parent)]
+sys.path[:0] = [str(HERE), str(HERE.parent), str(HERE.parents[1] / "tests" / "support")]
 # In another system's environment hustings is not installed; reading processor time needs nothing.
 sys.path.append(str(HERE.parents[1] / "python"))
 
@@ -62,10 +62,10 @@ from peer_memory import kept, unread  # noqa: E402
 from peer_rounds import chain, distinct, failover_ms, print_rounds, summarize  # noqa: E402
 from peer_system import System, free_port  # noqa: E402
 from peer_systems import SYSTEMS, missing, version  # noqa: E402
-from processes import descendants  # noqa: E402
 
 from hustings.cli.plain_copy import plain_copy  # noqa: E402
 from hustings.cli.usage import cpu_seconds  # noqa: E402
+from processes import descendants  # noqa: E402
 
 TASKS = 1_500
 RESTART_AFTER_S = 1.0

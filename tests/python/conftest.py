@@ -1,114 +1,26 @@
-"""Clusters that tests share, and the one way to wait: on a condition."""
+"""Fixtures of all Python tests. Helpers and task modules are in ``tests/support``."""
 
 from __future__ import annotations
 
-import contextlib
 import importlib
-import os
-import re
 import signal
-import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
 import hustings as hs
+from harness import ROOT
 
-T = TypeVar("T")
-HERE = Path(__file__).parent
 # A shell starts background jobs with Ctrl-C ignored, and they pass that on to their children.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def eventually(condition: Callable[[], T], timeout: float = 30.0) -> T:
-    """The first true value of ``condition``; fails when ``timeout`` seconds have passed first."""
-    end = time.monotonic() + timeout
-    while True:
-        value = condition()
-        if value:
-            return value
-        assert time.monotonic() < end, f"{condition} did not come true within {timeout} s"
-        time.sleep(0.02)
-
-
-def alive(pid: int) -> bool:
-    """Whether a process runs; a zombie does not."""
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return False
-    return state not in "ZX"
-
-
-def run_script(
-    text: str, *arguments: str, timeout: float = 90.0
-) -> subprocess.CompletedProcess[str]:
-    """Runs a script of its own, as a user would, and returns what it said."""
-    return subprocess.run(
-        [sys.executable, "-W", "error", "-c", text, *arguments],
-        capture_output=True,
-        text=True,
-        timeout=timeout,
-        cwd=HERE,
-    )
-
-
-def run_suite(folder: Path, plugin: str, *arguments: str) -> dict[str, int]:
-    """Another library's tests, with a plugin of ours and nothing of our settings; how many passed,
-    were skipped and so on. None may fail."""
-    settings = folder / "empty.ini"
-    settings.write_text("[pytest]\n")
-    options = ["-p", plugin, "-c", str(settings), "-o", "filterwarnings=ignore"]
-    quiet = ["-p", "no:cacheprovider", "-p", "no:asyncio", "-q", "-rs", "--tb=short"]
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options, *quiet, "--timeout=100", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=580,
-        cwd=HERE,
-    )
-    assert done.returncode == 0, done.stdout[-20_000:] + done.stderr
-    counts = re.findall(r"(\d+) (\w+)", done.stdout.strip().splitlines()[-1].partition(" in ")[0])
-    return {word: int(number) for number, word in counts}
-
-
-def whole(client: hs.Cluster) -> bool:
-    """Whether all three voters of a cluster are there, and have joined it as members."""
-    now = client.snapshot()
-    return now.quorum.startswith("3 of 3") and sum(m.alive for m in now.members) == 3
-
-
-def run_command(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    """Runs the ``hustings`` command."""
-    return subprocess.run(
-        [sys.executable, "-m", "hustings", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=110,
-        cwd=HERE,
-        env={**os.environ, **environment},
-    )
-
-
-@contextlib.contextmanager
-def running_node(folder: Path, address: str, *options: str, **environment: str) -> Iterator[None]:
-    """A node of the command line that was started in ``folder``."""
-    command = [sys.executable, "-m", "hustings", "node", "--listen", address, *options]
-    with (folder / "node.log").open("w") as log:
-        node = subprocess.Popen(
-            command, cwd=folder, env={**os.environ, **environment}, stdout=log, stderr=log
-        )
-    try:
-        with hs.Cluster.connect(address, timeout=60) as connected:
-            connected.wait_leader(60)
-        yield
-    finally:
-        node.terminate()
-        node.wait(60)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Run files in the order of their names, whatever folder they are in."""
+    items.sort(key=lambda item: item.path.name)
 
 
 @pytest.fixture(scope="module")
@@ -149,7 +61,7 @@ def stubs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Any, Any]]
     """Messages and services generated from ``proto/``, as a client without hustings has them."""
     protoc = pytest.importorskip("grpc_tools.protoc")
     out = tmp_path_factory.mktemp("stubs")
-    proto = HERE.parent.parent / "proto"
+    proto = ROOT / "proto"
     files = [str(path.relative_to(proto)) for path in proto.rglob("*.proto")]
     code = protoc.main(
         [

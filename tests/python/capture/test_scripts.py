@@ -1,0 +1,283 @@
+"""Scripts as users write them, started in every way: their names are real in their tasks."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import hustings as hs
+from harness import SUPPORT
+
+SCRIPTS = SUPPORT / "scripts"
+
+
+@pytest.fixture(scope="module")
+def address() -> Iterator[str]:
+    """Two nodes in processes of their own, whose runners all scripts share."""
+    labels = [{"only": "n1"}, None]
+    config = hs.Config.ci()
+    with hs.Cluster.local(2, name="scripts", isolated=True, labels=labels, config=config) as made:
+        made.wait_leader()
+        yield str(made.nodes[0].address)
+
+
+def start(command: list[str], text: str | None = None) -> str:
+    done = subprocess.run(
+        [sys.executable, "-W", "error", *command],
+        input=text,
+        capture_output=True,
+        text=True,
+        timeout=110,
+        cwd=SUPPORT,
+    )
+    return done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("way", ["file", "module", "text", "stdin"])
+@pytest.mark.parametrize("name", ["names", "changes", "kinds", "alterations"])
+def test_names_of_a_script_are_real_in_its_tasks(name: str, way: str, address: str) -> None:
+    path = SCRIPTS / f"{name}.py"
+    unguarded = path.read_text().replace('if __name__ == "__main__":', "if True:")
+    if way == "file":
+        said = start([str(path), address, "import"])
+    elif way == "module":
+        said = start(["-m", f"scripts.{name}", address, "import"])
+    elif way == "text":
+        said = start(["-c", unguarded, address])
+    else:
+        said = start(["-", address], unguarded)
+    assert said == "fine\n"
+
+
+CELLS = '''
+import sys
+from IPython.core.interactiveshell import InteractiveShell
+
+shell = InteractiveShell.instance()
+for cell in (
+    """import hustings as hs
+c = hs.Cluster.connect({address!r}, allow_pickle=True)
+rate, table = 1, [1] * 10_000
+def helper(x): return x * rate
+@hs.task
+def price(x): return helper(x) + table[0]
+class Row: value = 7
+def make(): return Row()
+assert price.submit(10).result(60) == 11""",
+    "rate = 2; assert price.submit(10).result(60) == 21",
+    "def helper(x): return x * rate * 10",
+    "assert price.submit(10).result(60) == 201",
+    "table[0] = 5",
+    "assert price.submit(10).result(60) == 205, 'changed in place, in another cell'",
+    "class Row: value = 8",
+    "row = c.submit(make).result(60); assert type(row) is Row and row.value == 8",
+    "c.close(); print('fine')",
+):
+    shell.run_cell(cell, store_history=True).raise_error()
+'''
+
+
+def test_a_notebook_sees_what_its_cells_changed(address: str) -> None:
+    pytest.importorskip("IPython")
+    said = start(["-W", "ignore", "-c", CELLS.replace("{address!r}", repr(address))])
+    assert said.endswith("fine\n"), said
+
+
+AUTORELOADED = """
+import os, pathlib, sys
+from IPython.core.interactiveshell import InteractiveShell
+
+shell = InteractiveShell.instance()
+path = pathlib.Path(sys.argv[1])
+for cell in (
+    "%load_ext autoreload",
+    "%autoreload 2",
+    "import hustings as hs; c = hs.Cluster.local(1, config=hs.Config.ci())",
+    "import patched_module; assert c.submit(patched_module.add, 1).result(60) == 2",
+    "path.write_text('def add(x): return x + 1000'); os.utime(path, (2e9, 2e9))",
+    "assert patched_module.add(1) == 1001",
+    "assert c.submit(patched_module.add, 1).result(60) == 1001",
+    "c.close(); print('fine')",
+):
+    shell.user_ns.update(path=path, os=os)
+    shell.run_cell(cell, store_history=True).raise_error()
+"""
+
+
+def test_a_module_that_autoreload_patches_counts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pytest.importorskip("IPython")
+    path = tmp_path / "patched_module.py"
+    path.write_text("def add(x): return x + 1")
+    monkeypatch.setenv("PYTHONPATH", f"{tmp_path}{os.pathsep}{os.environ.get('PYTHONPATH', '')}")
+    said = start(["-B", "-W", "ignore", "-c", AUTORELOADED, str(path)])
+    assert said.endswith("fine\n"), said
+
+
+RELOADED = """
+import importlib, pathlib, sys
+import hustings as hs, shop
+
+def total(x): return shop.price(x) + 1
+
+if __name__ == "__main__":
+    old, text = shop.price, pathlib.Path(shop.__file__).read_text()
+    with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+        assert (c.submit(total, 3).result(60), c.submit(shop.price, 3).result(60)) == (4, 3)
+        pathlib.Path(shop.__file__).write_text(text.replace("RATE = 1", "RATE = 50"))
+        importlib.reload(shop)
+        assert (c.submit(total, 3).result(60), c.submit(shop.price, 3).result(60)) == (151, 150)
+        item = c.submit(shop.Item, 3).result(60)
+        assert type(item) is shop.Item
+        assert c.submit(old, 3).result(60) == old(3)
+    print("fine")
+"""
+
+
+def test_a_reloaded_module_counts(tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text(
+        "RATE = 1\n"
+        "def price(x): return x * RATE\n"
+        "class Item:\n"
+        "    def __init__(self, n): self.n = n\n"
+    )
+    script = tmp_path / "script.py"
+    script.write_text(RELOADED)
+    # Its nodes find the module as the script does.
+    nodes = (
+        "import sys, subprocess, hustings as hs\n"
+        "with hs.Cluster.local(1, isolated=True, config=hs.Config.ci()) as c:\n"
+        "    command = [sys.executable, '-B', sys.argv[1], str(c.nodes[0].address)]\n"
+        "    sys.exit(subprocess.run(command).returncode)\n"
+    )
+    starter = tmp_path / "starter.py"
+    starter.write_text(nodes)
+    assert start(["-B", str(starter), str(script)]) == "fine\n"
+
+
+DEPENDENT = """
+import importlib, pathlib, sys
+import hustings as hs
+
+rates = pathlib.Path(sys.argv[1], "reload_rates.py")
+rates.write_text("RATE = 1")
+pathlib.Path(sys.argv[1], "reload_shop.py").write_text(
+    "from reload_rates import RATE\\ndef price(): return RATE"
+)
+
+if __name__ == "__main__":
+    import reload_rates, reload_shop
+    with hs.Cluster.local(1, config=hs.Config.ci()) as c:
+        for rate in (1, 20, 300):
+            rates.write_text(f"RATE = {rate}")
+            importlib.reload(reload_rates)
+            importlib.reload(reload_shop)
+            assert c.submit(reload_shop.price).result(60) == rate
+    print("fine")
+"""
+
+
+def test_a_module_that_is_reloaded_for_another_one_counts(tmp_path: Path) -> None:
+    script = tmp_path / "script.py"
+    script.write_text(DEPENDENT)
+    assert start(["-B", str(script), str(tmp_path)]) == "fine\n"
+
+
+SHARED = """
+import dataclasses, sys
+import hustings as hs
+
+MINE = sys.argv[2]
+
+@dataclasses.dataclass
+class Row:
+    n: int
+    {more}
+
+    def owner(self): return MINE
+
+state = None
+
+def work(row):
+    global state
+    state = state or MINE
+    assert (type(row), row.owner(), state) == (Row, MINE, MINE)
+    return Row(row.n + {k})
+
+def main():
+    with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+        for way in ("process", "thread"):
+            rows = list(c.options(run_in=way).map(work, [Row(i) for i in range(50)]))
+            assert rows == [Row(i + {k}) for i in range(50)]
+    print("fine")
+
+{start}: main()
+"""
+
+
+def test_scripts_with_the_same_names_share_a_cluster(address: str, tmp_path: Path) -> None:
+    running = []
+    for k, more in enumerate(("", "unit: str = 'm'")):
+        for guard in ("if __name__ == '__main__'", "if True"):
+            script = tmp_path / f"script{len(running)}.py"
+            script.write_text(SHARED.format(k=k, more=more, start=guard))
+            for name in ("a", "b"):
+                command = [sys.executable, str(script), address, name]
+                pipe = subprocess.PIPE
+                running.append(subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True))
+    said = [process.communicate(timeout=110) for process in running]
+    assert said == [("fine\n", "")] * 8
+
+
+def test_a_script_that_cannot_be_imported_is_not_started_again(address: str) -> None:
+    path = SCRIPTS / "starts_at_once.py"
+    assert start([str(path), address]) == "once\n8\n"
+
+
+SET_UP = """
+import decimal, sys
+import hustings as hs, sample_tasks
+
+decimal.getcontext().prec = 7
+if __name__ == "__main__":
+    with hs.Cluster.local(1, config=hs.Config.ci()) as c:
+        print(c.submit(sample_tasks.third).result(60))
+"""
+
+
+def test_what_a_script_sets_up_holds_for_functions_of_modules(tmp_path: Path) -> None:
+    script = tmp_path / "script.py"
+    script.write_text(SET_UP)
+    folders = filter(None, (str(SUPPORT), os.environ.get("PYTHONPATH")))
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(folders)}
+    done = subprocess.run(
+        [sys.executable, str(script)], capture_output=True, text=True, timeout=110, env=environment
+    )
+    assert done.stdout == "0.3333333\n", done.stderr
+
+
+SLOW = """
+import time
+import hustings as hs
+
+time.sleep(2)
+
+def double(x): return 2 * x
+
+if __name__ == "__main__":
+    with hs.Cluster.local(1, config=hs.Config.ci()) as c:
+        for way in ("process", "thread"):
+            print(c.options(timeout=0.5, run_in=way).submit(double, 4).result(60))
+"""
+
+
+def test_a_script_that_is_slow_to_import_costs_no_task_its_time(tmp_path: Path) -> None:
+    script = tmp_path / "script.py"
+    script.write_text(SLOW)
+    assert start([str(script)]) == "8\n8\n"

@@ -1,0 +1,75 @@
+"""What the commands print for people: it fits a terminal of 80 columns and tells nodes apart."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+import fault_tasks
+import hustings as hs
+from harness import run_command
+from hustings._client.members import Snapshot
+from hustings.cli import admin, table, top
+from rows import IDS
+
+
+def make_status(names: list[str]) -> dict[str, Any]:
+    load = {"cpu_available": 1.0, "memory_available": 1.0}
+    members = [
+        {
+            "id": identity,
+            "name": name,
+            "address": "192.168.100.100:17400",
+            "voter": True,
+            "alive": True,
+            "draining": i == 0,
+            "score": 0.5,
+            "slots": 16,
+            "running": 16,
+            "queued": 10_000 - i,
+            "load": load,
+        }
+        for i, (name, identity) in enumerate(zip(names, IDS.values(), strict=False))
+    ]
+    leader = members[0]["id"]
+    return {"members": members, "leader_node": leader, "term": 1, "voters": 5, "counters": {}}
+
+
+@pytest.mark.parametrize("stem", ["n", "tasks-voter-", "a-very-long-name-of-a-machine-", "机器"])
+def test_lines_fit_and_names_differ(stem: str) -> None:
+    names = [f"{stem}{i}" for i in range(12)]
+    status = make_status(names)
+    live = top.draw(status, None, 0.0, [f"12:00:00  {name} joined" for name in names])
+    members = admin._member_lines(Snapshot.from_status(status))
+    for lines in (live.splitlines()[3:15], members[1:]):
+        assert max(map(table.width_of, lines)) <= 80
+        assert len({line.split()[0] for line in lines}) == 12
+        queued = [line.split().index(str(10_000 - i)) for i, line in enumerate(lines)]
+        assert len(set(queued)) == 1, "the order is that of the numbers"
+    assert all("192.168.100.100:17400" in line for line in members[1:])
+    assert live.splitlines()[-1].endswith(f"{names[0]} joined"), "the newest first"
+
+
+def test_a_long_name_is_cut_in_the_middle() -> None:
+    assert table.shorten("tasks-voter-0", 13) == "tasks-voter-0"
+    assert table.shorten("tasks-voter-0", 8) == "tas..r-0"
+    assert table.width_of(table.shorten("机器机器机器机器", 9)) <= 9
+
+
+def test_what_the_commands_print_fits_and_begins_with_the_newest(cluster: hs.Cluster) -> None:
+    there = ("--connect", cluster.members()[0].address)
+    tasks = [cluster.submit(fault_tasks.echo, text) for text in "abc"]
+    assert [task.result(30) for task in tasks] == ["a", "b", "c"]
+    for command in ("status", "members", "tasks", "events"):
+        shown = run_command(command, *there)
+        assert shown.returncode == 0, shown.stderr
+        assert max(map(table.width_of, shown.stdout.splitlines())) <= 80, shown.stdout
+        assert "Member(" not in shown.stdout
+    one = json.loads(run_command("tasks", "--limit", "1", "--json", *there).stdout)
+    newest = max(cluster.tasks(), key=lambda task: float(task["submitted_at"]))
+    assert one[0]["submitted_at"] == newest["submitted_at"]
+    events = run_command("events", *there).stdout.splitlines()
+    times = [line[:14] for line in events]
+    assert times == sorted(times, reverse=True)

@@ -1,0 +1,250 @@
+"""The project of docs/integrations/django.md, as it stands there, on a real node."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from harness import ROOT, running_node
+from processes import free_ports
+
+django = pytest.importorskip("django", reason="Django is not installed: pip install django")
+PACKAGE = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
+if importlib.util.find_spec(PACKAGE) is None:
+    pytest.skip("this Django has no tasks: pip install django-tasks", allow_module_level=True)
+
+PAGE = ROOT / "docs" / "integrations" / "django.md"
+SETTINGS = """
+import os
+SECRET_KEY = "test"
+USE_TZ = True
+INSTALLED_APPS = ["shop", "extra"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite3"}}
+TASKS["default"]["OPTIONS"]["connect"] = os.environ["SHOP_CLUSTER"]
+TASKS["inline"] = {"BACKEND": TASKS["default"]["BACKEND"]}
+"""
+TASKS = """
+import pathlib
+from django.tasks import task
+from hustings.integrations.django import options
+from shop import outbox, tasks
+
+class OwnError(Exception):
+    pass
+
+@task
+@options(retries=1)
+def fail(what):
+    raise OwnError(what)
+
+@task(takes_context=True, queue_name="mail")
+async def told(context, *, word):
+    return [word, context.attempt, context.task_result.id]
+
+@task
+def parent(x):
+    return tasks.add.enqueue(x, 1).id
+
+@task
+def note(line):
+    with pathlib.Path("notes").open("a") as file:
+        print(line, file=file)
+"""
+BEGIN = """
+import os, sys, time
+import django
+django.setup()
+from django.tasks import default_task_backend as backend
+from extra.tasks import *
+from shop.tasks import add
+
+def end(result):
+    limit = time.monotonic() + 60
+    while not result.is_finished:
+        assert time.monotonic() < limit, result
+        time.sleep(0.02)
+        result.refresh()
+    return result
+"""
+Run = Callable[..., str]
+
+
+def project(folder: Path) -> None:
+    """Writes the files of the page, and what it leaves to the reader."""
+    blocks = re.findall(r"^```python\n# (\S+\.py)\n(.*?)^```$", PAGE.read_text(), re.M | re.S)
+    files = dict(blocks)
+    assert {"shop/settings.py", "shop/tasks.py", "shop/outbox.py"} < set(files)
+    files["shop/settings.py"] += SETTINGS
+    files |= {"shop/__init__.py": "", "extra/__init__.py": "", "extra/tasks.py": TASKS}
+    for name, text in files.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text(text.replace("django.tasks", PACKAGE))
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
+    """Runs a script in the project, whose node is up."""
+    folder = tmp_path_factory.mktemp("project")
+    project(folder)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    settings = {"DJANGO_SETTINGS_MODULE": "shop.settings", "SHOP_CLUSTER": address}
+    environment = {**os.environ, **settings}
+
+    def run(text: str, *arguments: str, code: int = 0) -> str:
+        script = (BEGIN + text).replace("django.tasks", PACKAGE)
+        done = subprocess.run(
+            [sys.executable, "-W", "error", "-c", script, *arguments],
+            capture_output=True,
+            text=True,
+            timeout=100,
+            cwd=folder,
+            env=environment,
+        )
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout
+
+    run("from django.core.management import call_command\ncall_command('migrate', run_syncdb=True)")
+    options = ("--tasks", "hustings.integrations.django_node", "--label", "queue=mail")
+    with running_node(folder, address, *options, **settings):
+        yield run
+
+
+def test_a_view_begins_a_task_and_another_process_shows_its_result(shop: Run) -> None:
+    view = "from django.test import RequestFactory\nimport json\nfrom shop import views\n"
+    made = shop(view + "print(json.loads(views.begin(RequestFactory().get('/')).content)['id'])")
+    shown = shop(
+        view
+        + "end(add.get_result(sys.argv[1]))\n"
+        + "print(views.show(RequestFactory().get('/'), sys.argv[1]).content.decode())",
+        made.strip(),
+    )
+    assert shown.strip() == '{"status": "SUCCESSFUL", "value": 3}'
+
+
+def test_an_error_has_its_class_and_its_traceback(shop: Run) -> None:
+    said = shop(
+        """
+result = end(fail.enqueue("broken"))
+(error,) = result.errors
+print(result.status, result.attempts, error.exception_class is OwnError, result.args)
+print(error.traceback)
+"""
+    )
+    assert said.startswith("FAILED 2 True ['broken']")
+    assert "in fail" in said
+    assert "OwnError: broken" in said
+
+
+def test_what_django_asks_of_a_backend(shop: Run) -> None:
+    said = shop(
+        """
+import asyncio, datetime
+from django.utils import timezone
+from hustings.integrations.django import InvalidTask, TaskResultDoesNotExist, priority_of
+
+result = end(told.enqueue(word="yes"))
+assert result.return_value == ["yes", 1, result.id], result
+child = end(parent.enqueue(5)).return_value
+assert end(add.get_result(child)).return_value == 6
+
+later = add.using(run_after=timezone.now() + datetime.timedelta(seconds=1)).enqueue(1, 1)
+assert end(later).started_at >= later.task.run_after, later
+far = add.using(run_after=timezone.now() + datetime.timedelta(days=9)).enqueue(1, 1)
+far.refresh()
+assert (far.status, far.attempts, far.started_at) == ("READY", 0, None), far
+
+async def coroutine():
+    result = await add.aenqueue(2, 2)
+    return end(await add.aget_result(result.id))
+
+assert asyncio.run(coroutine()).return_value == 4
+assert [priority_of(p) for p in (-100, -1, 0, 1, 25, 26, 100)] == [0, 4, 5, 6, 6, 7, 9]
+for call in (
+    lambda: add.using(run_after=timezone.now() + datetime.timedelta(days=31)),
+    lambda: add.using(queue_name="other"),
+):
+    try:
+        call()
+    except InvalidTask:
+        print("refused")
+for unknown in ("no id", "00000000-0000-4000-8000-000000000001"):
+    try:
+        backend.get_result(unknown)
+    except TaskResultDoesNotExist:
+        print("unknown")
+"""
+    )
+    assert said.split() == ["refused", "refused", "unknown", "unknown"]
+
+
+CRASH = """
+from django.db import transaction
+if sys.argv[1] == "before":
+    outbox.deliver = lambda row: os._exit(9)
+else:
+    outbox.Outbox.objects.filter = lambda **_: os._exit(9)
+with transaction.atomic():
+    print(outbox.enqueue(note, sys.argv[1]), flush=True)
+"""
+
+
+def test_what_was_committed_runs_once_whenever_its_process_dies(shop: Run) -> None:
+    shop(
+        """
+from django.db import transaction
+with transaction.atomic():
+    done = outbox.enqueue(note, "committed")
+try:
+    with transaction.atomic():
+        outbox.enqueue(note, "rolled back")
+        raise KeyError
+except KeyError:
+    pass
+end(note.get_result(done))
+assert not outbox.Outbox.objects.exists()
+"""
+    )
+    left = [shop(CRASH, when, code=9).strip() for when in ("before", "after")]
+    said = shop(
+        """
+end(outbox.deliver_rest.enqueue())
+for id in sys.argv[1:]:
+    end(note.get_result(id))
+assert not outbox.Outbox.objects.exists()
+print(*sorted(pathlib.Path("notes").read_text().split()))
+""",
+        *left,
+    )
+    assert said.split() == ["after", "before", "committed"]
+
+
+def test_without_an_address_it_is_the_current_cluster(shop: Run) -> None:
+    shop(
+        """
+import hustings as hs
+with hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle=False):
+    result = add.using(backend="inline").enqueue(3, 4)
+    result.refresh()
+    assert result.return_value == 7, result
+"""
+    )
+
+
+def test_options_that_no_task_has_are_refused_with_their_place(shop: Run) -> None:
+    said = shop(
+        """
+from hustings.integrations.django import HustingsBackend
+try:
+    HustingsBackend("default", {"OPTIONS": {"retry": 3}})
+except ValueError as error:
+    print(error)
+"""
+    )
+    assert said.startswith("TASKS['default']['OPTIONS']: task: unknown option 'retry'")

@@ -1,0 +1,91 @@
+"""The first leader of a cluster: its best node, whatever the addresses, and a better one that comes
+soon after."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import pytest
+
+import hustings as hs
+from harness import eventually
+from processes import free_ports
+
+LEVELS = (0.95, 0.8, 0.65, 0.5, 0.35, 0.2, 0.05)
+
+
+def dealt(count: int, seed: int) -> tuple[list[float], str]:
+    """Shuffled availabilities, and the name of the idlest node."""
+    loads = list(LEVELS[:count])
+    random.Random(seed).shuffle(loads)
+    return loads, f"n{loads.index(LEVELS[0]) + 1}"
+
+
+@pytest.mark.parametrize(("count", "seed"), [(3, 0), (5, 1), (5, 2), (7, 3)])
+def test_the_best_node_leads_from_the_start(count: int, seed: int) -> None:
+    loads, best = dealt(count, seed)
+    with hs.Cluster.local(count, voters=count, loads=loads) as cluster:
+        assert eventually(cluster.events.elections)[0].leader == best
+
+
+def test_so_it_does_where_each_node_has_a_process() -> None:
+    loads, best = dealt(3, 4)
+    with hs.Cluster.local(3, loads=loads, isolated=True) as cluster:
+        assert eventually(cluster.events.elections)[0].leader == best
+
+
+def test_so_it_does_with_loads_that_change_all_the_time() -> None:
+    levels = [hs.loads.noise(mean, 0.03, seed=7) for mean in (0.3, 0.5, 0.9, 0.7, 0.4)]
+    with hs.Cluster.local(5, loads=levels) as cluster:
+        assert eventually(cluster.events.elections)[0].leader == "n3"
+
+
+def test_founders_that_measure_wait_for_a_reading_and_no_longer() -> None:
+    began = time.monotonic()
+    with hs.Cluster.local(3) as cluster:
+        # Two readings of the CPU are 0.2 s apart at least.
+        assert time.monotonic() - began > 0.2
+        eventually(lambda: all(member.score > 0 for member in cluster.members()))
+
+
+def test_the_best_founder_may_be_the_last_to_start() -> None:
+    places = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    loads = (0.4, 0.6, 0.9)
+    nodes = [
+        hs.Node(
+            f"n{i + 1}",
+            listen=place,
+            join=places,
+            voters=3,
+            load=hs.loads.constant(load, load),
+        )
+        for i, (place, load) in enumerate(zip(places, loads, strict=True))
+    ]
+    try:
+        for node in nodes[:2]:
+            node.bind()
+            node.enter()
+        with pytest.raises(hs.WaitTimeoutError):
+            nodes[0].wait_ready(0.7)
+        nodes[2].start()
+        assert nodes[2].role == "leader"
+    finally:
+        for node in nodes:
+            node.abort()
+
+
+def test_a_first_leader_yields_once_to_a_better_node_that_joins_it() -> None:
+    with hs.Cluster.local(1, loads=[0.6]) as cluster:
+        with pytest.warns(hs.HustingsWarning):
+            cluster.add_node(voter=True, load=hs.loads.constant(0.97, 0.97))
+        eventually(lambda: cluster.wait_leader().name == "n2")
+        (handover,) = cluster.events.handovers()
+        assert (handover.from_node, handover.to_node) == ("n1", "n2")
+
+
+def test_imagined_founders_choose_as_real_ones_do() -> None:
+    for seed in range(30):
+        loads, best = dealt((3, 5, 7)[seed % 3], seed)
+        run = hs.Simulation(len(loads), seed=seed, loads=loads, heal=False).run(seconds=2)
+        assert [change.leader for change in run.changes] == [best], f"seed {seed}"
