@@ -1,7 +1,10 @@
-"""What the release offered is there still: names, parameters, commands, flags, knobs, messages."""
+"""Compatibility with earlier releases: their API still exists, and their stored tasks still run."""
 
 from __future__ import annotations
 
+import contextlib
+import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -9,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness import ROOT
+from processes import free_ports
 
 COMPAT = ROOT / "tests" / "compat"
 
@@ -19,3 +23,25 @@ def test_nothing_that_a_release_offered_is_gone(release: Path) -> None:
     compare = [sys.executable, str(COMPAT / "api_snapshot.py"), str(ROOT), "--against"]
     run = subprocess.run([*compare, str(release)], capture_output=True, text=True, timeout=110)
     assert run.returncode == 0, run.stdout + run.stderr
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("fixture", ["data-format6-fe7b21c", "data-format6-snapshot-fe7b21c"])
+def test_tasks_and_schedules_that_a_release_stored_are_finished(fixture: str) -> None:
+    command = [
+        sys.executable,
+        str(COMPAT / "stored_state.py"),
+        "open",
+        str(COMPAT / f"{fixture}.tgz"),
+    ]
+    command += ["--ports", ",".join(map(str, free_ports(4)))]
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True
+    ) as run:
+        try:
+            output, _ = run.communicate(timeout=280)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(run.pid, signal.SIGKILL)  # its nodes too, after a timeout
+    assert run.returncode == 0, output
+    assert ": 0 lost or wrong" in output
