@@ -1,22 +1,28 @@
-//! Compiles `proto/` with protox, so that no `protoc` is needed.
+//! Compiles `proto/` with protox, so that no `protoc` is needed: messages for the core, services for the node.
 
 use prost::Message;
-use std::path::Path;
+use std::error::Error;
+use std::path::{Path, PathBuf};
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo::rerun-if-changed=proto");
+/// The build scripts of both crates call this, in their own directories below `src/`.
+pub(crate) fn main() -> Result<(), Box<dyn Error>> {
+    let root = Path::new("../../proto");
+    println!("cargo::rerun-if-changed={}", root.display());
     let files = ["peer", "client", "blob", "enrolment", "snapshot"]
-        .map(|name| format!("proto/hustings/v1/{name}.proto"));
-    let descriptors = protox::compile(files, ["proto"])?;
-    // What reflection tells of: all but the comments.
-    let mut told = descriptors.clone();
-    for file in &mut told.file {
+        .map(|name| root.join(format!("hustings/v1/{name}.proto")));
+    let descriptors = protox::compile(files, [root])?;
+    if env!("CARGO_PKG_NAME") == "hustings-node" {
+        let services = tonic_prost_build::configure();
+        let services = services.extern_path(".hustings.v1", "::hustings_core::proto");
+        return Ok(services.compile_fds(descriptors)?);
+    }
+    // Reflection needs no comments.
+    let mut reflected = descriptors.clone();
+    for file in &mut reflected.file {
         file.source_code_info = None;
     }
-    let out = std::env::var("OUT_DIR")?;
-    let out = Path::new(&out);
-    std::fs::write(out.join("hustings.v1.descriptors"), told.encode_to_vec())?;
-    // Messages are plain data, which every room may use; services stay behind the node's doors.
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("hustings.v1.descriptors"), reflected.encode_to_vec())?;
     let messages = tonic_prost_build::configure().build_client(false).build_server(false);
     // The options of a task come as JSON from Python: a field of theirs needs no other place in Rust than its use.
     let from_json = "#[derive(serde::Deserialize)] #[serde(default, deny_unknown_fields)]";
@@ -41,10 +47,5 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .iter()
         .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
-    messages.bytes(".").compile_fds(descriptors.clone())?;
-    let services = out.join("services");
-    std::fs::create_dir_all(&services)?;
-    let builder = tonic_prost_build::configure().extern_path(".hustings.v1", "crate::proto");
-    builder.out_dir(&services).compile_fds(descriptors)?;
-    Ok(())
+    Ok(messages.bytes(".").compile_fds(descriptors)?)
 }

@@ -19,8 +19,8 @@
     reason = "a bench measures, and stops at any error"
 )]
 
-use hustings::sim::scheduler::workload::{Sizes, Workload};
-use hustings::sim::scheduler::{Meter, Phase, SchedulerSpec, run_measured};
+use hustings_sim::scheduler::workload::{Sizes, Workload};
+use hustings_sim::scheduler::{Meter, Phase, SchedulerSpec, run_measured};
 use std::process::Command;
 use std::time::{Duration, Instant};
 

@@ -10,15 +10,15 @@
     reason = "a bench measures, and stops at any error"
 )]
 
-use hustings::core::ids::{FunctionHash, SessionId, TaskId};
-use hustings::core::tasks::command::{Batch, Command, FunctionRef, TaskSpec};
-use hustings::core::tasks::state::ClusterState;
-use hustings::node::raft::Stores;
-use hustings::node::raft::log_store::LogStore;
-use hustings::node::raft::types::{Entry, LogId, SnapshotMeta, TypeConfig};
-use hustings::node::storage::Storage;
-use hustings::node::storage::disk::{Disk, Open};
-use hustings::node::storage::folder::Folder;
+use hustings_core::ids::{FunctionHash, SessionId, TaskId};
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{Batch, Command, FunctionRef, TaskSpec};
+use hustings_node::storage::Storage;
+use hustings_node::storage::Stores;
+use hustings_node::storage::disk::{Disk, Open};
+use hustings_node::storage::folder::Folder;
+use hustings_node::storage::log_store::LogStore;
+use hustings_node::storage::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;

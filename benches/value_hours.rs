@@ -5,7 +5,7 @@
 #[path = "../tests/rust/value_scenarios.rs"]
 mod value_scenarios;
 
-use hustings::sim::Spec;
+use hustings_sim::Spec;
 use std::time::Duration;
 use value_scenarios::{FATES, STORE_BYTES, checked, spec};
 

@@ -71,16 +71,16 @@ impl TaskId {
 /// Fencing token of an attempt: `(log index of its assignment << 16) + position in the entry`. A later attempt has a
 /// greater token, so that reports of replaced attempts are recognised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct FencingToken(pub u64);
 
-impl Token {
+impl FencingToken {
     /// Commands in one log entry. Their positions must fit into 16 bits.
     pub const MAX_PER_ENTRY: usize = 1 << 16;
 
     /// The token of the command at `position` in the entry at `index`.
     pub fn new(index: LogIndex, position: usize) -> Self {
         debug_assert!(position < Self::MAX_PER_ENTRY);
-        Token((index << 16) | position as u64)
+        FencingToken((index << 16) | position as u64)
     }
 }
 

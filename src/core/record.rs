@@ -1,6 +1,6 @@
 //! The rows of the history, which notebooks can plot: one flat row for each event.
 
-use super::ids::{NodeId, TaskId, Term};
+use crate::ids::{NodeId, TaskId, Term};
 
 /// The kind of a [`Record`]. Its text is the `kind` column. The comments name the columns that are set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

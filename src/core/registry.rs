@@ -1,10 +1,10 @@
 //! The functions that a node has registered, and whether it runs functions and pickled arguments from clients.
 
-use super::ids::FunctionHash;
-use crate::core::task::{Limit, RetryRules};
-use crate::core::tasks::command::{Codec, TaskSpec};
-use crate::core::tasks::schedules::Schedule;
+use crate::ids::FunctionHash;
 use crate::proto as pb;
+use crate::state::command::{Codec, TaskSpec};
+use crate::state::schedules::Schedule;
+use crate::task::{Limit, RetryRules};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@
 //! A snapshot is encoded from a clone of the state while the log is applied further. Copying all tasks at once would
 //! stop the node for tenths of a second.
 
-use crate::core::sorted::search;
+use crate::sorted::search;
 use std::collections::VecDeque;
 use std::ops::{Index, RangeFrom};
 use std::sync::Arc;
@@ -194,7 +194,7 @@ impl<K: Copy + Ord, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::chance::Chance;
+    use crate::rng::SeededRng;
     use std::collections::BTreeMap;
 
     type Numbers = SharedMap<u128, Arc<u64>>;
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn it_is_a_map_whatever_comes_and_goes_in_whatever_order() {
-        let mut chance = Chance::seeded(11);
+        let mut chance = SeededRng::seeded(11);
         let (mut shared, mut expected) = (Numbers::default(), BTreeMap::new());
         for round in 0..60_000_u64 {
             // Most ids arrive roughly in order, because they contain their time. Others are random.
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn keys_that_arrive_roughly_in_order_leave_little_room_unused() {
-        let (mut chance, mut shared) = (Chance::seeded(3), SharedMap::default());
+        let (mut chance, mut shared) = (SeededRng::seeded(3), SharedMap::default());
         for key in 0..100 * BLOCK {
             shared.insert(key * 1_000 + chance.below(600_000), 0_u64);
         }

@@ -4,11 +4,11 @@
 //! An option of a task is declared in three places: `TaskSpec` in `proto/hustings/v1/peer.proto`; [`TaskSpec`] here,
 //! with its line in `new`, `from_proto`, `to_proto` and (if it has bounds) `check`; and `TaskOptions` in Python.
 
-use super::ids::{BlobId, BlobRef, FunctionHash, SessionId, TaskId, Token};
-use super::trace::TraceContext;
 use crate::config::Limits;
-use crate::core::tasks::needs::{Needs, THOUSANDTHS, check_word};
+use crate::ids::{BlobId, BlobRef, FencingToken, FunctionHash, SessionId, TaskId};
 use crate::proto as pb;
+use crate::state::needs::{Needs, THOUSANDTHS, check_word};
+use crate::trace::TraceContext;
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub struct TaskSpec {
     pub timeout_ms: u64,
     /// From 0 (last) to 9 (first).
     pub priority: u8,
-    /// Wait before the first retry; see [`TaskSpec::wait_ms`].
+    /// Wait before the first retry; see [`TaskSpec::retry_backoff_ms`].
     pub backoff_ms: u64,
     /// Boxed, because most tasks have none.
     pub retry_rules: Option<Box<RetryRules>>,
@@ -251,7 +251,7 @@ impl TaskSpec {
     }
 
     /// Backoff before the next attempt after `failures` failures. It doubles up to a bound.
-    pub fn wait_ms(&self, failures: u32) -> u64 {
+    pub fn retry_backoff_ms(&self, failures: u32) -> u64 {
         let given = self.retry_rules.as_ref().map_or(0, |rules| rules.max_backoff_ms);
         let most = if given > 0 { given } else { self.backoff_ms.max(DEFAULT_MAX_BACKOFF_MS) };
         let doublings = failures.saturating_sub(1).min(32);
@@ -393,8 +393,10 @@ impl TaskSpec {
             (inline as u64, limits.payload_bytes, "limits.payload_bytes"),
             (blob, limits.blob_bytes, "limits.blob_bytes"),
         ];
-        if let Some((size, limit, knob)) = sizes.into_iter().find(|(size, limit, _)| size > limit) {
-            let text = format!("arguments are {size} bytes, the limit is {limit} ({knob})");
+        if let Some((size, limit, setting)) =
+            sizes.into_iter().find(|(size, limit, _)| size > limit)
+        {
+            let text = format!("arguments are {size} bytes, the limit is {limit} ({setting})");
             return Err((pb::Refusal::PayloadTooLarge, text));
         }
         let rules = self.retry_rules.as_deref();
@@ -495,7 +497,7 @@ impl BlobRef {
 pub struct Assignment {
     pub spec: Arc<TaskSpec>,
     /// Fencing token.
-    pub token: Token,
+    pub token: FencingToken,
     /// Number of the attempt, from 1.
     pub attempt: u32,
     /// Deadline of the task, in milliseconds since 1970, so that user code can ask for it; 0: none.
@@ -506,7 +508,7 @@ impl Assignment {
     pub fn from_proto(told: pb::Assignment) -> Result<Self, String> {
         let task = told.task.ok_or("assignment.task: missing")?;
         let spec = Arc::new(TaskSpec::from_proto(task).map_err(|(_, text)| text)?);
-        let (token, attempt, end_by_ms) = (Token(told.token), told.attempt, told.end_by_ms);
+        let (token, attempt, end_by_ms) = (FencingToken(told.token), told.attempt, told.end_by_ms);
         Ok(Assignment { spec, token, attempt, end_by_ms })
     }
 
@@ -705,7 +707,7 @@ impl fmt::Display for Limit {
 pub struct GivenId {
     /// Identifies the call, so that the same id with another call is refused; 0: the payload identifies it.
     pub call: u128,
-    /// See [`crate::core::tasks::renewal`].
+    /// See [`crate::state::renewal`].
     pub renew: bool,
     /// The id that the client submitted, if the task got another one; or the failed task that this one runs again.
     pub renews: Option<TaskId>,
@@ -928,7 +930,7 @@ impl Report {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
     pub task: TaskId,
-    pub token: Token,
+    pub token: FencingToken,
     pub report: Report,
     /// The last lines that the attempt printed and logged.
     pub output: Bytes,
@@ -938,14 +940,14 @@ pub struct Ended {
 
 impl Ended {
     /// An attempt that ended before it started.
-    pub fn without_start(task: TaskId, token: Token, report: Report) -> Self {
+    pub fn without_start(task: TaskId, token: FencingToken, report: Report) -> Self {
         Ended { task, token, report, output: Bytes::new(), took: Duration::ZERO }
     }
 
     pub fn from_proto(told: pb::Report) -> Result<Self, String> {
         Ok(Ended {
             task: task_id(&told.task_id)?,
-            token: Token(told.token),
+            token: FencingToken(told.token),
             report: match Report::from_proto(told.result)? {
                 Report::Failure(failure) if told.not_loaded => Report::NotLoaded(failure),
                 Report::Crashed(_) if told.stopped => Report::Stopped,

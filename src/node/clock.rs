@@ -1,12 +1,12 @@
 //! The only source of time: a monotonic clock for decisions, the wall clock for timestamps.
 
-use crate::core::Moment;
+use hustings_core::MonotonicTime;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
 /// The first moment of every clock. It is not 0, so that subtracting a duration does not underflow.
-pub const START: Moment = Moment(1_000_000);
+pub const START: MonotonicTime = MonotonicTime(1_000_000);
 /// Stands for "never" in sleeps.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
 /// Start of the wall clock in a simulation: 1 January 2026.
@@ -28,7 +28,7 @@ pub struct Clock {
 #[derive(Clone, Copy, Debug)]
 struct Pace {
     at: Instant,
-    moment: Moment,
+    moment: MonotonicTime,
     rate: f64,
     frozen: bool,
 }
@@ -62,13 +62,13 @@ impl Clock {
         Clock { pace: Arc::new(Mutex::new(pace)), stretch: stretch.max(1), epoch }
     }
 
-    pub fn now(&self) -> Moment {
+    pub fn now(&self) -> MonotonicTime {
         let pace = self.pace();
         if pace.frozen { pace.moment } else { self.moment_of(&pace) }
     }
 
     /// The tokio instant at which this clock reaches `moment`, for sleeping.
-    pub fn instant(&self, moment: Moment) -> Instant {
+    pub fn instant(&self, moment: MonotonicTime) -> Instant {
         let pace = self.pace();
         if pace.frozen {
             return pace.at + NEVER;
@@ -142,7 +142,7 @@ impl Clock {
         Instant::now()
     }
 
-    fn moment_of(&self, pace: &Pace) -> Moment {
+    fn moment_of(&self, pace: &Pace) -> MonotonicTime {
         let passed = self.read().saturating_duration_since(pace.at) / self.stretch;
         pace.moment.after(if pace.rate == 1.0 { passed } else { passed.mul_f64(pace.rate) })
     }

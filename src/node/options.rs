@@ -1,11 +1,12 @@
 //! The options of a node.
 
-use super::sampler::LoadSource;
-use super::storage::disk::Disk;
-use crate::config::Config;
-use crate::core::load::Position;
-use crate::node::observe::http;
-use crate::node::runners::seat::Threads;
+use crate::dashboard;
+use crate::load::LoadSource;
+use crate::runner::thread_slot::Threads;
+use crate::services::enrolment::Enrolment;
+use crate::storage::disk::Disk;
+use hustings_core::config::Config;
+use hustings_core::load::Position;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub struct NodeOptions {
     /// The `host:port` for other nodes, if it differs from `listen`.
     pub advertise: Option<String>,
     /// A separate listener for clients; `None`: clients use the same listener as nodes.
-    pub clients: Option<ClientDoor>,
+    pub clients: Option<ClientListener>,
     /// The folder with the node's certificate; all connections use TLS. `None`: no encryption, loopback only.
     pub tls: Option<PathBuf>,
     /// Where new nodes with a token can get a certificate.
@@ -48,31 +49,16 @@ pub struct NodeOptions {
     /// Environment variables of runners, added to those of this process.
     pub runner_env: Vec<(String, String)>,
     /// HTTP endpoints for the dashboard and metrics.
-    pub endpoints: http::Endpoints,
+    pub endpoints: dashboard::Endpoints,
     /// The OTLP collector for spans of traced tasks; `None`: the one that the environment names, if any.
     pub otlp: Option<String>,
 }
 
 /// A listener for clients only.
 #[derive(Clone, Debug)]
-pub struct ClientDoor {
+pub struct ClientListener {
     /// `host:port`; port 0 takes a free port.
     pub listen: String,
     /// The `host:port` for clients, if it differs from `listen`.
     pub advertise: Option<String>,
-}
-
-/// How a node gives certificates to new nodes that have a token.
-#[derive(Clone, Debug)]
-pub struct Enrolment {
-    /// `host:port` of the enrolment listener.
-    pub listen: String,
-    /// The folder of the certificate authority, with its key.
-    pub authority: PathBuf,
-}
-
-impl From<(String, PathBuf)> for Enrolment {
-    fn from((listen, authority): (String, PathBuf)) -> Self {
-        Enrolment { listen, authority }
-    }
 }

@@ -2,6 +2,6 @@
 
 #![allow(clippy::all, clippy::unwrap_used)]
 
-pub use crate::proto::*;
+pub use hustings_core::proto::*;
 
-include!(concat!(env!("OUT_DIR"), "/services/hustings.v1.rs"));
+include!(concat!(env!("OUT_DIR"), "/hustings.v1.rs"));

@@ -1,13 +1,13 @@
 //! The functions and schedules that this node's own code registered. Clients cannot change them.
 
-use crate::config::Limits;
-use crate::core::ids::FunctionHash;
-use crate::core::registry::{OwnOptions, Registry};
-use crate::core::scheduling::schedules::Plan;
-use crate::core::tasks::command::{Function, FunctionRef, FunctionSource};
-use crate::core::tasks::schedules::{MAX_SCHEDULES, Schedule};
-use crate::error::{Error, Result};
-use crate::node::clock::Clock;
+use crate::clock::Clock;
+use hustings_core::config::Limits;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::FunctionHash;
+use hustings_core::registry::{OwnOptions, Registry};
+use hustings_core::scheduler::schedules::Plan;
+use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
+use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -41,7 +41,7 @@ impl OwnFunctions {
                 what: format!("function {name:?}"),
                 size: source.size(),
                 limit: limits.function_bytes as usize,
-                knob: "limits.function_bytes",
+                setting: "limits.function_bytes",
             });
         }
         let mut by_name = self.lock();

@@ -1,30 +1,31 @@
 //! State that all async tasks of a node share: its identity, its cluster, the leader.
 
-use super::blobs::Values;
-use super::clock::Clock;
-use super::registry::OwnFunctions;
-use super::storage::Storage;
-use crate::config::Config;
-use crate::core::ids::{ClusterId, NodeId};
-use crate::core::record::Record;
-use crate::core::tasks::command::Member;
-use crate::error::{Error, Result};
-use crate::node::membership::founding::FoundingState;
-use crate::node::observe::history::History;
-use crate::node::observe::spans::SpanQueue;
-use crate::node::raft::Consensus;
-use crate::node::raft::runtime::random_u64;
-use crate::node::raft::view::Acks;
-use crate::node::rpc::access::Speakers;
-use crate::node::rpc::dialling::Dialler;
-use crate::node::rpc::fault_injector::FaultInjector;
-use crate::node::rpc::grpc_raft_transport::GrpcRaftTransport;
-use crate::node::rpc::incarnations::Incarnation;
-use crate::node::rpc::wire;
-use crate::node::runners::Pool;
-use crate::node::runners::streams::Streams;
-use crate::node::task_loop::{Input, TaskLoop};
+use crate::blobs::Values;
+use crate::clock::Clock;
+use crate::driver::{Input, TaskLoop};
+use crate::log::history::History;
+use crate::membership::founding::FoundingState;
+use crate::net::access::PeerIdentities;
+use crate::net::dialling::Dialler;
+use crate::net::fault_injector::FaultInjector;
+use crate::net::grpc_raft_transport::GrpcRaftTransport;
+use crate::net::incarnations::Incarnation;
+use crate::net::succession::LeaderHint;
+use crate::net::wire;
+use crate::platform::random::random_u64;
+use crate::raft::Consensus;
+use crate::raft::view::Acks;
+use crate::registry::OwnFunctions;
+use crate::runner::Pool;
+use crate::runner::streams::Streams;
+use crate::spans::SpanQueue;
+use crate::storage::Storage;
 use bytes::Bytes;
+use hustings_core::config::Config;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::ClusterId;
+use hustings_core::record::Record;
+use hustings_core::state::command::Member;
 use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -48,19 +49,11 @@ pub const PROTOCOLS: RangeInclusive<u32> = 4..=4;
 #[derive(Default)]
 pub struct Standing {
     pub cluster: Option<ClusterId>,
-    pub leader: Option<Whereabouts>,
+    pub leader: Option<LeaderHint>,
     /// The last error on the way to being ready, for messages.
     pub trouble: String,
     /// The error because of which this node can never be ready.
     pub fatal: Option<Error>,
-}
-
-/// The leader of a term and its address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Whereabouts {
-    pub term: u64,
-    pub node: NodeId,
-    pub address: String,
 }
 
 /// Number of refused calls from other nodes, by reason. Each of them could have done harm.
@@ -115,7 +108,7 @@ pub struct Shared {
     pub peers: Arc<GrpcRaftTransport>,
     pub dialler: Dialler,
     /// The certificate names of other nodes.
-    pub speakers: Speakers,
+    pub speakers: PeerIdentities,
     /// Faults that tests set on messages between nodes.
     pub injector: FaultInjector,
     /// True if clients may set faults on this node.
@@ -205,7 +198,7 @@ impl Shared {
             consensus,
             peers,
             dialler,
-            speakers: Speakers::default(),
+            speakers: PeerIdentities::default(),
             injector,
             allow_faults,
             intake: Arc::new(Semaphore::new(INTAKE_KIB)),
@@ -277,7 +270,7 @@ impl Shared {
     }
 
     /// Records the leader and its address. An older term never replaces a newer one.
-    pub fn saw_leader(&self, seen: Whereabouts) {
+    pub fn saw_leader(&self, seen: LeaderHint) {
         let mut standing = self.standing();
         if standing.leader.as_ref().is_none_or(|known| known.term <= seen.term) {
             standing.leader = Some(seen);
@@ -287,7 +280,7 @@ impl Shared {
     }
 
     /// The leader of the newest term that this node knows.
-    pub fn leader(&self) -> Option<Whereabouts> {
+    pub fn leader(&self) -> Option<LeaderHint> {
         self.standing().leader.clone()
     }
 
@@ -359,7 +352,7 @@ impl Shared {
     }
 
     /// Waits at most `patience` for a leader.
-    pub async fn wait_leader(&self, patience: Duration) -> Option<Whereabouts> {
+    pub async fn wait_leader(&self, patience: Duration) -> Option<LeaderHint> {
         let waiting = async {
             let mut acks = self.acks();
             loop {
@@ -367,7 +360,7 @@ impl Shared {
                 moved.as_mut().enable();
                 if self.leads() {
                     let address = self.me.address.clone();
-                    return Whereabouts { term: 0, node: self.me.id, address };
+                    return LeaderHint { term: 0, node: self.me.id, address };
                 }
                 if let Some(leader) = self.leader().filter(|leader| leader.node != self.me.id) {
                     return leader;

@@ -1,10 +1,10 @@
 //! Stops a node in order: refuse new work, hand over leadership, hand back queued tasks, wait for running ones,
 //! and wait until the other voters have all large values.
 
-use super::shared::Shared;
-use crate::core::boundary::Event;
-use crate::core::load::Load;
-use crate::node::task_loop::{Input, TaskLoop};
+use crate::driver::{Input, TaskLoop};
+use crate::shared::Shared;
+use hustings_core::load::Load;
+use hustings_core::messages::Event;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,14 +1,14 @@
 //! Converts Python arguments to core types. Errors name the invalid argument.
 
 use super::errors;
-use crate::core::ids::{FunctionHash, NodeId, TaskId};
-use crate::core::task::Codec;
-use crate::core::tasks::command::FunctionSource;
-use crate::core::tasks::needs::THOUSANDTHS;
-use crate::core::trace::TraceContext;
-use crate::error::Error;
-use crate::proto::{Schedule, TaskSpec};
 use bytes::Bytes;
+use hustings_core::error::Error;
+use hustings_core::ids::{FunctionHash, NodeId, TaskId};
+use hustings_core::proto::{Schedule, TaskSpec};
+use hustings_core::state::command::FunctionSource;
+use hustings_core::state::needs::THOUSANDTHS;
+use hustings_core::task::Codec;
+use hustings_core::trace::TraceContext;
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 
 use super::errors;
 use super::runtime::Process;
-use crate::error::Error;
+use hustings_core::error::Error;
 use pyo3::prelude::*;
 use pyo3_async_runtimes::TaskLocals;
 use pyo3_async_runtimes::generic::{self, ContextExt, Runtime};

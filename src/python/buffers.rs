@@ -1,9 +1,9 @@
 //! Gives Python the content of large values as buffers, without a copy where possible.
 
-use crate::core::ids::BlobRef;
-use crate::core::task::Codec;
-use crate::node::blobs::region::{Mapping, Region};
 use bytes::Bytes;
+use hustings_core::ids::BlobRef;
+use hustings_core::task::Codec;
+use hustings_node::content::region::{Mapping, Region};
 use pyo3::buffer::PyBuffer;
 use pyo3::exceptions::PyValueError;
 use pyo3::ffi;

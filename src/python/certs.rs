@@ -2,10 +2,10 @@
 
 use super::errors;
 use super::runtime::process;
-use crate::error::{Error, Result};
-use crate::node::rpc::enrolling;
-use crate::node::security::authority::{Authority, Subject, hex};
-use crate::node::security::{Identity, Role, Tls, tokens};
+use hustings_core::error::{Error, Result};
+use hustings_node::net::enrolling;
+use hustings_node::tls::authority::{Authority, Subject, hex};
+use hustings_node::tls::{Identity, Role, Tls, tokens};
 use pyo3::prelude::*;
 use std::path::PathBuf;
 

@@ -14,20 +14,20 @@ use super::records::{
 };
 use super::runtime::{self, Live, Resident, parse_seconds, process};
 use super::steps::{self, Finished, StepResult};
-use crate::core::ids::{BlobRef, FunctionHash, TaskId};
-use crate::core::load::Position;
-use crate::core::task::{Codec, id_bytes};
-use crate::core::values::Lease;
-use crate::core::values::uploads::Purpose;
-use crate::error::Error;
-use crate::node::client::messages::{FailedFilter, FailedTask, Retried};
-use crate::node::client::words;
-use crate::node::client::{
+use bytes::Bytes;
+use hustings_core::error::Error;
+use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
+use hustings_core::load::Position;
+use hustings_core::proto::{Blob, Input, RunSchedule};
+use hustings_core::task::{Codec, id_bytes};
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::Purpose;
+use hustings_node::client::messages::{FailedFilter, FailedTask, Retried};
+use hustings_node::client::words;
+use hustings_node::client::{
     self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
 };
-use crate::node::observe::http::{Texts, answer_page};
-use crate::proto::{Blob, Input, RunSchedule};
-use bytes::Bytes;
+use hustings_node::dashboard::{Texts, answer_page};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PySet};

@@ -1,8 +1,8 @@
 //! Configuration options for Python: lists them, and checks a profile with changes.
 
 use super::errors;
-use crate::config::{CHOICES, Config, KNOBS};
-use crate::error::Error;
+use hustings_core::config::{CHOICES, Config, SETTINGS};
+use hustings_core::error::Error;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
@@ -13,16 +13,16 @@ const FLAGS: &[&str] = &["election.plain", "score.classic", "steal.random_victim
 #[pyfunction]
 pub(super) fn knobs(py: Python<'_>) -> PyResult<Vec<Bound<'_, PyDict>>> {
     let defaults = Config::default();
-    let row = |knob: &crate::config::Knob| {
+    let row = |setting: &hustings_core::config::Setting| {
         let dict = PyDict::new(py);
-        dict.set_item("name", knob.name)?;
-        dict.set_item("doc", knob.doc)?;
-        dict.set_item("min", knob.min)?;
-        dict.set_item("max", knob.max)?;
-        dict.set_item("default", (knob.get)(&defaults))?;
+        dict.set_item("name", setting.name)?;
+        dict.set_item("doc", setting.doc)?;
+        dict.set_item("min", setting.min)?;
+        dict.set_item("max", setting.max)?;
+        dict.set_item("default", (setting.get)(&defaults))?;
         Ok(dict)
     };
-    KNOBS.iter().map(row).collect()
+    SETTINGS.iter().map(row).collect()
 }
 
 /// All options of `profile`, with `overrides` applied and checked.
@@ -35,8 +35,8 @@ pub(super) fn resolve_config<'py>(
     let mut config = Config::profile(profile).map_err(|e| errors::raise(py, e))?;
     apply(&mut config, overrides)?;
     let dict = PyDict::new(py);
-    for knob in KNOBS {
-        dict.set_item(knob.name, (knob.get)(&config))?;
+    for setting in SETTINGS {
+        dict.set_item(setting.name, (setting.get)(&config))?;
     }
     for choice in CHOICES {
         dict.set_item(choice.name, (choice.get)(&config))?;
@@ -69,7 +69,7 @@ fn set(config: &mut Config, name: &str, value: &Bound<'_, PyAny>) -> PyResult<Re
     let refuse = |what: String| Ok(Err(Error::config(name, what)));
     // An unknown name is reported first, whatever its value is.
     let choice = CHOICES.iter().any(|choice| choice.name == name);
-    let known = choice || KNOBS.iter().any(|knob| knob.name == name);
+    let known = choice || SETTINGS.iter().any(|setting| setting.name == name);
     if value.is_instance_of::<PyBool>() && known && !FLAGS.contains(&name) {
         return refuse(format!("{value} is not a number"));
     }

@@ -1,7 +1,7 @@
 //! Converts native errors to the exceptions of `hustings.errors`.
 
-use crate::error::Error;
-use crate::node::client::Phase;
+use hustings_core::error::Error;
+use hustings_node::client::Phase;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;

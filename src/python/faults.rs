@@ -1,7 +1,7 @@
 //! Builds fault requests from Python arguments.
 
 use super::arguments::parse_node;
-use crate::node::client::messages::{InjectFaultsRequest, LinkFault};
+use hustings_node::client::messages::{InjectFaultsRequest, LinkFault};
 use pyo3::prelude::*;
 
 /// `(source, target, cut, drop, delay_s, jitter_s)`.

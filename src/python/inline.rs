@@ -4,17 +4,18 @@ use super::client::{Client, Home};
 use super::errors;
 use super::runner::{Attempt, read_answer};
 use super::runtime::Resident;
-use crate::core::boundary::{Assignment, Ended, Progress};
-use crate::core::ids::TaskId;
-use crate::core::tasks::command::FunctionSource;
-use crate::error::Error;
-use crate::node::client::{self, lock};
-use crate::node::clock::Clock;
-use crate::node::rpc::status::explanation_out;
-use crate::node::runners;
-use crate::proto::{StepsRequest, StepsResponse};
-use crate::sim::inline;
 use bytes::Bytes;
+use hustings_core::error::Error;
+use hustings_core::ids::TaskId;
+use hustings_core::messages::{Assignment, Ended, Progress};
+use hustings_core::proto::{StepsRequest, StepsResponse};
+use hustings_core::state::command::FunctionSource;
+use hustings_node::client;
+use hustings_node::clock::Clock;
+use hustings_node::platform::lock;
+use hustings_node::runner;
+use hustings_node::services::status::explanation_out;
+use hustings_sim::inline;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
 use std::collections::{BTreeMap, HashMap};
@@ -46,7 +47,7 @@ impl Inline {
                     said = true;
                 }
                 if let Some(wishes) = client.take_wishes() {
-                    cluster.hear_wishes(session, wishes);
+                    cluster.subscribe(session, wishes);
                     said = true;
                 }
                 cluster.take_answers()
@@ -211,7 +212,7 @@ impl InlineCluster {
             return Ok(());
         };
         let limit = lock(&self.inline.cluster).payload_limit();
-        let report = read_answer(py, answer, &spec, limit, true, |r| runners::report(&r))?;
+        let report = read_answer(py, answer, &spec, limit, true, |r| runner::report(&r))?;
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
         self.inline.exchange(&self.home.client);

@@ -1,8 +1,8 @@
 //! The thread that passes lines of the logbook to Python's `logging`. Writers of log lines never wait for it or for the
 //! GIL.
 
-use crate::node::client::lock;
-use crate::node::observe::log_lines::{LOGBOOK, Line, Page};
+use hustings_node::log::lines::{LOGBOOK, Line, Page};
+use hustings_node::platform::lock;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList};

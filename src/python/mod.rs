@@ -84,10 +84,10 @@ mod _core {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         super::runtime::watch_forks();
-        module.add("VIEW_MODULE", crate::node::observe::http::MODULE)?;
-        module.add("VIEW_STYLE", crate::node::observe::http::STYLE)?;
-        module.add("VIEW_DOCUMENT", crate::node::observe::http::DOCUMENT)?;
-        module.add("VIEW_ICON", crate::node::observe::http::ICON)?;
+        module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
+        module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
+        module.add("VIEW_DOCUMENT", hustings_node::dashboard::DOCUMENT)?;
+        module.add("VIEW_ICON", hustings_node::dashboard::ICON)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }
@@ -113,7 +113,7 @@ fn mentions(body: &[u8], word: &[u8]) -> bool {
 /// Number of cores that this process may use: those of its CPU affinity, or fewer if a CPU quota is tighter.
 #[pyfunction]
 fn usable_cores() -> f64 {
-    crate::node::sampler::usable_cores()
+    hustings_node::load::usable_cores()
 }
 
 /// For a process that is a node and nothing else: its threads share two arenas of glibc's malloc, unless

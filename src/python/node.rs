@@ -6,18 +6,18 @@ use super::errors;
 use super::records::{record_dicts, status_dict, task_dict};
 use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, process};
 use super::threads::NodeThreads;
-use crate::core::load::{Load, Position};
-use crate::core::registry::OwnOptions;
-use crate::core::tasks::command::FunctionSource;
-use crate::core::tasks::schedules::Schedule;
-use crate::error::Error;
-use crate::node::client::words;
-use crate::node::observe::http::{Endpoint, Endpoints};
-use crate::node::sampler::LoadSource;
-use crate::node::storage::disk::Disk;
-use crate::node::storage::folder::Folder;
-use crate::node::{self, ClientDoor, Enrolment, Entry, NodeOptions};
-use crate::proto::{Registered, TaskSpec};
+use hustings_core::error::Error;
+use hustings_core::load::{Load, Position};
+use hustings_core::proto::{Registered, TaskSpec};
+use hustings_core::registry::OwnOptions;
+use hustings_core::state::command::FunctionSource;
+use hustings_core::state::schedules::Schedule;
+use hustings_node::client::words;
+use hustings_node::dashboard::{Endpoint, Endpoints};
+use hustings_node::load::LoadSource;
+use hustings_node::storage::disk::Disk;
+use hustings_node::storage::folder::Folder;
+use hustings_node::{ClientListener, Enrolment, Entry, NodeOptions};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
@@ -45,7 +45,7 @@ pub(super) struct Node {
 }
 
 struct Running {
-    node: Resident<Arc<node::Node>>,
+    node: Resident<Arc<hustings_node::Node>>,
 }
 
 impl Live for Running {
@@ -123,7 +123,7 @@ impl Node {
             name: name.clone(),
             listen: listen.to_owned(),
             advertise,
-            clients: clients.map(|(listen, advertise)| ClientDoor { listen, advertise }),
+            clients: clients.map(|(listen, advertise)| ClientListener { listen, advertise }),
             tls,
             enrolment: enrolment.map(Enrolment::from),
             position: Position { x: position.0, y: position.1 },
@@ -182,7 +182,7 @@ impl Node {
                 registered.map_err(|error| errors::raise(py, error))
             }
             None => {
-                crate::node::client::lock(&self.early).push((name, source, own));
+                hustings_node::platform::lock(&self.early).push((name, source, own));
                 Ok(())
             }
         }
@@ -211,7 +211,7 @@ impl Node {
                 running.node.declare(schedule).map_err(|error| errors::raise(py, error))
             }
             None => {
-                crate::node::client::lock(&self.early_schedules).push(schedule);
+                hustings_node::platform::lock(&self.early_schedules).push(schedule);
                 Ok(())
             }
         }
@@ -220,16 +220,17 @@ impl Node {
     /// Starts to listen and returns the address.
     fn bind(&self, py: Python<'_>) -> PyResult<String> {
         check_fork(py, self.generation, "node")?;
-        let Some(options) = crate::node::client::lock(&self.options).take() else {
+        let Some(options) = hustings_node::platform::lock(&self.options).take() else {
             let what = format!("node {} was started before and", self.name);
             return Err(errors::raise(py, Error::Stopped { what }));
         };
         let process = process(py)?;
-        let node = process.block_on(py, node::Node::bind(options))?;
-        for (name, source, own) in std::mem::take(&mut *crate::node::client::lock(&self.early)) {
+        let node = process.block_on(py, hustings_node::Node::bind(options))?;
+        for (name, source, own) in std::mem::take(&mut *hustings_node::platform::lock(&self.early))
+        {
             node.register_with(name, source, own).map_err(|error| errors::raise(py, error))?;
         }
-        for schedule in std::mem::take(&mut *crate::node::client::lock(&self.early_schedules)) {
+        for schedule in std::mem::take(&mut *hustings_node::platform::lock(&self.early_schedules)) {
             node.declare(schedule).map_err(|error| errors::raise(py, error))?;
         }
         let address = node.address().to_owned();

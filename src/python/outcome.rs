@@ -2,12 +2,13 @@
 
 use super::buffers::Buffer;
 use super::errors;
-use crate::core::ids::{NodeId, TaskId};
-use crate::core::tasks::command::{Codec, Failure, Outcome, Payload};
-use crate::core::tasks::output;
-use crate::error::Error;
-use crate::node::client::words::node_text;
-use crate::node::client::{Refusal, Settled, lock};
+use hustings_core::error::Error;
+use hustings_core::ids::{NodeId, TaskId};
+use hustings_core::state::command::{Codec, Failure, Outcome, Payload};
+use hustings_core::state::output;
+use hustings_node::client::words::node_text;
+use hustings_node::client::{Refusal, Settled};
+use hustings_node::platform::lock;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;

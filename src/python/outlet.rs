@@ -1,9 +1,10 @@
 //! The connection of a runner to its node, and the items that a generator sends over it.
 
-use crate::node::client::lock;
-use crate::node::runners::frame::{self, Frame, FrameError};
-use crate::node::runners::stream::FrameReader;
-use crate::node::runners::streams::{StreamLimits, link};
+use hustings_node::content::naming::link;
+use hustings_node::platform::lock;
+use hustings_node::runner::frame::{self, Frame, FrameError};
+use hustings_node::runner::stream::FrameReader;
+use hustings_node::runner::streams::StreamLimits;
 use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::prelude::*;
 use std::collections::VecDeque;

@@ -3,10 +3,11 @@
 use super::buffers::{Buffer, contiguous, memory};
 use super::client::Home;
 use super::runtime::process;
-use crate::node::blobs::{name, region::Region};
-use crate::node::client::{SharedPart, Upload};
-use crate::proto::SharedPart as SharedPartSpec;
 use bytes::Bytes;
+use hustings_core::proto::SharedPart as SharedPartSpec;
+use hustings_node::client::{SharedPart, Upload};
+use hustings_node::content::naming::name;
+use hustings_node::content::region::Region;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PySet};
 use std::sync::Arc;

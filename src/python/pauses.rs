@@ -2,10 +2,10 @@
 
 use super::errors;
 use super::runtime::SLICE;
-use crate::error::Error;
-use crate::node::client::lock;
-use crate::node::rpc::task_door::{PAUSE, RESUME, TASK_DOOR, WAITS, YES, dial};
-use crate::node::runners::seat::Seat;
+use hustings_core::error::Error;
+use hustings_node::net::local_socket::{PAUSE, RESUME, SOCKET_VARIABLE, WAITS, YES, dial};
+use hustings_node::platform::lock;
+use hustings_node::runner::thread_slot::ThreadSlot;
 use pyo3::prelude::*;
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -24,7 +24,7 @@ static AWAITED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// Set in a thread that runs tasks inside the node's process.
-    static SEAT: RefCell<Option<Arc<Seat>>> = const { RefCell::new(None) };
+    static SEAT: RefCell<Option<Arc<ThreadSlot>>> = const { RefCell::new(None) };
 }
 
 pub(super) struct Line {
@@ -38,14 +38,14 @@ pub(super) struct Line {
 
 /// Marks this process as a runner.
 pub(super) fn begin_runner() {
-    if let Ok(door) = std::env::var(TASK_DOOR) {
+    if let Ok(door) = std::env::var(SOCKET_VARIABLE) {
         let line = Line { door, socket: None, waiters: 0, owed: false };
         let _ = RUNNER.set(Mutex::new(line));
     }
 }
 
 /// Marks this thread as one that runs tasks.
-pub(super) fn begin_thread(seat: &Arc<Seat>) {
+pub(super) fn begin_thread(seat: &Arc<ThreadSlot>) {
     SEAT.with(|here| *here.borrow_mut() = Some(seat.clone()));
 }
 
@@ -123,7 +123,7 @@ impl Line {
 /// A slot that was given back.
 pub(super) enum Pause {
     Runner(&'static Mutex<Line>),
-    Thread(Arc<Seat>),
+    Thread(Arc<ThreadSlot>),
 }
 
 fn lost(py: Python<'_>, error: &io::Error) -> PyErr {

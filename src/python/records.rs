@@ -1,17 +1,17 @@
 //! Converts protobuf messages to Python dicts. The format of the dicts is defined only here.
 
 use super::runner::codec_name;
-use crate::core::ids::ClusterId;
-use crate::core::task::Codec;
-use crate::core::tasks::needs::THOUSANDTHS;
-use crate::core::tasks::output;
-use crate::node::client::messages::{
+use hustings_core::ids::ClusterId;
+use hustings_core::state::needs::THOUSANDTHS;
+use hustings_core::state::output;
+use hustings_core::task::Codec;
+use hustings_node::client::messages::{
     Counters, ExplainResponse, FailedTask, LimitStatus, LinkFault, Load, Member, MemberStatus,
     RankedVoter, Record, Refusals, ScheduleInfo, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
     outcome,
 };
-use crate::node::client::words::{condense, node_text, number, role_text, state_text, task_text};
-use crate::sim::world::Row;
+use hustings_node::client::words::{condense, node_text, number, role_text, state_text, task_text};
+use hustings_sim::world::Row;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};

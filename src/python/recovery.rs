@@ -1,11 +1,11 @@
 //! Recovers a cluster for the command line after a majority of its voters was lost permanently.
 
 use super::errors;
-use crate::core::ids::ClusterId;
-use crate::error::{Error, Result};
-use crate::node::storage::alone::{self, Survivor};
-use crate::node::storage::disk::Disk;
-use crate::node::storage::folder::Folder;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::ClusterId;
+use hustings_node::storage::alone::{self, Survivor};
+use hustings_node::storage::disk::Disk;
+use hustings_node::storage::folder::Folder;
 use pyo3::prelude::*;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The thread that calls Python when tasks settle. It works in batches and releases the GIL while it waits.
 
 use super::future::Future;
-use crate::node::client::lock;
+use hustings_node::platform::lock;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::PyList;

@@ -2,13 +2,13 @@
 
 use super::buffers::{Buffer, contiguous, memory};
 use super::outlet::Line;
-use crate::core::ids::BlobRef;
-use crate::core::task::Codec;
-use crate::node::blobs::collector::PIECE;
-use crate::node::blobs::naming::Naming;
-use crate::node::blobs::region::{Mapping, Region};
-use crate::node::client::lock;
-use crate::node::runners::frame::{self, Frame};
+use hustings_core::ids::BlobRef;
+use hustings_core::task::Codec;
+use hustings_node::content::collector::PIECE;
+use hustings_node::content::naming::Naming;
+use hustings_node::content::region::{Mapping, Region};
+use hustings_node::platform::lock;
+use hustings_node::runner::frame::{self, Frame};
 use pyo3::buffer::PyBuffer;
 use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::prelude::*;

@@ -5,13 +5,13 @@ use super::errors;
 use super::logs::LogThread;
 use super::pauses::{self, Pause};
 use super::resolver::Resolver;
-use crate::core::Moment;
-use crate::error::Error;
-use crate::node::client::lock;
-use crate::node::clock::Clock;
-use crate::node::observe::log_events;
-use crate::node::observe::log_filter::Filter;
-use crate::node::observe::log_lines::LOGBOOK;
+use hustings_core::MonotonicTime;
+use hustings_core::error::Error;
+use hustings_node::clock::Clock;
+use hustings_node::log::filter::Filter;
+use hustings_node::log::lines::LOGBOOK;
+use hustings_node::log::subscriber;
+use hustings_node::platform::lock;
 use pyo3::prelude::*;
 use std::future::Future;
 use std::mem::ManuallyDrop;
@@ -86,7 +86,7 @@ pub(super) fn process(py: Python<'_>) -> PyResult<&'static Process> {
     }));
     // In a forked child, the logbook's lock may be held by a thread that does not exist, so the logbook stays closed.
     if generation() == 0 {
-        log_events::install(filter);
+        subscriber::install(filter);
         process.logs.start();
     }
     PROCESS.store(process, Ordering::Release);
@@ -303,7 +303,7 @@ pub(super) fn wait_sliced<T: Send>(
 fn wait_until<T: Send>(
     py: Python<'_>,
     clock: &Clock,
-    end: Option<Moment>,
+    end: Option<MonotonicTime>,
     poll: &(impl Fn(Duration) -> Option<T> + Sync),
 ) -> PyResult<Option<T>> {
     loop {

@@ -5,18 +5,18 @@ use super::errors;
 use super::node::load_source;
 use super::records::row_dict;
 use super::task_history::{task_row_dict, verdict_dict};
-use crate::error::Error;
-use crate::node::faults::LinkFault;
-use crate::sim::bugs::Bug;
-use crate::sim::chronicle::LeadershipPeriod;
-use crate::sim::failures::{FailureKind, Failures};
-use crate::sim::hours::{self, Broken, HoursSpec};
-use crate::sim::loads::{Loads, Spikes};
-use crate::sim::messages::{Message, Wait};
-use crate::sim::script::{Action, Step, Who};
-use crate::sim::work::Work;
-use crate::sim::world::Ways;
-use crate::sim::{Run, Spec, simulate};
+use hustings_core::error::Error;
+use hustings_node::net::faults::LinkFault;
+use hustings_sim::bugs::Bug;
+use hustings_sim::chronicle::LeadershipPeriod;
+use hustings_sim::failures::{FailureKind, Failures};
+use hustings_sim::hours::{self, Broken, HoursSpec};
+use hustings_sim::loads::{Loads, Spikes};
+use hustings_sim::messages::{Message, Wait};
+use hustings_sim::script::{Action, Step, Who};
+use hustings_sim::work::Work;
+use hustings_sim::world::NetworkModel;
+use hustings_sim::{Run, Spec, simulate};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyMapping};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -285,14 +285,14 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     })
 }
 
-fn ways_from(spec: &Bound<'_, PyMapping>) -> PyResult<Ways> {
+fn ways_from(spec: &Bound<'_, PyMapping>) -> PyResult<NetworkModel> {
     let way = |(least, most): (f64, f64)| {
         let bound = |value| duration(spec.py(), "latency_s", value);
         Ok::<_, PyErr>((bound(least)?, bound(most)?))
     };
     let between: Vec<(String, String, (f64, f64))> = spec.get_item("ways_s")?.extract()?;
     let between = between.into_iter().map(|(from, to, takes)| Ok(((from, to), way(takes)?)));
-    Ok(Ways {
+    Ok(NetworkModel {
         usual: way(spec.get_item("latency_s")?.extract()?)?,
         between: between.collect::<PyResult<_>>()?,
         loss: spec.get_item("loss")?.extract()?,

@@ -1,9 +1,9 @@
 //! Converts histories of tasks between Python dicts and native rows, and checks them.
 
 use super::errors;
-use crate::error::Error;
-use crate::sim::diary::TaskRow;
-use crate::sim::total_queue::{Flaw, Kind, Row, Verdict, judge};
+use hustings_core::error::Error;
+use hustings_sim::diary::TaskRow;
+use hustings_sim::total_queue::{Flaw, Kind, Row, Verdict, judge};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyMapping};
 

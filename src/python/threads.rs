@@ -3,13 +3,13 @@
 
 use super::runner::{Attempt, read_answer};
 use super::runtime::{self, generation};
-use crate::config::Config;
-use crate::core::boundary::Progress;
-use crate::core::ids::FunctionHash;
-use crate::core::tasks::command::Function;
-use crate::node::client::lock;
-use crate::node::runners::frame::{Kept, Source};
-use crate::node::runners::seat::{Interrupt, Seat, Threads, Work};
+use hustings_core::config::Config;
+use hustings_core::ids::FunctionHash;
+use hustings_core::messages::Progress;
+use hustings_core::state::command::Function;
+use hustings_node::platform::lock;
+use hustings_node::runner::frame::{Kept, Source};
+use hustings_node::runner::thread_slot::{Interrupt, ThreadSlot, Threads, Work};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::ffi;
 use pyo3::prelude::*;
@@ -51,7 +51,7 @@ impl fmt::Debug for NodeThreads {
 }
 
 impl Threads for NodeThreads {
-    fn start(&self, seat: Arc<Seat>) -> Result<(), String> {
+    fn start(&self, seat: Arc<ThreadSlot>) -> Result<(), String> {
         let started = runtime::visit(|py| {
             let shared = self.0.clone();
             let (work, generation) = (Mutex::default(), generation());
@@ -66,7 +66,7 @@ impl Threads for NodeThreads {
         }
     }
 
-    fn interrupt(&self, seat: &Seat, seq: u64, why: Interrupt) {
+    fn interrupt(&self, seat: &ThreadSlot, seq: u64, why: Interrupt) {
         let interrupted = runtime::visit(|py| -> PyResult<()> {
             let thread = seat.control().thread;
             let is_coroutine =
@@ -124,7 +124,7 @@ fn raise_in(thread: u64, error: &Bound<'_, PyAny>) -> bool {
 /// threads.
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct ThreadSeat {
-    seat: Arc<Seat>,
+    seat: Arc<ThreadSlot>,
     shared: Arc<Shared>,
     work: Mutex<Option<Work>>,
     /// True if the function of the present attempt could not be loaded.

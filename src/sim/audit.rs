@@ -1,9 +1,9 @@
 //! Checks all simulated nodes at regular times: does each state hold every accepted task, and do the queues stay within
 //! their bounds?
 
-use super::invariants::{Fact, TaskFact, ValueFact};
-use super::world::World;
-use crate::core::ids::TaskId;
+use crate::invariants::{Fact, TaskFact, ValueFact};
+use crate::world::World;
+use hustings_core::ids::TaskId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,18 +3,18 @@
 //!
 //! The bugs are in the simulated links, disks and clients. The product has no switches for them.
 
-use super::world::{Post, World};
-use crate::core::election::boundary::{PollAnswer, PollRefusal};
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::core::task::Input;
-use crate::core::tasks::command::{Command, Outcome, TaskSpec};
-use crate::core::tasks::schedules::Fire;
-use crate::core::tasks::state::ClusterState;
-use crate::error::{Error, Result};
-use crate::node::raft::Stores;
-use crate::node::rpc::raft_transport::Reply;
-use crate::proto as pb;
+use crate::world::{SimVoter, World};
 use futures::FutureExt;
+use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::proto as pb;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{Command, Outcome, TaskSpec};
+use hustings_core::state::schedules::Fire;
+use hustings_core::task::Input;
+use hustings_node::net::raft_transport::Reply;
+use hustings_node::storage::Stores;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,15 +193,15 @@ fn score_of(world: &World, node: NodeId) -> f64 {
 }
 
 /// Changes a voter's answer to a poll, if the bug demands it.
-pub(super) fn agree_wrongly(bug: Option<Bug>, answer: PollAnswer) -> PollAnswer {
-    let PollAnswer::Refuse { reason, .. } = answer else { return answer };
+pub(super) fn agree_wrongly(bug: Option<Bug>, answer: PreVoteResponse) -> PreVoteResponse {
+    let PreVoteResponse::Refuse { reason, .. } = answer else { return answer };
     let agrees = match bug {
         Some(Bug::PollIgnored) => reason == PollRefusal::LeaderAlive,
         Some(Bug::ScoreBeatsLog) => reason == PollRefusal::StaleLog,
         Some(Bug::TwoVotesInATerm) => reason != PollRefusal::ILead,
         _ => false,
     };
-    if agrees { PollAnswer::Agree } else { answer }
+    if agrees { PreVoteResponse::Agree } else { answer }
 }
 
 /// Counts a missing answer as a vote, if the bug demands it.
@@ -217,7 +217,7 @@ pub(super) fn count_the_silent(
 }
 
 /// The id and data with which a dead node restarts, if the bug changes them.
-pub(super) fn surviving(bug: Option<Bug>, post: &Post) -> Option<(NodeId, Stores)> {
+pub(super) fn surviving(bug: Option<Bug>, post: &SimVoter) -> Option<(NodeId, Stores)> {
     match bug? {
         Bug::VoteNotPersisted => {
             post.stores.log.forget_vote();

@@ -1,10 +1,10 @@
 //! Records each period of leadership: who led, why the leader changed, how long that took, and whether the best
 //! possible voter won.
 
-use super::world::{Post, World};
-use crate::core::election::RaftRole;
-use crate::core::ids::{NodeId, Term};
-use crate::core::record::{Record, RecordKind};
+use crate::world::{SimVoter, World};
+use hustings_core::election::RaftRole;
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::record::{Record, RecordKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,7 +133,7 @@ impl Chronicle {
     }
 }
 
-fn well(post: &Post) -> bool {
+fn well(post: &SimVoter) -> bool {
     !post.life.has_ended() && !post.life.is_frozen()
 }
 
@@ -142,7 +142,7 @@ fn in_touch(world: &World, a: NodeId, b: NodeId) -> bool {
 }
 
 /// Healthy voters with working links to and from `post`, including itself.
-fn companions(world: &World, post: &Post) -> Vec<Post> {
+fn companions(world: &World, post: &SimVoter) -> Vec<SimVoter> {
     let voters = post.consensus.voters();
     let mut found = world.living();
     found.retain(|(_, other)| {
@@ -152,12 +152,12 @@ fn companions(world: &World, post: &Post) -> Vec<Post> {
     found.into_iter().map(|(_, post)| post).collect()
 }
 
-fn reaches_majority(world: &World, post: &Post) -> bool {
+fn reaches_majority(world: &World, post: &SimVoter) -> bool {
     well(post) && companions(world, post).len() > post.consensus.voters().len() / 2
 }
 
 /// True if enough voters could vote for `post` now.
-fn can_win(world: &World, post: &Post) -> bool {
+fn can_win(world: &World, post: &SimVoter) -> bool {
     let mine = post.consensus.view().last_log;
     let companions = companions(world, post);
     let granting = companions.iter().filter(|other| other.consensus.view().last_log <= mine);
@@ -166,7 +166,7 @@ fn can_win(world: &World, post: &Post) -> bool {
 
 /// The voter that a majority of the survivors ranks first among those that can win.
 fn best_survivor(world: &World, lost: NodeId) -> Option<NodeId> {
-    let survivors: Vec<Post> = world
+    let survivors: Vec<SimVoter> = world
         .living()
         .into_iter()
         .map(|(_, post)| post)

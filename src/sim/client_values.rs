@@ -1,13 +1,13 @@
 //! Uploads and downloads of simulated clients.
 
-use super::invariants::{Fact, ValueFact};
-use super::places::Place;
-use super::work::{argument, is_intact};
-use super::world::World;
-use crate::core::ids::{BlobRef, TaskId};
-use crate::core::values::Lease;
-use crate::core::values::uploads::{Denial, Purpose};
-use crate::node::blobs::transport::{Put, Transfer, TransferError};
+use crate::invariants::{Fact, ValueFact};
+use crate::places::Place;
+use crate::work::{argument, is_intact};
+use crate::world::World;
+use hustings_core::ids::{BlobRef, TaskId};
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::{Denial, Purpose};
+use hustings_node::net::value_transport::{Put, Transfer, TransferError};
 use std::time::Duration;
 
 /// Pause between two attempts to download.

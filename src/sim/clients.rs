@@ -1,21 +1,21 @@
 //! Simulated clients. They submit tasks with their own ids, repeat requests without an answer, follow the leader,
 //! acknowledge and cancel. Sometimes they submit an old id again, with the same or other arguments.
 
-use super::bugs::Bug;
-use super::client_values::{download, upload};
-use super::invariants::{Fact, TaskFact};
-use super::loads::{exponential, unit};
-use super::places::Place;
-use super::total_queue::Kind;
-use super::work::{self, Work, content, word};
-use super::world::World;
-use crate::core::boundary::Event;
-use crate::core::chance::Chance;
-use crate::core::ids::{BlobRef, SessionId, TaskId};
-use crate::core::tasks::command::{Outcome, Payload, TaskSpec};
-use crate::node::client::answers::{Answer, of_outcomes, of_submit};
-use crate::node::rpc::sessions::OUTBOX;
-use crate::node::task_loop::Input;
+use crate::bugs::Bug;
+use crate::client_values::{download, upload};
+use crate::invariants::{Fact, TaskFact};
+use crate::loads::{exponential, unit};
+use crate::places::Place;
+use crate::total_queue::Kind;
+use crate::work::{self, Work, content, word};
+use crate::world::World;
+use hustings_core::ids::{BlobRef, SessionId, TaskId};
+use hustings_core::messages::Event;
+use hustings_core::rng::SeededRng;
+use hustings_core::state::command::{Outcome, Payload, TaskSpec};
+use hustings_node::client::answers::{Answer, of_outcomes, of_submit};
+use hustings_node::driver::Input;
+use hustings_node::driver::sessions::OUTBOX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -79,7 +79,7 @@ pub struct Client {
     work: Work,
     name: Arc<str>,
     session: SessionId,
-    chance: Chance,
+    chance: SeededRng,
     table: BTreeMap<TaskId, Entry>,
     finished: Vec<Arc<TaskSpec>>,
     acknowledge: Vec<TaskId>,
@@ -125,7 +125,7 @@ impl Client {
         crowd: Arc<Crowd>,
         work: Work,
         number: usize,
-        mut chance: Chance,
+        mut chance: SeededRng,
     ) -> Self {
         let session = SessionId(u128::from(chance.draw()) << 64 | u128::from(chance.draw()) | 1);
         Client {

@@ -1,9 +1,9 @@
 //! Collects what clients and nodes observe about tasks, for the checker, and which accepted tasks have no outcome yet.
 
-use super::total_queue::{Kind, Row, Verdict, judge};
-use super::work::attempt_of;
-use crate::core::ids::{LogIndex, TaskId, Token};
-use crate::core::tasks::command::TaskSpec;
+use crate::total_queue::{Kind, Row, Verdict, judge};
+use crate::work::attempt_of;
+use hustings_core::ids::{FencingToken, LogIndex, TaskId};
+use hustings_core::state::command::TaskSpec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Diary {
         kind: Kind,
         task: TaskId,
         who: &Arc<str>,
-        token: Option<Token>,
+        token: Option<FencingToken>,
     ) {
         let (at_us, who) = (at.as_micros() as u64, who.clone());
         let token = token.map_or(0, |token| token.0);

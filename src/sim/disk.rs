@@ -2,11 +2,11 @@
 //! fill up, fail a sync, and can be slow. All this depends only on a seed and on what was written where, never on the
 //! order of flushes.
 
-use super::unsynced::{Content, Pending};
-use super::world::STRETCH;
-use crate::core::chance::Chance;
-use crate::error::{Error, Result};
-use crate::node::storage::disk::{Disk, DiskFile, Open, Pace};
+use crate::unsynced::{Content, Pending};
+use crate::world::STRETCH;
+use hustings_core::error::{Error, Result};
+use hustings_core::rng::SeededRng;
+use hustings_node::storage::disk::{Disk, DiskFile, Open, Pace};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
@@ -69,7 +69,7 @@ impl ImaginedDisk {
 
     /// Flips one bit in one file.
     pub fn rot(&self, seed: u64) {
-        let mut chance = Chance::seeded(seed);
+        let mut chance = SeededRng::seeded(seed);
         let mut inner = self.lock_inner();
         let files: Vec<u64> = inner.names.values().copied().collect();
         let Some(file) = files.get(chance.below(files.len())) else { return };
@@ -119,7 +119,7 @@ impl Inner {
         let mut names = BTreeMap::new();
         for (n, (name, file)) in certain.iter().chain(&self.names).enumerate() {
             let same = certain.get(name) == self.names.get(name);
-            if same || Chance::seeded(seed ^ n as u64).below(2) == 0 {
+            if same || SeededRng::seeded(seed ^ n as u64).below(2) == 0 {
                 names.insert(name.clone(), *file);
             }
         }
@@ -127,7 +127,7 @@ impl Inner {
         for (id, content) in &mut self.files {
             for pending in std::mem::take(&mut content.pending) {
                 let drawn = seed ^ id.rotate_left(40) ^ pending.mark();
-                let torn = pending.torn(&mut Chance::seeded(drawn));
+                let torn = pending.torn(&mut SeededRng::seeded(drawn));
                 torn.iter().for_each(|part| part.apply(&mut content.durable));
             }
             content.live = content.durable.clone();
@@ -276,7 +276,7 @@ mod tests {
     }
 
     fn content(disk: &ImaginedDisk) -> Vec<u8> {
-        crate::node::storage::disk::read_all(disk, "a", 1 << 20).unwrap().unwrap()
+        hustings_node::storage::disk::read_all(disk, "a", 1 << 20).unwrap().unwrap()
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The end of a run: after all faults are repaired, the cluster must serve again, and every accepted task must finish.
 
-use super::clients::Crowd;
-use super::workload::{self, Ledger};
-use super::world::World;
+use crate::clients::Crowd;
+use crate::workload::{self, Ledger};
+use crate::world::World;
 use std::sync::Arc;
 use std::time::Duration;
 

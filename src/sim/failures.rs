@@ -1,11 +1,11 @@
 //! Random failures of single nodes, and how each is repaired.
 
-use super::loads::{exponential, unit};
-use super::script::{Action, Director, Who};
-use crate::core::chance::Chance;
-use crate::core::ids::NodeId;
-use crate::error::{Error, Result};
-use crate::node::faults::LinkFault;
+use crate::loads::{exponential, unit};
+use crate::script::{Action, Director, Who};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
+use hustings_core::rng::SeededRng;
+use hustings_node::net::faults::LinkFault;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ impl Director {
     /// Lets one node fail again and again until `until`.
     pub(super) async fn fail_by_chance(self, name: Arc<str>, failures: Failures, until: Duration) {
         let salt = xxhash_rust::xxh3::xxh3_64(name.as_bytes());
-        let mut chance = Chance::seeded(failures.seed ^ salt);
+        let mut chance = SeededRng::seeded(failures.seed ^ salt);
         let world = self.world().clone();
         while world.elapsed() < until {
             world.clock.sleep(exponential(&mut chance, failures.mtbf)).await;
@@ -156,7 +156,7 @@ impl Director {
         well.count() > posts.len() / 2
     }
 
-    async fn fail(&self, name: &Arc<str>, kind: FailureKind, chance: &mut Chance) {
+    async fn fail(&self, name: &Arc<str>, kind: FailureKind, chance: &mut SeededRng) {
         let who = Who::Named(name.clone());
         let ms = Duration::from_millis;
         let none = LinkFault::default();

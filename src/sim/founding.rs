@@ -1,22 +1,22 @@
 //! Lets simulated founders run the product's founding protocol over links in memory.
 
-use super::network::{Wire, name_in};
-use super::nodes::member;
-use super::world::{Post, World};
-use crate::config::Config;
-use crate::core::election::founding::Introduction;
-use crate::core::ids::ClusterId;
-use crate::core::tasks::command::Member;
-use crate::error::{Error, Result};
-use crate::node::membership::founding::{Founder, FounderTransport};
-use crate::node::rpc::admission::{CALL, Refused};
+use crate::network::{Wire, name_in};
+use crate::nodes::member;
+use crate::world::{SimVoter, World};
+use hustings_core::config::Config;
+use hustings_core::election::founding::Introduction;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::ClusterId;
+use hustings_core::state::command::Member;
+use hustings_node::membership::admission::{CALL, Refused};
+use hustings_node::membership::founding::{Founder, FounderTransport};
 use std::sync::Arc;
 
 /// The links of one founder.
 struct FounderWire<'a> {
     world: &'a Arc<World>,
     me: &'a Member,
-    post: &'a Post,
+    post: &'a SimVoter,
 }
 
 /// Founds a cluster with the nodes at `addresses`, which are sorted. `me` is one of them and belongs to `post`.
@@ -24,7 +24,7 @@ pub(super) async fn found(
     world: Arc<World>,
     config: Arc<Config>,
     me: Member,
-    post: Post,
+    post: SimVoter,
     addresses: Vec<String>,
 ) -> Result<()> {
     post.founding.lock().begin(addresses, &me);

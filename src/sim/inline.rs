@@ -1,23 +1,25 @@
 //! A cluster for unit tests: the real leader and state with one simulated node. The caller runs its tasks, and time
 //! advances only on request.
 
-use crate::config::{Config, Limits};
-use crate::core::Moment;
-use crate::core::boundary::{Assignment, Effect, Ended, Event, NodeStatus, Progress};
-use crate::core::ids::BlobRef;
-use crate::core::ids::{BlobId, FunctionHash, NodeId, SessionId, TaskId, Token};
-use crate::core::registry::Registry;
-use crate::core::scheduling::Leader;
-use crate::core::scheduling::explanation::{Explanation, explain};
-use crate::core::task::LEVEL;
-use crate::core::tasks::command::Command;
-use crate::core::tasks::command::{Batch, Function, FunctionSource, Member, Outcome};
-use crate::core::tasks::state::ClusterState;
-use crate::core::values::{Lease, Stamp, ValueCommand};
-use crate::error::{Error, Result};
-use crate::node::rpc::{intake, schedules, steps, wire};
-use crate::proto as pb;
 use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::config::{Config, Limits};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::BlobRef;
+use hustings_core::ids::{BlobId, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use hustings_core::messages::{Assignment, Effect, Ended, Event, NodeStatus, Progress};
+use hustings_core::proto as pb;
+use hustings_core::registry::Registry;
+use hustings_core::scheduler::Scheduler;
+use hustings_core::scheduler::explanation::{Explanation, explain};
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::Command;
+use hustings_core::state::command::{Batch, Function, FunctionSource, Member, Outcome};
+use hustings_core::task::LEVEL;
+use hustings_core::values::{Lease, Stamp, ValueCommand};
+use hustings_node::driver::intake;
+use hustings_node::net::wire;
+use hustings_node::services::{schedules, steps};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,9 +37,9 @@ pub struct Attempt {
 }
 
 pub struct InlineCluster {
-    leader: Leader,
+    leader: Scheduler,
     state: ClusterState,
-    now: Moment,
+    now: MonotonicTime,
     limits: Limits,
     allow_pickle: bool,
     registered: BTreeMap<FunctionHash, Arc<Function>>,
@@ -61,9 +63,9 @@ impl InlineCluster {
             .collect();
         let by_name: BTreeMap<_, _> = functions.iter().map(|f| (f.name.clone(), f.hash)).collect();
         let mut made = InlineCluster {
-            leader: Leader::new(NODE, Arc::new(config), 1).taking_code(allow_pickle),
+            leader: Scheduler::new(NODE, Arc::new(config), 1).taking_code(allow_pickle),
             state: ClusterState::default(),
-            now: Moment(1),
+            now: MonotonicTime(1),
             limits,
             allow_pickle,
             registered: functions.into_iter().map(|f| (f.hash, f)).collect(),
@@ -95,7 +97,7 @@ impl InlineCluster {
     }
 
     /// Handles a request to follow or acknowledge tasks.
-    pub fn hear_wishes(&mut self, session: SessionId, wishes: pb::OutcomesRequest) {
+    pub fn subscribe(&mut self, session: SessionId, wishes: pb::OutcomesRequest) {
         let ids = |list: &[Bytes]| list.iter().filter_map(|id| TaskId::from_bytes(id)).collect();
         let (follow, read): (Vec<_>, Vec<_>) = (ids(&wishes.follow), ids(&wishes.acknowledge));
         if !follow.is_empty() {
@@ -149,12 +151,12 @@ impl InlineCluster {
     }
 
     /// True if the attempt is still live.
-    pub fn is_wanted(&self, task: TaskId, token: Token) -> bool {
+    pub fn is_wanted(&self, task: TaskId, token: FencingToken) -> bool {
         self.state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some())
     }
 
     /// Reports the progress of an attempt.
-    pub fn note_progress(&mut self, task: TaskId, token: Token, progress: Progress) {
+    pub fn note_progress(&mut self, task: TaskId, token: FencingToken, progress: Progress) {
         self.say_status(vec![(task, token, progress)]);
     }
 
@@ -226,7 +228,7 @@ impl InlineCluster {
         self.tell(Event::TimerFired);
     }
 
-    fn say_status(&mut self, progress: Vec<(TaskId, Token, Progress)>) {
+    fn say_status(&mut self, progress: Vec<(TaskId, FencingToken, Progress)>) {
         let running = self.running.clone();
         let status = NodeStatus { running, progress, ..NodeStatus::default() };
         self.tell(Event::StatusArrived { node: NODE, status });

@@ -1,14 +1,14 @@
 //! The loads that simulated nodes measure: given values, or random ones that change with time.
 
-use super::world::Post;
-use crate::config::Config;
-use crate::core::chance::Chance;
-use crate::core::election::score::Scorer;
-use crate::core::load::Load;
-use crate::error::{Error, Result};
-use crate::node::clock::START;
-use crate::node::raft::runtime::random_jitter;
-use crate::node::sampler::LoadSource;
+use crate::world::SimVoter;
+use hustings_core::config::Config;
+use hustings_core::election::score::Scorer;
+use hustings_core::error::{Error, Result};
+use hustings_core::load::Load;
+use hustings_core::rng::SeededRng;
+use hustings_node::clock::START;
+use hustings_node::load::LoadSource;
+use hustings_node::platform::random::random_jitter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub enum Loads {
 pub struct Noise {
     mean: f64,
     deviation: f64,
-    chance: Chance,
+    chance: SeededRng,
 }
 
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub struct Wandering {
     value: f64,
     spike_until: Duration,
     at: Option<Duration>,
-    chance: Chance,
+    chance: SeededRng,
 }
 
 /// Short bursts of work.
@@ -73,7 +73,7 @@ impl Loads {
     /// Mean and standard deviation refer to the available CPU.
     pub fn noise(mean: f64, deviation: f64, seed: u64) -> Result<Self> {
         let (mean, deviation) = (ratio("load.mean", mean)?, ratio("load.deviation", deviation)?);
-        Ok(Loads::Noise(Noise { mean, deviation, chance: Chance::seeded(seed) }))
+        Ok(Loads::Noise(Noise { mean, deviation, chance: SeededRng::seeded(seed) }))
     }
 
     /// A walk around `level` with the standard deviation `deviation`. `pull` is the time constant of its return.
@@ -90,7 +90,7 @@ impl Loads {
             let problem = "pull must be positive and spikes come 0 to 600 times a minute";
             return Err(Error::config("load", problem));
         }
-        let chance = Chance::seeded(seed);
+        let chance = SeededRng::seeded(seed);
         let (value, spike_until, at) = (level, Duration::ZERO, None);
         let walk = Wandering { level, deviation, pull, spikes, value, spike_until, at, chance };
         Ok(Loads::Wandering(walk))
@@ -131,17 +131,17 @@ impl Wandering {
 }
 
 /// A random number in [0, 1).
-pub(super) fn unit(chance: &mut Chance) -> f64 {
+pub(super) fn unit(chance: &mut SeededRng) -> f64 {
     (chance.draw() >> 11) as f64 / (1u64 << 53) as f64
 }
 
 /// An exponentially distributed time with this mean.
-pub(super) fn exponential(chance: &mut Chance, mean: Duration) -> Duration {
+pub(super) fn exponential(chance: &mut SeededRng, mean: Duration) -> Duration {
     mean.mul_f64(-(1.0 - unit(chance)).ln())
 }
 
 /// A normally distributed number with mean 0 and deviation 1 (Box and Muller).
-fn gauss(chance: &mut Chance) -> f64 {
+fn gauss(chance: &mut SeededRng) -> f64 {
     let radius = (-2.0 * (1.0 - unit(chance)).ln()).sqrt();
     radius * (std::f64::consts::TAU * unit(chance)).cos()
 }
@@ -150,10 +150,10 @@ fn gauss(chance: &mut Chance) -> f64 {
 pub(super) async fn measure(
     mut loads: Loads,
     config: Arc<Config>,
-    post: Post,
+    post: SimVoter,
     ended: impl Fn() -> bool,
 ) -> Loads {
-    let Post { clock, consensus, founding, .. } = post;
+    let SimVoter { clock, consensus, founding, .. } = post;
     let mut scorer = Scorer::new(&config.score, config.election.score_tau);
     while !ended() {
         let now = clock.now();

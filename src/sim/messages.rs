@@ -1,9 +1,9 @@
 //! Records the messages of chosen times, and how long each voter waits, so that an election can be shown step by step.
 //! A run that nobody replays records nothing.
 
-use super::world::World;
-use crate::core::election::boundary::{PollAnswer, PollRefusal};
-use crate::core::ids::{NodeId, Term};
+use crate::world::World;
+use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
+use hustings_core::ids::{NodeId, Term};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -177,22 +177,24 @@ impl World {
 }
 
 /// A voter's answer to a poll as a word.
-pub fn poll_word(answer: &PollAnswer) -> &'static str {
+pub fn poll_word(answer: &PreVoteResponse) -> &'static str {
     match answer {
-        PollAnswer::Agree => "agree",
-        PollAnswer::Refuse { reason: PollRefusal::LeaderAlive, .. } => "hears the leader",
-        PollAnswer::Refuse { reason: PollRefusal::StaleLog, .. } => "newer log",
-        PollAnswer::Refuse { reason: PollRefusal::BetterCandidate, .. } => "knows a better one",
-        PollAnswer::Refuse { reason: PollRefusal::ILead, .. } => "leads",
-        PollAnswer::Refuse { reason: PollRefusal::JustVoted, .. } => "has just voted",
+        PreVoteResponse::Agree => "agree",
+        PreVoteResponse::Refuse { reason: PollRefusal::LeaderAlive, .. } => "hears the leader",
+        PreVoteResponse::Refuse { reason: PollRefusal::StaleLog, .. } => "newer log",
+        PreVoteResponse::Refuse { reason: PollRefusal::BetterCandidate, .. } => {
+            "knows a better one"
+        }
+        PreVoteResponse::Refuse { reason: PollRefusal::ILead, .. } => "leads",
+        PreVoteResponse::Refuse { reason: PollRefusal::JustVoted, .. } => "has just voted",
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::{Action, Step, Who};
-    use super::super::{Run, Spec, simulate};
     use super::*;
+    use crate::script::{Action, Step, Who};
+    use crate::{Run, Spec, simulate};
 
     fn run(recorded: Vec<(Duration, Duration)>) -> Run {
         let kill = Step { at: Duration::from_secs(2), action: Action::Kill(Who::Leader) };

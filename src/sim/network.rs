@@ -5,26 +5,26 @@
 //! keep-alive ends it. A lost message on a stream arrives late, because TCP repeats it. The streams of a dead process
 //! end at once if the link works; those of a paused process stay open.
 
-use super::bugs;
-use super::invariants::Fact;
-use super::messages::{Content, Fate, Slip, poll_word};
-use super::places::Place;
-use super::world::{Life, World};
-use crate::core::election::boundary::{PollAnswer, PollQuestion};
-use crate::core::ids::{NodeId, Term};
-use crate::error::Error;
-use crate::node::faults::Passage;
-use crate::node::raft::Consensus;
-use crate::node::rpc::raft_transport::{
-    AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
-    Target,
-};
-use crate::node::rpc::wire_raft::heartbeat_request;
-use crate::proto::{self as pb, Message};
+use crate::bugs;
+use crate::invariants::Fact;
+use crate::messages::{Content, Fate, Slip, poll_word};
+use crate::places::Place;
+use crate::world::{Incarnation, World};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, future};
+use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::error::Error;
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::proto::{self as pb, Message};
+use hustings_node::net::faults::Passage;
+use hustings_node::net::raft_transport::{
+    AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
+    Target,
+};
+use hustings_node::net::wire_raft::heartbeat_request;
+use hustings_node::raft::Consensus;
 use std::future::{Future, pending};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ const TABLE: u8 = 7;
 pub struct Wire {
     pub(super) world: Arc<World>,
     pub(super) me: NodeId,
-    life: Arc<Life>,
+    life: Arc<Incarnation>,
 }
 
 /// A request and how it is recorded.
@@ -83,7 +83,7 @@ impl Sent {
 
 impl Wire {
     /// The links of `me` during `life`.
-    pub fn new(world: Arc<World>, me: NodeId, life: Arc<Life>) -> Self {
+    pub fn new(world: Arc<World>, me: NodeId, life: Arc<Incarnation>) -> Self {
         Wire { world, me, life }
     }
 
@@ -93,7 +93,7 @@ impl Wire {
     }
 
     /// Delivers one message between `from` and `towards`.
-    pub(super) async fn carry(&self, to: &Life, from: NodeId, towards: NodeId) -> Sent {
+    pub(super) async fn carry(&self, to: &Incarnation, from: NodeId, towards: NodeId) -> Sent {
         let world = &self.world;
         if world.table.fault(from, towards).cut {
             return Sent::Cut;
@@ -106,7 +106,7 @@ impl Wire {
         if world.table.fault(from, towards).cut { Sent::Cut } else { Sent::Arrived }
     }
 
-    fn receiver(&self, to: &Target) -> Result<(Arc<Consensus>, Arc<Life>), PeerError> {
+    fn receiver(&self, to: &Target) -> Result<(Arc<Consensus>, Arc<Incarnation>), PeerError> {
         match self.world.post(name_in(&to.address)) {
             Some(post) if post.life.has_ended() => Err(unreachable(to, "connection refused")),
             Some(post) if post.id == to.node => Ok((post.consensus, post.life)),
@@ -159,14 +159,19 @@ impl Wire {
     }
 
     /// Delivers a message on a stream: in order, possibly late. Fails if the stream ends.
-    pub(super) async fn pass(&self, to: &Life, from: NodeId, towards: NodeId) -> Result<(), Error> {
+    pub(super) async fn pass(
+        &self,
+        to: &Incarnation,
+        from: NodeId,
+        towards: NodeId,
+    ) -> Result<(), Error> {
         self.pass_recorded(to, from, towards, None).await
     }
 
     /// The same. Each attempt to send the message is recorded with its `content`.
     async fn pass_recorded(
         &self,
-        to: &Life,
+        to: &Incarnation,
         from: NodeId,
         towards: NodeId,
         content: Option<Content>,
@@ -246,15 +251,15 @@ impl RaftTransport for Wire {
     fn poll(
         &self,
         to: &Target,
-        question: PollQuestion,
+        question: PreVoteRequest,
         ttl: Duration,
-    ) -> Reply<(Term, PollAnswer)> {
+    ) -> Reply<(Term, PreVoteResponse)> {
         let bug = self.world.bug;
         let sent = Request {
             kind: POLL,
             body: format!("{question:?}").into_bytes(),
             content: Content::new("poll", question.term),
-            word: |(_, answer): &(Term, PollAnswer)| poll_word(answer),
+            word: |(_, answer): &(Term, PreVoteResponse)| poll_word(answer),
         };
         self.call(to, ttl, sent, move |consensus| async move {
             let (term, answer) = consensus.on_poll(&question)?;
@@ -344,7 +349,7 @@ impl RaftTransport for Wire {
             life.over().await;
             // The last packet of a dead process is delivered like any other.
             let slip = wire.world.sends(Content::new("closed", 0), to.node, wire.me);
-            let sent = wire.carry(&Life::default(), to.node, wire.me).await;
+            let sent = wire.carry(&Incarnation::default(), to.node, wire.me).await;
             slip.end(sent.fate());
             match sent {
                 Sent::Arrived => Ok(()),
@@ -360,7 +365,7 @@ impl RaftTransport for Wire {
         let dialling = async move {
             // The kernel accepts connections even for a paused process.
             for (from, towards) in [(wire.me, to.node), (to.node, wire.me)] {
-                match wire.carry(&Life::default(), from, towards).await {
+                match wire.carry(&Incarnation::default(), from, towards).await {
                     Sent::Arrived => {}
                     Sent::Lost | Sent::Cut | Sent::Dead => return pending().await,
                 }
@@ -380,7 +385,7 @@ impl Wire {
     fn inbound(
         &self,
         to: &Target,
-        life: &Arc<Life>,
+        life: &Arc<Incarnation>,
         lane: Lane,
         requests: BoxStream<'static, pb::AppendEntries>,
     ) -> BoxStream<'static, Result<pb::AppendEntries, Error>> {
@@ -392,7 +397,7 @@ impl Wire {
             if !mine.has_ended() {
                 return None;
             }
-            match last.carry(&Life::default(), last.me, node).await {
+            match last.carry(&Incarnation::default(), last.me, node).await {
                 Sent::Lost | Sent::Cut => pending().await,
                 Sent::Arrived | Sent::Dead => {
                     Some(Err(Error::Consensus { problem: "connection reset".to_owned() }))
@@ -424,8 +429,8 @@ impl Wire {
     fn outbound(
         &self,
         to: &Target,
-        life: &Arc<Life>,
-        answers: BoxStream<'static, crate::error::Result<pb::AppendResult>>,
+        life: &Arc<Incarnation>,
+        answers: BoxStream<'static, hustings_core::error::Result<pb::AppendResult>>,
     ) -> AppendReplies {
         let (wire, to, life) = (self.clone(), to.clone(), life.clone());
         answers

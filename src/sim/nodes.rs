@@ -1,27 +1,28 @@
 //! Starts, kills, pauses and restarts simulated nodes. The parts inside a node are those of the product.
 
-use super::bugs::Bug;
-use super::disk::{Down, ImaginedDisk};
-use super::founding;
-use super::invariants::{Fact, TaskFact};
-use super::loads::{Loads, measure};
-use super::network::{Wire, address_of};
-use super::places::{Place, Tenant};
-use super::timetable;
-use super::work::{Work, content, word};
-use super::world::{Life, Post, World};
-use crate::config::Config;
-use crate::core::boundary::{Change, Event};
-use crate::core::ids::{LogIndex, NodeId, SessionId};
-use crate::core::record::{Record, RecordKind};
-use crate::core::tasks::command::{AssignCause, Member};
-use crate::error::{Error, Result};
-use crate::node::blobs::local::Medium;
-use crate::node::raft::runtime::random_u64;
-use crate::node::raft::types::EncodedBatch;
-use crate::node::raft::{Consensus, ConsensusOptions, Stores};
-use crate::node::storage::Storage;
-use crate::node::task_loop::Input;
+use crate::bugs::Bug;
+use crate::disk::{Down, ImaginedDisk};
+use crate::founding;
+use crate::invariants::{Fact, TaskFact};
+use crate::loads::{Loads, measure};
+use crate::network::{Wire, address_of};
+use crate::places::{Place, Tenant};
+use crate::timetable;
+use crate::work::{Work, content, word};
+use crate::world::{Incarnation, SimVoter, World};
+use hustings_core::config::Config;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{LogIndex, NodeId, SessionId};
+use hustings_core::messages::{Change, Event};
+use hustings_core::record::{Record, RecordKind};
+use hustings_core::state::command::{AssignCause, Member};
+use hustings_node::blobs::local::Medium;
+use hustings_node::driver::Input;
+use hustings_node::platform::random::random_u64;
+use hustings_node::raft::{Consensus, ConsensusOptions};
+use hustings_node::storage::Storage;
+use hustings_node::storage::Stores;
+use hustings_node::storage::raft_types::EncodedBatch;
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -102,7 +103,7 @@ impl Nodes {
                 (stores, Medium::Disk(storage.clone()), Some((disk, storage)))
             }
         };
-        let life = Arc::new(Life::default());
+        let life = Arc::new(Incarnation::default());
         let clock = world.clock.twin();
         let (applied, changes) = unbounded_channel();
         let (told, teller, writer) = (world.clone(), name.clone(), life.clone());
@@ -124,7 +125,7 @@ impl Nodes {
         .await?;
         let number = self.next_life();
         let (founding, started) = (Arc::default(), world.elapsed());
-        let post = Post {
+        let post = SimVoter {
             id,
             life: life.clone(),
             consensus,
@@ -174,7 +175,7 @@ impl Nodes {
         *lives
     }
 
-    fn measure(&self, name: &Arc<str>, post: Post) {
+    fn measure(&self, name: &Arc<str>, post: SimVoter) {
         let (loads, name) = (self.loads.clone(), name.clone());
         let mine = loads.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
         let (config, life) = (self.config.clone(), post.life.clone());
@@ -228,7 +229,7 @@ impl Nodes {
     }
 
     /// Ends a node whose disk fails, as a real node does. Unsynced data may be lost.
-    async fn end_with_disk(self, name: Arc<str>, post: Post) {
+    async fn end_with_disk(self, name: Arc<str>, post: SimVoter) {
         let Some((_, storage)) = &post.disk else { return };
         tokio::select! {
             biased;
@@ -250,7 +251,7 @@ impl Nodes {
             self.hire(&name);
             return Ok(true);
         };
-        let kept = match (super::bugs::surviving(self.world.bug, &post), &post.disk) {
+        let kept = match (crate::bugs::surviving(self.world.bug, &post), &post.disk) {
             (Some((id, stores)), _) => Some((id, Home::Memory(stores, Medium::default()))),
             (None, Some((disk, _))) => Some((post.id, Home::Disk(disk.reopened(Down::Process)))),
             (None, None) => {
@@ -280,7 +281,7 @@ impl Nodes {
     /// Asks the leader to make `name` a voter, or to remove its seat.
     pub fn change_seat(&self, name: &str, seated: bool) {
         let Some(post) = self.world.post(name) else { return };
-        let leads = |(_, post): &(Arc<str>, Post)| post.consensus.view().ready;
+        let leads = |(_, post): &(Arc<str>, SimVoter)| post.consensus.view().ready;
         for (_, leader) in self.world.living().into_iter().filter(leads) {
             let (id, member) = (post.id, member(post.id, name));
             tokio::spawn(async move {
@@ -394,7 +395,7 @@ fn note_changes(world: &World, name: &Arc<str>, node: NodeId, index: LogIndex, c
 async fn watch_applied(
     world: Arc<World>,
     name: Arc<str>,
-    post: Post,
+    post: SimVoter,
     place: Option<Place>,
     life: u64,
     mut changes: UnboundedReceiver<(LogIndex, Vec<Change>)>,

@@ -1,26 +1,26 @@
 //! The task half of simulated nodes: the product's task loop with simulated runners, and joining the cluster.
 
-use super::network::{Sent, Wire, address_of};
-use super::runners::Runners;
-use super::tampering;
-use super::work::Work;
-use super::world::{Life, World};
-use crate::config::Config;
-use crate::core::boundary::Event;
-use crate::core::ids::NodeId;
-use crate::core::load::Load;
-use crate::core::record::RecordKind;
-use crate::core::tasks::command::Member;
-use crate::error::Result;
-use crate::node::blobs::executor::BlobExecutor;
-use crate::node::blobs::local::{LocalCopies, Medium};
-use crate::node::blobs::{Values, ValuesOptions};
-use crate::node::clock::Clock;
-use crate::node::observe::history::History;
-use crate::node::raft::{Consensus, Replica};
-use crate::node::task_loop::committer::Committer;
-use crate::node::task_loop::leadership::Leadership;
-use crate::node::task_loop::{Input, TaskLoop, TaskLoopOptions};
+use crate::network::{Sent, Wire, address_of};
+use crate::runners::Runners;
+use crate::tampering;
+use crate::work::Work;
+use crate::world::{Incarnation, World};
+use hustings_core::config::Config;
+use hustings_core::error::Result;
+use hustings_core::ids::NodeId;
+use hustings_core::load::Load;
+use hustings_core::messages::Event;
+use hustings_core::record::RecordKind;
+use hustings_core::state::command::Member;
+use hustings_node::blobs::executor::BlobExecutor;
+use hustings_node::blobs::local::{LocalCopies, Medium};
+use hustings_node::blobs::{Values, ValuesOptions};
+use hustings_node::clock::Clock;
+use hustings_node::driver::committer::Committer;
+use hustings_node::driver::leadership::Leadership;
+use hustings_node::driver::{Input, TaskLoop, TaskLoopOptions};
+use hustings_node::log::history::History;
+use hustings_node::raft::{Consensus, Replica};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -44,7 +44,7 @@ const CACHE_SHARE: u64 = 8;
 #[derive(Clone)]
 pub struct Place {
     pub member: Member,
-    pub life: Arc<Life>,
+    pub life: Arc<Incarnation>,
     pub clock: Clock,
     pub config: Arc<Config>,
     /// Only on voters.
@@ -60,7 +60,7 @@ pub struct Tenant {
     pub name: Arc<str>,
     /// Counts the starts under this id.
     pub incarnation: u64,
-    pub life: Arc<Life>,
+    pub life: Arc<Incarnation>,
     pub clock: Clock,
     /// Only on voters.
     pub consensus: Option<Arc<Consensus>>,
@@ -128,7 +128,7 @@ impl Place {
             executor: BlobExecutor::start(values.clone(), Arc::new(runners), ended),
             values,
             lines: wire,
-            functions: super::work::registered(),
+            functions: crate::work::registered(),
             seed: id.0,
         };
         let task_loop = TaskLoop::new(options, inputs);
@@ -240,7 +240,7 @@ impl Place {
 }
 
 /// Runs the task loop until the process dies.
-async fn live(life: Arc<Life>, task_loop: TaskLoop, heard: UnboundedReceiver<Input>) {
+async fn live(life: Arc<Incarnation>, task_loop: TaskLoop, heard: UnboundedReceiver<Input>) {
     tokio::select! {
         biased;
         () = life.over() => {}

@@ -1,28 +1,28 @@
 //! Simulated runners: an attempt takes virtual time, then returns, raises an exception or crashes. It ends with its
 //! node.
 
-use super::invariants::{Fact, TaskFact, ValueFact};
-use super::total_queue::Kind;
-use super::work::{Work, is_intact};
-use super::world::{Life, World};
-use crate::core::boundary::{Assignment, Ended};
-use crate::core::ids::{NodeId, TaskId, Token};
-use crate::core::tasks::command::{Function, Report};
-use crate::node::task_loop::TaskExecutor;
+use crate::invariants::{Fact, TaskFact, ValueFact};
+use crate::total_queue::Kind;
+use crate::work::{Work, is_intact};
+use crate::world::{Incarnation, World};
+use hustings_core::ids::{FencingToken, NodeId, TaskId};
+use hustings_core::messages::{Assignment, Ended};
+use hustings_core::state::command::{Function, Report};
+use hustings_node::runner::executor::TaskExecutor;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 /// Running attempts, with a signal to kill each.
-type Busy = BTreeMap<(TaskId, Token), Arc<Notify>>;
+type Busy = BTreeMap<(TaskId, FencingToken), Arc<Notify>>;
 
 /// The runners of one life of a node.
 pub struct Runners {
     world: Arc<World>,
     node: NodeId,
     name: Arc<str>,
-    life: Arc<Life>,
+    life: Arc<Incarnation>,
     work: Work,
     ends: UnboundedSender<Ended>,
     busy: Arc<Mutex<Busy>>,
@@ -33,7 +33,7 @@ impl Runners {
     pub fn new(
         world: Arc<World>,
         (node, name): (NodeId, Arc<str>),
-        life: Arc<Life>,
+        life: Arc<Incarnation>,
         work: Work,
         ends: UnboundedSender<Ended>,
     ) -> Self {
@@ -88,7 +88,7 @@ impl TaskExecutor for Runners {
         attempts.into_iter().for_each(|(assignment, _)| self.begin(assignment));
     }
 
-    fn kill(&self, task: TaskId, token: Token) {
+    fn kill(&self, task: TaskId, token: FencingToken) {
         if let Some(killed) = self.busy().get(&(task, token)) {
             killed.notify_one();
         }

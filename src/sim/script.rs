@@ -1,11 +1,11 @@
 //! Faults and requests in a simulation, at given times.
 
-use super::disk::ImaginedDisk;
-use super::nodes::Nodes;
-use super::world::World;
-use crate::core::ids::NodeId;
-use crate::node::faults::LinkFault;
-use crate::node::raft::runtime::random_u64;
+use crate::disk::ImaginedDisk;
+use crate::nodes::Nodes;
+use crate::world::World;
+use hustings_core::ids::NodeId;
+use hustings_node::net::faults::LinkFault;
+use hustings_node::platform::random::random_u64;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

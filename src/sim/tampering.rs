@@ -1,15 +1,15 @@
 //! Planted bugs that affect tasks. They change the commands between a node's task loop and its log.
 
-use super::bugs::{Bug, distort};
-use super::world::World;
-use crate::core::boundary::{Assignment, Event};
-use crate::core::ids::{TaskId, Term, Token};
-use crate::core::tasks::command::{AssignCause, Batch, Command, Rules, TaskSpec};
-use crate::core::values::ValueCommand;
-use crate::node::raft::Consensus;
-use crate::node::task_loop::Input;
-use crate::node::task_loop::proposals::Commit;
+use crate::bugs::{Bug, distort};
+use crate::world::World;
 use futures::future::BoxFuture;
+use hustings_core::ids::{FencingToken, TaskId, Term};
+use hustings_core::messages::{Assignment, Event};
+use hustings_core::state::command::{AssignCause, Batch, Command, Rules, TaskSpec};
+use hustings_core::values::ValueCommand;
+use hustings_node::driver::Input;
+use hustings_node::driver::proposals::Commit;
+use hustings_node::raft::Consensus;
 use std::sync::Arc;
 
 /// Returns the node's access to the log, changed by the planted bug if there is one.
@@ -98,7 +98,7 @@ impl Tampering {
     }
 
     /// The live attempt of a task, with its number.
-    fn live(&self, task: TaskId) -> Option<(Arc<TaskSpec>, Token, u32)> {
+    fn live(&self, task: TaskId) -> Option<(Arc<TaskSpec>, FencingToken, u32)> {
         let state = self.consensus.state();
         let state = state.lock();
         let live = state.live().get(&task)?;

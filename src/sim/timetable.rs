@@ -1,14 +1,14 @@
 //! The schedules of every simulated cluster with tasks. An operator declares them and removes them at the end.
 
-use super::clients::Crowd;
-use super::invariants::{Fact, TaskFact};
-use super::places::Place;
-use super::total_queue::Kind;
-use super::world::World;
-use crate::core::ids::{FunctionHash, NodeId, SessionId, TaskId, Term};
-use crate::core::scheduling::schedules::ScheduleChange;
-use crate::core::tasks::command::{FunctionRef, TaskSpec};
-use crate::core::tasks::schedules::{CatchUp, Overlap, Pace, Schedule};
+use crate::clients::Crowd;
+use crate::invariants::{Fact, TaskFact};
+use crate::places::Place;
+use crate::total_queue::Kind;
+use crate::world::World;
+use hustings_core::ids::{FunctionHash, NodeId, SessionId, TaskId, Term};
+use hustings_core::scheduler::schedules::ScheduleChange;
+use hustings_core::state::command::{FunctionRef, TaskSpec};
+use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The content of a file on a simulated disk, its unsynced changes, and which of them survive a power cut.
 
-use crate::core::chance::Chance;
+use hustings_core::rng::SeededRng;
 
 /// A disk writes a sector completely or not at all.
 const SECTOR: usize = 512;
@@ -60,7 +60,7 @@ impl Pending {
     }
 
     /// The part of the change that survives a power cut: nothing, the start, some sectors, or all.
-    pub fn torn(&self, chance: &mut Chance) -> Vec<Pending> {
+    pub fn torn(&self, chance: &mut SeededRng) -> Vec<Pending> {
         match (self, chance.below(4)) {
             (_, 0) => Vec::new(),
             (Pending::Write(offset, data), 1) => {

@@ -1,11 +1,11 @@
 //! Looks at the large values that simulated voters really have, and tells the invariants.
 
-use super::invariants::{Fact, ValueFact};
-use super::world::{Post, World};
-use crate::core::boundary::Change;
-use crate::core::ids::BlobId;
-use crate::core::tasks::command::Outcome;
-use crate::core::values::ValueChange;
+use crate::invariants::{Fact, ValueFact};
+use crate::world::{SimVoter, World};
+use hustings_core::ids::BlobId;
+use hustings_core::messages::Change;
+use hustings_core::state::command::Outcome;
+use hustings_core::values::ValueChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -29,12 +29,12 @@ pub struct ValueFigures {
 }
 
 /// The values in the memory or on the disk of a voter; `None` if the disk cannot be read now.
-fn copies_of(post: &Post) -> Option<BTreeSet<BlobId>> {
+fn copies_of(post: &SimVoter) -> Option<BTreeSet<BlobId>> {
     post.medium.list().ok().map(|blobs| blobs.into_iter().map(|blob| blob.id).collect())
 }
 
 /// Counts the copies of the values that an entry lists or refers to. Call it when the first node applies the entry.
-pub(super) fn count_copies(world: &World, post: &Post, changes: &[Change]) {
+pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
     let mut ids = BTreeSet::new();
     for change in changes {
         match change {
@@ -57,8 +57,9 @@ pub(super) fn count_copies(world: &World, post: &Post, changes: &[Change]) {
     if ids.is_empty() {
         return;
     }
-    let is_excused =
-        |post: &Post| post.started > Duration::ZERO && world.elapsed() < post.started + CATCHING_UP;
+    let is_excused = |post: &SimVoter| {
+        post.started > Duration::ZERO && world.elapsed() < post.started + CATCHING_UP
+    };
     let posts = world.posts();
     let known = posts.iter().filter(|(_, post)| !is_excused(post));
     let known: Vec<_> = known.filter_map(|(_, post)| copies_of(post)).collect();

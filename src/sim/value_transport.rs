@@ -1,14 +1,16 @@
 //! Transfers of large values between simulated nodes. They can be late, break, and end with either process.
 
-use super::bugs::Bug;
-use super::network::{Wire, name_in};
-use super::places::Place;
-use crate::core::ids::{BlobRef, LogIndex};
-use crate::core::values::Stamp;
-use crate::node::blobs::transport::{Peer, Put, Receipt, Transfer, TransferError, ValueTransport};
+use crate::bugs::Bug;
+use crate::network::{Wire, name_in};
+use crate::places::Place;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hustings_core::ids::{BlobRef, LogIndex};
+use hustings_core::values::Stamp;
+use hustings_node::net::value_transport::{
+    Peer, Put, Receipt, Transfer, TransferError, ValueTransport,
+};
 use std::time::Duration;
 
 /// When a call to a paused process is given up, as by the keep-alive of its connection.

@@ -1,20 +1,20 @@
 //! The tasks that simulated clients submit, and the duration and result of each attempt. All follow from ids and the
 //! seed.
 
-use super::loads::{exponential, unit};
-use crate::config::Limits;
-use crate::core::chance::Chance;
-use crate::core::ids::BlobRef;
-use crate::core::ids::{FunctionHash, SessionId, TaskId, Token};
-use crate::core::task::Input;
-use crate::core::tasks::command::{
+use crate::loads::{exponential, unit};
+use bytes::Bytes;
+use hustings_core::config::Limits;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::BlobRef;
+use hustings_core::ids::{FencingToken, FunctionHash, SessionId, TaskId};
+use hustings_core::rng::SeededRng;
+use hustings_core::state::command::{
     Codec, Failure, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,
 };
-use crate::core::tasks::inputs::BECAUSE;
-use crate::error::{Error, Result};
-use crate::node::blobs::naming::{Naming, name};
-use crate::node::registry::OwnFunctions;
-use bytes::Bytes;
+use hustings_core::state::inputs::BECAUSE;
+use hustings_core::task::Input;
+use hustings_node::content::naming::{Naming, name};
+use hustings_node::registry::OwnFunctions;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,9 +115,9 @@ impl Work {
     }
 
     /// Duration and result of an attempt.
-    pub fn fate(&self, task: TaskId, token: Token) -> (Duration, Report) {
+    pub fn fate(&self, task: TaskId, token: FencingToken) -> (Duration, Report) {
         let seed = (task.0 as u64) ^ ((task.0 >> 64) as u64).rotate_left(17) ^ token.0;
-        let mut chance = Chance::seeded(seed);
+        let mut chance = SeededRng::seeded(seed);
         let takes = exponential(&mut chance, self.mean).min(self.mean * 10);
         let draw = unit(&mut chance);
         let report = if draw < self.raise {
@@ -143,7 +143,7 @@ impl Work {
     }
 
     /// The size of the next value, if it is to be a large one.
-    pub fn large_size(&self, chance: &mut Chance) -> Option<u64> {
+    pub fn large_size(&self, chance: &mut SeededRng) -> Option<u64> {
         let is_large = self.large > 0.0 && unit(chance) < self.large;
         is_large.then(|| LARGE * (1 + chance.below(SIZES) as u64))
     }
@@ -163,7 +163,7 @@ pub fn task(
     id: TaskId,
     session: SessionId,
     inputs: &[TaskId],
-    chance: &mut Chance,
+    chance: &mut SeededRng,
 ) -> Arc<TaskSpec> {
     let length = 1 + chance.below(MAX_ARGUMENTS);
     let payload: Vec<u8> = (0..length).map(|_| chance.draw() as u8).collect();
@@ -224,7 +224,7 @@ pub fn word(outcome: &Outcome) -> String {
 }
 
 /// The token in the word of an outcome, if there is one.
-pub fn attempt_of(word: &str) -> Option<Token> {
+pub fn attempt_of(word: &str) -> Option<FencingToken> {
     let (kind, token) = word.split_once(':')?;
-    matches!(kind, "value" | "failure").then(|| token.parse().ok().map(Token)).flatten()
+    matches!(kind, "value" | "failure").then(|| token.parse().ok().map(FencingToken)).flatten()
 }

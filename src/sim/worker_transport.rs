@@ -1,21 +1,21 @@
 //! The streams between leaders and workers, in memory. They can be late, break, and end with either process.
 
-use super::network::{IN_FLIGHT, KEEP_ALIVE, RETRANSMISSION, Sent, Wire, name_in};
-use super::places::Place;
-use crate::core::boundary::Event;
-use crate::core::ids::NodeId;
-use crate::core::tasks::command::Member;
-use crate::node::faults::Passage;
-use crate::node::rpc::upstream::{self, Upstream};
-use crate::node::rpc::worker_transport::{
-    Answers, End, LeaderMessage, LeaderMessages, LeaderTransport, WorkAsked, WorkerTransport,
-    digest, end_of,
-};
-use crate::node::task_loop::Input;
-use crate::proto::Message;
+use crate::network::{IN_FLIGHT, KEEP_ALIVE, RETRANSMISSION, Sent, Wire, name_in};
+use crate::places::Place;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
+use hustings_core::ids::NodeId;
+use hustings_core::messages::Event;
+use hustings_core::proto::Message;
+use hustings_core::state::command::Member;
+use hustings_node::driver::Input;
+use hustings_node::driver::upstream::{self, Upstream};
+use hustings_node::net::faults::Passage;
+use hustings_node::net::worker_transport::{
+    Answers, End, LeaderMessage, LeaderMessages, LeaderTransport, WorkAsked, WorkerTransport,
+    digest, end_of,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,17 +1,17 @@
 //! Simulated clients of the log: they write, read, observe which node dispatches, and note the answers.
 
-use super::bugs::Bug;
-use super::invariants::Fact;
-use super::nodes::digest;
-use super::world::{Post, World};
-use crate::config::ElectionConfig;
-use crate::core::election::RaftRole;
-use crate::core::ids::{LogIndex, NodeId, TaskId};
-use crate::core::tasks::command::{Batch, Command};
-use crate::node::faults::LinkFault;
-use crate::node::raft::View;
-use crate::node::raft::runtime::random_range;
-use crate::node::raft::types::{EncodedBatch, Entry};
+use crate::bugs::Bug;
+use crate::invariants::Fact;
+use crate::nodes::digest;
+use crate::world::{SimVoter, World};
+use hustings_core::config::ElectionConfig;
+use hustings_core::election::RaftRole;
+use hustings_core::ids::{LogIndex, NodeId, TaskId};
+use hustings_core::state::command::{Batch, Command};
+use hustings_node::net::faults::LinkFault;
+use hustings_node::platform::random::random_range;
+use hustings_node::raft::View;
+use hustings_node::storage::raft_types::{EncodedBatch, Entry};
 use openraft::EntryPayload;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -97,14 +97,14 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     }
 }
 
-fn ready(world: &World) -> Vec<(Arc<str>, Post)> {
+fn ready(world: &World) -> Vec<(Arc<str>, SimVoter)> {
     let mut posts = world.living();
     posts.retain(|(_, post)| !post.life.is_frozen() && post.consensus.view().ready);
     posts
 }
 
 /// Sends one write. Returns true if it was acknowledged.
-pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, post: Post) -> bool {
+pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) -> bool {
     let number = ledger.asked.fetch_add(1, SeqCst) + 1;
     let command = Command::Cancel { task: TaskId(number.into()) };
     let batch = Batch { at_ms: world.elapsed().as_millis() as u64, commands: vec![command] };
@@ -129,7 +129,7 @@ pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, post: Pos
 async fn acknowledge_early(
     world: &World,
     ledger: &Ledger,
-    post: &Post,
+    post: &SimVoter,
     content: u64,
     term: u64,
 ) -> bool {
@@ -168,7 +168,7 @@ pub(super) async fn read(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     }
 }
 
-async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: Post) {
+async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) {
     let known = ledger.known();
     let node = post.id;
     if world.bug == Some(Bug::StaleRead) {
@@ -186,14 +186,14 @@ async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: Post) {
 }
 
 /// True if some leader that may dispatch has working links to a majority, and none of these nodes has a fault.
-fn is_sound(world: &World, awake: &[(Arc<str>, Post)], leaders: &[(&Post, View)]) -> bool {
+fn is_sound(world: &World, awake: &[(Arc<str>, SimVoter)], leaders: &[(&SimVoter, View)]) -> bool {
     let whole = |a: NodeId, b: NodeId| {
         let fault = |from, to| world.table.fault(from, to) != LinkFault::default();
         !fault(a, b) && !fault(b, a)
     };
     leaders.iter().filter(|(post, view)| view.ready && !post.clock.is_wrong()).any(
         |(leader, view)| {
-            let near = |post: &Post| post.id == leader.id || whole(leader.id, post.id);
+            let near = |post: &SimVoter| post.id == leader.id || whole(leader.id, post.id);
             let company = awake.iter().filter(|(_, post)| {
                 view.voters.contains_key(&post.id) && !post.clock.is_wrong() && near(post)
             });

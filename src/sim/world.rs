@@ -1,27 +1,28 @@
 //! The simulated world: its nodes, time, links and observations.
 
-use super::bugs::Bug;
-use super::chronicle::{Chronicle, LeadershipPeriod};
-use super::diary::Diary;
-use super::disk::ImaginedDisk;
-use super::invariants::{Fact, LogEntry, Observer, TaskFact, Violation};
-use super::messages::Recorder;
-use super::network::{KEEP_ALIVE, RETRANSMISSION};
-use super::places::Place;
-use super::total_queue::Kind;
-use super::value_audit::ValueFigures;
-use crate::core::boundary::Change;
-use crate::core::ids::{NodeId, TaskId, Term, Token};
-use crate::core::record::{Record, RecordKind};
-use crate::core::tasks::command::Batch;
-use crate::node::blobs::local::Medium;
-use crate::node::clock::{Clock, START};
-use crate::node::faults::FaultTable;
-use crate::node::membership::founding::FoundingState;
-use crate::node::raft::runtime::random_range;
-use crate::node::raft::types::Entry;
-use crate::node::raft::{Consensus, Stores};
-use crate::node::storage::Storage;
+use crate::bugs::Bug;
+use crate::chronicle::{Chronicle, LeadershipPeriod};
+use crate::diary::Diary;
+use crate::disk::ImaginedDisk;
+use crate::invariants::{Fact, LogEntry, Observer, TaskFact, Violation};
+use crate::messages::Recorder;
+use crate::network::{KEEP_ALIVE, RETRANSMISSION};
+use crate::places::Place;
+use crate::total_queue::Kind;
+use crate::value_audit::ValueFigures;
+use hustings_core::ids::{FencingToken, NodeId, TaskId, Term};
+use hustings_core::messages::Change;
+use hustings_core::record::{Record, RecordKind};
+use hustings_core::state::command::Batch;
+use hustings_node::blobs::local::Medium;
+use hustings_node::clock::{Clock, START};
+use hustings_node::membership::founding::FoundingState;
+use hustings_node::net::faults::FaultTable;
+use hustings_node::platform::random::random_range;
+use hustings_node::raft::Consensus;
+use hustings_node::storage::Storage;
+use hustings_node::storage::Stores;
+use hustings_node::storage::raft_types::Entry;
 use openraft::EntryPayload;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -37,7 +38,7 @@ pub const MAX_ROWS: usize = 4_000_000;
 
 /// Delays and losses of messages.
 #[derive(Clone, Debug, Default)]
-pub struct Ways {
+pub struct NetworkModel {
     /// Shortest and longest delay in one direction.
     pub usual: (Duration, Duration),
     /// The same between two nodes, by name. Applies in both directions, unless the other one is given too.
@@ -46,7 +47,7 @@ pub struct Ways {
     pub loss: f64,
 }
 
-impl Ways {
+impl NetworkModel {
     fn between(&self, from: &str, to: &str) -> (Duration, Duration) {
         let way = |a: &str, b: &str| self.between.get(&(a.to_owned(), b.to_owned()));
         way(from, to).or_else(|| way(to, from)).copied().unwrap_or(self.usual)
@@ -61,13 +62,13 @@ impl Ways {
 
 /// One life of a node, from its start to its end.
 #[derive(Debug, Default)]
-pub struct Life {
+pub struct Incarnation {
     ended: AtomicBool,
     frozen: AtomicBool,
     changed: Notify,
 }
 
-impl Life {
+impl Incarnation {
     /// True if the node was killed.
     pub fn has_ended(&self) -> bool {
         self.ended.load(SeqCst)
@@ -115,9 +116,9 @@ impl Life {
 
 /// The Raft half of a voter: a role with a fixed name, whose id may change.
 #[derive(Clone)]
-pub struct Post {
+pub struct SimVoter {
     pub id: NodeId,
-    pub life: Arc<Life>,
+    pub life: Arc<Incarnation>,
     pub consensus: Arc<Consensus>,
     pub clock: Clock,
     /// State of the founding protocol on this node.
@@ -162,8 +163,8 @@ pub struct World {
     pub bug: Option<Bug>,
     /// The messages of chosen times.
     pub recorder: Recorder,
-    ways: Ways,
-    posts: Mutex<BTreeMap<Arc<str>, Post>>,
+    ways: NetworkModel,
+    posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
     diary: Mutex<Diary>,
     numbers: AtomicU64,
@@ -184,7 +185,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl World {
-    pub fn new(ways: Ways, bug: Option<Bug>, observer: Observer, recorder: Recorder) -> Self {
+    pub fn new(
+        ways: NetworkModel,
+        bug: Option<Bug>,
+        observer: Observer,
+        recorder: Recorder,
+    ) -> Self {
         World {
             clock: Clock::imagined(STRETCH),
             table: FaultTable::default(),
@@ -207,23 +213,23 @@ impl World {
         self.clock.now().since(START)
     }
 
-    pub fn post(&self, name: &str) -> Option<Post> {
+    pub fn post(&self, name: &str) -> Option<SimVoter> {
         lock(&self.posts).get(name).cloned()
     }
 
-    pub fn posts(&self) -> Vec<(Arc<str>, Post)> {
+    pub fn posts(&self) -> Vec<(Arc<str>, SimVoter)> {
         lock(&self.posts).iter().map(|(name, post)| (name.clone(), post.clone())).collect()
     }
 
     /// The voters that are alive, including paused ones.
-    pub fn living(&self) -> Vec<(Arc<str>, Post)> {
+    pub fn living(&self) -> Vec<(Arc<str>, SimVoter)> {
         let mut posts = self.posts();
         posts.retain(|(_, post)| !post.life.has_ended());
         posts
     }
 
     /// Id, life and clock of a node, whether it is a voter or not.
-    pub fn soul(&self, name: &str) -> Option<(NodeId, Arc<Life>, Clock)> {
+    pub fn soul(&self, name: &str) -> Option<(NodeId, Arc<Incarnation>, Clock)> {
         if let Some(post) = self.post(name) {
             return Some((post.id, post.life, post.clock));
         }
@@ -288,7 +294,7 @@ impl World {
     }
 
     /// Notes what the node `who` observed about a task.
-    pub fn tell(&self, kind: Kind, task: TaskId, who: &Arc<str>, token: Option<Token>) {
+    pub fn tell(&self, kind: Kind, task: TaskId, who: &Arc<str>, token: Option<FencingToken>) {
         let at = self.elapsed();
         lock(&self.diary).node_saw(at, kind, task, who, token);
     }
@@ -299,7 +305,7 @@ impl World {
     }
 
     /// The voter that has `id` now.
-    pub fn holder(&self, id: NodeId) -> Option<Post> {
+    pub fn holder(&self, id: NodeId) -> Option<SimVoter> {
         lock(&self.posts).values().find(|post| post.id == id).cloned()
     }
 
@@ -313,7 +319,7 @@ impl World {
         found.map_or_else(|| Arc::from(""), |(name, _)| name.clone())
     }
 
-    pub(super) fn take_post(&self, name: &Arc<str>, post: Post) {
+    pub(super) fn take_post(&self, name: &Arc<str>, post: SimVoter) {
         lock(&self.posts).insert(name.clone(), post);
     }
 
@@ -405,12 +411,12 @@ impl World {
     }
 
     /// Passes an entry of the log to the invariants, if no node has applied it before.
-    pub(super) fn read(&self, post: &Post, entry: &Entry, changes: &[Change]) {
+    pub(super) fn read(&self, post: &SimVoter, entry: &Entry, changes: &[Change]) {
         let index = entry.log_id.index();
         if self.read.fetch_max(index, SeqCst) >= index {
             return;
         }
-        super::value_audit::count_copies(self, post, changes);
+        crate::value_audit::count_copies(self, post, changes);
         let batch = match &entry.payload {
             EntryPayload::Normal(encoded) => encoded.decode().unwrap_or_default(),
             EntryPayload::Blank | EntryPayload::Membership(_) => Batch::default(),

@@ -2,12 +2,12 @@
 
 use super::cluster::Cluster;
 use futures::FutureExt;
-use hustings::core::ids::BlobRef;
-use hustings::node::blobs::name;
-use hustings::node::blobs::region::Region;
-use hustings::node::proto::share_request::Request;
-use hustings::node::proto::{GetRequest, PutHead};
-use hustings::node::rpc::blob_connection::BlobConnection;
+use hustings_core::ids::BlobRef;
+use hustings_node::content::naming::name;
+use hustings_node::content::region::Region;
+use hustings_node::net::blob_connection::BlobConnection;
+use hustings_node::proto::share_request::Request;
+use hustings_node::proto::{GetRequest, PutHead};
 use tonic::transport::Endpoint;
 
 fn connect(cluster: &Cluster) -> BlobConnection {

@@ -1,18 +1,18 @@
 //! Tests whole nodes over loopback TCP, without Python: founding, joining, submitting tasks, failover and leaving.
 
 use super::places::free_place;
-use hustings::config::Config;
-use hustings::core::ids::FunctionHash;
-use hustings::core::load::{Load, Position};
-use hustings::core::task::{Codec, id_bytes};
-use hustings::core::tasks::command::FunctionSource;
-use hustings::error::{Error, Result};
-use hustings::node::client::{Client, ClientOptions, Handle, Phase, TaskSpec};
-use hustings::node::proto::peer_service_client::PeerServiceClient;
-use hustings::node::proto::{self, StatusResponse};
-use hustings::node::sampler::LoadSource;
-use hustings::node::shared::PROTOCOLS;
-use hustings::node::{Entry, Node, NodeOptions};
+use hustings_core::config::Config;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::FunctionHash;
+use hustings_core::load::{Load, Position};
+use hustings_core::state::command::FunctionSource;
+use hustings_core::task::{Codec, id_bytes};
+use hustings_node::client::{Client, ClientOptions, Handle, Phase, TaskSpec};
+use hustings_node::load::LoadSource;
+use hustings_node::proto::peer_service_client::PeerServiceClient;
+use hustings_node::proto::{self, StatusResponse};
+use hustings_node::shared::PROTOCOLS;
+use hustings_node::{Entry, Node, NodeOptions};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,7 +126,7 @@ pub async fn for_condition<T>(what: &str, mut look: impl AsyncFnMut() -> Option<
     }
 }
 
-async fn outcome(handle: Arc<Handle>) -> Result<hustings::node::client::Settled> {
+async fn outcome(handle: Arc<Handle>) -> Result<hustings_node::client::Settled> {
     let waiting = handle.clone();
     let settled = tokio::task::spawn_blocking(move || waiting.wait(PATIENCE)).await.unwrap();
     assert!(settled, "no outcome in time: {:?}", handle.phase());

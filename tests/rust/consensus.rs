@@ -1,22 +1,23 @@
 //! Tests real elections over loopback TCP. Every node has its own runtime: dropping it kills the node, and blocking it
 //! freezes the node.
 
-use hustings::config::Config;
-use hustings::core::boundary::Change;
-use hustings::core::election::RaftRole;
-use hustings::core::ids::{FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
-use hustings::core::load::Load;
-use hustings::core::record::{Record, RecordKind};
-use hustings::core::tasks::command::{Batch, Command, FunctionRef, Member, TaskSpec};
-use hustings::error::Error;
-use hustings::node::clock::Clock;
-use hustings::node::proto;
-use hustings::node::proto::peer_service_server::{PeerService, PeerServiceServer};
-use hustings::node::raft::{Consensus, ConsensusOptions, Stores};
-use hustings::node::rpc::dialling::Dialler;
-use hustings::node::rpc::grpc_raft_transport::GrpcRaftTransport;
-use hustings::node::rpc::raft_transport::Lane;
-use hustings::node::rpc::wire_raft;
+use hustings_core::config::Config;
+use hustings_core::election::RaftRole;
+use hustings_core::error::Error;
+use hustings_core::ids::{FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
+use hustings_core::load::Load;
+use hustings_core::messages::Change;
+use hustings_core::record::{Record, RecordKind};
+use hustings_core::state::command::{Batch, Command, FunctionRef, Member, TaskSpec};
+use hustings_node::clock::Clock;
+use hustings_node::net::dialling::Dialler;
+use hustings_node::net::grpc_raft_transport::GrpcRaftTransport;
+use hustings_node::net::raft_transport::Lane;
+use hustings_node::net::wire_raft;
+use hustings_node::proto;
+use hustings_node::proto::peer_service_server::{PeerService, PeerServiceServer};
+use hustings_node::raft::{Consensus, ConsensusOptions};
+use hustings_node::storage::Stores;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,19 +1,19 @@
 //! Tests the pool of runners with real processes: crashes, kills, timeouts and failed starts. This test binary itself
 //! is the runner and uses the protocol without Python.
 
-use hustings::core::boundary::{Assignment, Ended};
-use hustings::core::ids::{SessionId, TaskId, Token};
-use hustings::core::task::Codec;
-use hustings::core::tasks::command::{Function, FunctionSource, Report, TaskSpec};
-use hustings::node::blobs::name;
-use hustings::node::blobs::region::{LEAST, Region};
-use hustings::node::runners::batch::RunnerEnd;
-use hustings::node::runners::frame::{self, Frame, PROTOCOL, RunResult};
-use hustings::node::runners::seat::Threads;
-use hustings::node::runners::stream::FrameReader;
-use hustings::node::runners::streams::StreamLimits;
-use hustings::node::runners::{Pool, PoolOptions};
-use hustings::proto::{self, Message};
+use hustings_core::ids::{FencingToken, SessionId, TaskId};
+use hustings_core::messages::{Assignment, Ended};
+use hustings_core::proto::{self, Message};
+use hustings_core::state::command::{Function, FunctionSource, Report, TaskSpec};
+use hustings_core::task::Codec;
+use hustings_node::content::naming::name;
+use hustings_node::content::region::{LEAST, Region};
+use hustings_node::runner::batch::RunnerEnd;
+use hustings_node::runner::frame::{self, Frame, PROTOCOL, RunResult};
+use hustings_node::runner::stream::FrameReader;
+use hustings_node::runner::streams::StreamLimits;
+use hustings_node::runner::thread_slot::Threads;
+use hustings_node::runner::{Pool, PoolOptions};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::HashSet;
@@ -99,7 +99,7 @@ impl Bench {
         let spec = TaskSpec::new(TaskId(task), SessionId(1), function.to_ref());
         let assignment = Assignment {
             spec: Arc::new(finish(spec)),
-            token: Token(task as u64),
+            token: FencingToken(task as u64),
             attempt: 1,
             end_by_ms: 0,
         };
@@ -312,7 +312,7 @@ async fn a_crash_leaves_other_attempts_unhurt() {
     bench.run(2, "exit 7");
     assert_eq!(bench.next().await.0, 2);
     assert_eq!(bench.pool.running(), [TaskId(1)]);
-    bench.pool.kill(TaskId(1), Token(1));
+    bench.pool.kill(TaskId(1), FencingToken(1));
     assert_eq!(bench.next().await, (1, r#"Crashed("cancelled")"#.into()));
 }
 
@@ -322,12 +322,12 @@ async fn a_kill_ends_running_and_waiting_attempts_and_ignores_others() {
     bench.run(1, "hang");
     bench.wait_running(&[1]).await;
     bench.run(2, "waits");
-    bench.pool.kill(TaskId(1), Token(99));
-    bench.pool.kill(TaskId(77), Token(77));
-    bench.pool.kill(TaskId(2), Token(2));
+    bench.pool.kill(TaskId(1), FencingToken(99));
+    bench.pool.kill(TaskId(77), FencingToken(77));
+    bench.pool.kill(TaskId(2), FencingToken(2));
     assert_eq!(bench.next().await, (2, r#"Crashed("cancelled")"#.into()));
     assert_eq!(bench.pool.running(), [TaskId(1)], "another token or task kills nothing");
-    bench.pool.kill(TaskId(1), Token(1));
+    bench.pool.kill(TaskId(1), FencingToken(1));
     assert_eq!(bench.next().await, (1, r#"Crashed("cancelled")"#.into()));
     bench.run(3, "after");
     assert_eq!(bench.next().await, (3, "after".into()));
@@ -340,11 +340,11 @@ async fn what_waits_for_a_runner_is_taken_back_and_not_told_of() {
     bench.wait_running(&[1]).await;
     bench.run(2, "waits");
     bench.run(3, "waits too");
-    assert!(!bench.pool.take_back(TaskId(1), Token(1)), "it has begun");
-    assert!(!bench.pool.take_back(TaskId(2), Token(99)), "another attempt");
-    assert!(bench.pool.take_back(TaskId(2), Token(2)));
-    assert!(!bench.pool.take_back(TaskId(2), Token(2)), "it is not here any more");
-    bench.pool.kill(TaskId(1), Token(1));
+    assert!(!bench.pool.take_back(TaskId(1), FencingToken(1)), "it has begun");
+    assert!(!bench.pool.take_back(TaskId(2), FencingToken(99)), "another attempt");
+    assert!(bench.pool.take_back(TaskId(2), FencingToken(2)));
+    assert!(!bench.pool.take_back(TaskId(2), FencingToken(2)), "it is not here any more");
+    bench.pool.kill(TaskId(1), FencingToken(1));
     assert_eq!(bench.next().await, (1, r#"Crashed("cancelled")"#.into()));
     assert_eq!(bench.next().await, (3, "waits too".into()));
 }
@@ -355,7 +355,7 @@ async fn a_runner_that_does_not_end_a_cancelled_attempt_is_killed() {
     bench.run(1, "hang");
     bench.run(2, "after");
     bench.wait_running(&[1]).await;
-    bench.pool.kill(TaskId(1), Token(1));
+    bench.pool.kill(TaskId(1), FencingToken(1));
     assert_eq!(bench.next().await, (1, r#"Crashed("cancelled")"#.into()));
     assert_eq!(bench.next().await.0, 2, "another runner takes its place");
 }
@@ -472,14 +472,14 @@ async fn under_random_deaths_kills_and_timeouts_every_attempt_ends_exactly_once(
             1 => bench.run_limited(task, "hang", 1),
             2 => {
                 bench.run(task, "hang");
-                bench.pool.kill(TaskId(task), Token(task as u64));
+                bench.pool.kill(TaskId(task), FencingToken(task as u64));
             }
             3 => bench.run_limited(task, "close", 1),
             _ => bench.run(task, "fine"),
         }
         // A late kill of an attempt that may have ended must not affect the next one.
         if let Some(back) = task.checked_sub(rng.random_range(1..6)).filter(|_| task % 7 == 0) {
-            bench.pool.kill(TaskId(back), Token(back as u64));
+            bench.pool.kill(TaskId(back), FencingToken(back as u64));
         }
     }
     let mut ended = HashSet::new();

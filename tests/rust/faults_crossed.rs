@@ -1,18 +1,18 @@
 //! Tests two clusters with crossed addresses: no call from one has an effect in the other, and each is counted.
 
-use crate::integration::cluster::{Cluster, PATIENCE, for_condition, options};
+use crate::cluster::{Cluster, PATIENCE, for_condition, options};
 use futures::StreamExt;
-use hustings::core::election::boundary::PollQuestion;
-use hustings::core::election::lease::Told;
-use hustings::core::ids::{ClusterId, NodeId};
-use hustings::error::Error;
-use hustings::node::proto::peer_service_client::PeerServiceClient;
-use hustings::node::proto::{self, StatusResponse};
-use hustings::node::rpc::dialling::Dialler;
-use hustings::node::rpc::grpc_raft_transport::GrpcRaftTransport;
-use hustings::node::rpc::raft_transport::{Heartbeat, Lane, PeerError, RaftTransport, Target};
-use hustings::node::shared::PROTOCOLS;
-use hustings::node::{Entry, Node, NodeOptions};
+use hustings_core::election::boundary::PreVoteRequest;
+use hustings_core::election::lease::Told;
+use hustings_core::error::Error;
+use hustings_core::ids::{ClusterId, NodeId};
+use hustings_node::net::dialling::Dialler;
+use hustings_node::net::grpc_raft_transport::GrpcRaftTransport;
+use hustings_node::net::raft_transport::{Heartbeat, Lane, PeerError, RaftTransport, Target};
+use hustings_node::proto::peer_service_client::PeerServiceClient;
+use hustings_node::proto::{self, StatusResponse};
+use hustings_node::shared::PROTOCOLS;
+use hustings_node::{Entry, Node, NodeOptions};
 use std::time::Duration;
 use tonic::Code;
 
@@ -44,7 +44,7 @@ async fn call_all(peers: &GrpcRaftTransport, target: &Target) -> usize {
     let request = proto::VoteRequest { vote: Some(vote), ..Default::default() };
     let head = proto::SnapshotHead { vote: Some(vote), size: 8, ..Default::default() };
     let transfer = proto::LeaderTransfer { from: Some(vote), to_node: 8, last_log: None };
-    let question = PollQuestion {
+    let question = PreVoteRequest {
         candidate: NodeId(7),
         suspect: NodeId(8),
         term: 1 << 40,

@@ -1,13 +1,13 @@
 //! Tests connections that are reset or silently swallow all data: how soon this is noticed, and that it does not count
 //! as evidence that the process is gone.
 
-use crate::integration::cluster::{Cluster, for_condition};
+use crate::cluster::{Cluster, for_condition};
 use futures::StreamExt;
-use hustings::core::election::boundary::PollQuestion;
-use hustings::core::ids::{ClusterId, NodeId};
-use hustings::node::rpc::dialling::Dialler;
-use hustings::node::rpc::grpc_raft_transport::GrpcRaftTransport;
-use hustings::node::rpc::raft_transport::{Dialled, Lane, PeerError, RaftTransport, Target};
+use hustings_core::election::boundary::PreVoteRequest;
+use hustings_core::ids::{ClusterId, NodeId};
+use hustings_node::net::dialling::Dialler;
+use hustings_node::net::grpc_raft_transport::GrpcRaftTransport;
+use hustings_node::net::raft_transport::{Dialled, Lane, PeerError, RaftTransport, Target};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -75,8 +75,8 @@ async fn behind_a_relay() -> (Cluster, Relay, Target, Arc<GrpcRaftTransport>) {
     (cluster, relay, target, peers)
 }
 
-fn question() -> PollQuestion {
-    PollQuestion {
+fn question() -> PreVoteRequest {
+    PreVoteRequest {
         candidate: NodeId(77),
         suspect: NodeId(1),
         term: 1,
@@ -112,7 +112,7 @@ async fn try_time_of_notice(break_it: impl Fn(&Relay)) -> Option<Duration> {
         (answered && !tether.is_finished()).then_some(())
     })
     .await;
-    let clock = hustings::node::clock::Clock::start();
+    let clock = hustings_node::clock::Clock::start();
     let began = clock.now();
     // A connection may reach the relay only now, so the fault is repeated until it has met all of them.
     let break_until = async |what, is_over: &dyn Fn() -> bool| {

@@ -5,15 +5,15 @@
 //! does not matter. `cargo test instructions -- --nocapture` prints the counts. If you make a task cheaper,
 //! lower its limit. If you must make it more expensive, say why.
 
-use hustings::core::ids::{FunctionHash, NodeId, SessionId, TaskId, Token};
-use hustings::core::tasks::command::{
+use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{
     Batch, Codec, Command, FunctionRef, Member, Payload, Report, TaskSpec,
 };
-use hustings::core::tasks::state::ClusterState;
-use hustings::sim::scheduler::workload::{Sizes, Workload};
-use hustings::sim::scheduler::{SchedulerSpec, run};
-use hustings::sim::work::Work;
-use hustings::sim::{Spec, simulate};
+use hustings_sim::scheduler::workload::{Sizes, Workload};
+use hustings_sim::scheduler::{SchedulerSpec, run};
+use hustings_sim::work::Work;
+use hustings_sim::{Spec, simulate};
 use std::collections::BTreeMap;
 use std::process::Command as Process;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ fn entry(tasks: usize) {
         let at = say(ids.iter().map(submit).collect());
         let complete = |(place, id): (usize, &TaskId)| Command::Complete {
             task: *id,
-            token: Token::new(at, place),
+            token: FencingToken::new(at, place),
             node,
             report: Report::Value(Payload::inline(Codec::Json, vec![b'1'; 5].into())),
             output: Vec::new().into(),
@@ -136,7 +136,7 @@ fn count(workload: &str, tasks: usize) -> f64 {
     let out = Process::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "integration::instructions::a_workload_runs", "--test-threads=1"])
+        .args(["--exact", "instructions::a_workload_runs", "--test-threads=1"])
         .env(CHOICE, format!("{workload}:{tasks}"))
         .output()
         .unwrap();

@@ -4,12 +4,12 @@
 //! The simulation has a clock in milliseconds, a network without delay, and Raft's voting rule. The electors are the
 //! real ones. `UPDATE=1 cargo test scenarios` rewrites the expectations; check the difference before you commit it.
 
-use hustings::config::Config;
-use hustings::core::Moment;
-use hustings::core::election::boundary::{ElectionEffect, PollAnswer, PollQuestion};
-use hustings::core::election::{Elector, RaftRole, RaftView};
-use hustings::core::ids::{LogIndex, NodeId, Term};
-use hustings::core::record::{Record, RecordKind};
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::election::boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
+use hustings_core::election::{Elector, RaftRole, RaftView};
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::record::{Record, RecordKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs;
@@ -41,8 +41,8 @@ struct World {
 }
 
 impl World {
-    fn now(&self) -> Moment {
-        Moment(1_000_000 + self.now_ms * 1_000)
+    fn now(&self) -> MonotonicTime {
+        MonotonicTime(1_000_000 + self.now_ms * 1_000)
     }
 
     fn runs(&self, id: NodeId) -> bool {
@@ -213,9 +213,9 @@ impl World {
         }
     }
 
-    fn poll(&mut self, id: NodeId, question: &PollQuestion, spared: Option<NodeId>) {
+    fn poll(&mut self, id: NodeId, question: &PreVoteRequest, spared: Option<NodeId>) {
         let now = self.now();
-        let mut answers: Vec<(NodeId, PollAnswer)> = Vec::new();
+        let mut answers: Vec<(NodeId, PreVoteResponse)> = Vec::new();
         for voter in self.ids() {
             if voter != id && Some(voter) != spared && self.reaches(id, voter) {
                 self.observe(voter);

@@ -1,11 +1,11 @@
 //! Simulates faults that affect elections. Each test checks a rule and prints a measured value.
 
-use hustings::config::Config;
-use hustings::node::faults::LinkFault;
-use hustings::sim::chronicle::{Cause, LeadershipPeriod};
-use hustings::sim::loads::{Loads, Spikes};
-use hustings::sim::script::{Action, Step, Who};
-use hustings::sim::{Run, Spec, simulate};
+use hustings_core::config::Config;
+use hustings_node::net::faults::LinkFault;
+use hustings_sim::chronicle::{Cause, LeadershipPeriod};
+use hustings_sim::loads::{Loads, Spikes};
+use hustings_sim::script::{Action, Step, Who};
+use hustings_sim::{Run, Spec, simulate};
 use std::time::Duration;
 
 const CUT: LinkFault =

@@ -1,11 +1,11 @@
 //! Simulates clusters that run tasks, with faults. No accepted task may be lost or have two outcomes.
 
-use crate::integration::simulation::{self, distinct, secs};
-use hustings::config::Placement;
-use hustings::sim::bugs::{Bug, TASK_BUGS};
-use hustings::sim::failures::{FAILURE_KINDS, FailureKind};
-use hustings::sim::work::Work;
-use hustings::sim::{Run, Spec, simulate};
+use crate::simulation::{self, distinct, secs};
+use hustings_core::config::Placement;
+use hustings_sim::bugs::{Bug, TASK_BUGS};
+use hustings_sim::failures::{FAILURE_KINDS, FailureKind};
+use hustings_sim::work::Work;
+use hustings_sim::{Run, Spec, simulate};
 
 fn calm(nodes: usize, workers: usize, seed: u64, seconds: f64) -> Spec {
     let work = Some(Work::default());

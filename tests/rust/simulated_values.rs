@@ -1,8 +1,8 @@
 //! Checks the promises about large values in the simulator.
 
-use crate::integration::value_scenarios::{FATES, STORE_BYTES, checked, spec};
-use hustings::sim::bugs::{Bug, VALUE_BUGS};
-use hustings::sim::{Spec, simulate};
+use crate::value_scenarios::{FATES, STORE_BYTES, checked, spec};
+use hustings_sim::bugs::{Bug, VALUE_BUGS};
+use hustings_sim::{Spec, simulate};
 
 #[test]
 fn large_values_keep_their_promises_whatever_fails() {

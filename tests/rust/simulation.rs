@@ -1,15 +1,15 @@
 //! Simulates clusters with faults. All promises must hold, a seed must give the same run again, and planted bugs must
 //! be detected.
 
-use hustings::config::Config;
-use hustings::node::faults::LinkFault;
-use hustings::sim::bugs::{BUGS, Bug};
-use hustings::sim::chronicle::Cause;
-use hustings::sim::failures::{FAILURE_KINDS, FailureKind, Failures};
-use hustings::sim::loads::Loads;
-use hustings::sim::script::{Action, Step, Who};
-use hustings::sim::world::Ways;
-use hustings::sim::{Run, Spec, simulate};
+use hustings_core::config::Config;
+use hustings_node::net::faults::LinkFault;
+use hustings_sim::bugs::{BUGS, Bug};
+use hustings_sim::chronicle::Cause;
+use hustings_sim::failures::{FAILURE_KINDS, FailureKind, Failures};
+use hustings_sim::loads::Loads;
+use hustings_sim::script::{Action, Step, Who};
+use hustings_sim::world::NetworkModel;
+use hustings_sim::{Run, Spec, simulate};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ fn far_apart(profile: &str, rtt_ms: f64, nodes: usize) -> Spec {
         nodes,
         duration: secs(15.0),
         config: Config::profile(profile).unwrap(),
-        ways: Ways { usual: way, loss: 0.01, ..Ways::default() },
+        ways: NetworkModel { usual: way, loss: 0.01, ..NetworkModel::default() },
         ..Spec::default()
     }
 }

@@ -1,11 +1,11 @@
 //! Tests the trace spans of tasks on real nodes, as a collector receives them over gRPC.
 
-use crate::integration::cluster::{Cluster, PATIENCE, options, request};
-use crate::integration::execution::own_argv;
-use hustings::core::tasks::command::{FunctionSource, Outcome};
-use hustings::core::trace::TraceContext;
-use hustings::node::client::{Client, Handle, Settled, TaskSpec};
-use hustings::node::{Node, NodeOptions};
+use crate::cluster::{Cluster, PATIENCE, options, request};
+use crate::execution::own_argv;
+use hustings_core::state::command::{FunctionSource, Outcome};
+use hustings_core::trace::TraceContext;
+use hustings_node::client::{Client, Handle, Settled, TaskSpec};
+use hustings_node::{Node, NodeOptions};
 use opentelemetry_proto::tonic::collector::trace::v1 as service;
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::resource::v1::Resource;

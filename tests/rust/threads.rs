@@ -1,10 +1,10 @@
 //! Tests attempts in threads of the node's process. Simple threads replace the Python interpreter.
 
-use crate::integration::execution::Bench;
-use hustings::core::ids::{TaskId, Token};
-use hustings::core::tasks::command::Codec;
-use hustings::node::runners::frame::RunResult;
-use hustings::node::runners::seat::{Interrupt, Seat, Threads, Work};
+use crate::execution::Bench;
+use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::state::command::Codec;
+use hustings_node::runner::frame::RunResult;
+use hustings_node::runner::thread_slot::{Interrupt, ThreadSlot, Threads, Work};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::HashSet;
@@ -46,7 +46,7 @@ impl Stage {
         drop(self.moved.wait_while(state, |state| !until(state)).unwrap());
     }
 
-    fn serve(&self, seat: &Seat) {
+    fn serve(&self, seat: &ThreadSlot) {
         while let Some(work) = seat.next() {
             self.play(seat, &work);
         }
@@ -54,7 +54,7 @@ impl Stage {
         seat.leave();
     }
 
-    fn play(&self, seat: &Seat, work: &Work) {
+    fn play(&self, seat: &ThreadSlot, work: &Work) {
         let value = match &*work.assignment().spec.payload {
             b"heed" => {
                 self.wait(|state| state.interrupts.iter().any(|(seq, _)| *seq == work.seq()));
@@ -71,7 +71,7 @@ impl Stage {
 }
 
 impl Threads for Puppets {
-    fn start(&self, seat: Arc<Seat>) -> Result<(), String> {
+    fn start(&self, seat: Arc<ThreadSlot>) -> Result<(), String> {
         if self.is_broken {
             return Err("out of puppets".into());
         }
@@ -81,7 +81,7 @@ impl Threads for Puppets {
         Ok(())
     }
 
-    fn interrupt(&self, _seat: &Seat, seq: u64, why: Interrupt) {
+    fn interrupt(&self, _seat: &ThreadSlot, seq: u64, why: Interrupt) {
         self.stage.change(|state| state.interrupts.push((seq, why)));
     }
 }
@@ -107,7 +107,7 @@ async fn attempts_end_once_each_and_a_slot_is_a_slot_wherever_it_is() {
     (50..52).for_each(|task| bench.run_where(task, "hold", 0, true));
     bench.wait_running(&[50, 51]).await;
     bench.run(52, "next");
-    assert!(bench.pool.take_back(TaskId(52), Token(52)));
+    assert!(bench.pool.take_back(TaskId(52), FencingToken(52)));
     bench.run(53, "next");
     stage.change(|state| state.is_open = true);
     let ended: HashSet<u128> =
@@ -143,14 +143,14 @@ async fn a_cancelled_one_is_told_and_given_up_likewise() {
     let (mut bench, stage) = bench(1);
     bench.run_where(1, "heed", 0, true);
     bench.wait_running(&[1]).await;
-    bench.pool.kill(TaskId(1), Token(1));
+    bench.pool.kill(TaskId(1), FencingToken(1));
     assert_eq!(bench.next().await, (1, "heeded".into()));
     bench.run_where(2, "hold", 0, true);
     bench.run_where(3, "never", 0, true);
     bench.wait_running(&[2]).await;
-    bench.pool.kill(TaskId(3), Token(3));
+    bench.pool.kill(TaskId(3), FencingToken(3));
     assert_eq!(bench.next().await, (3, r#"Crashed("cancelled")"#.into()));
-    bench.pool.kill(TaskId(2), Token(2));
+    bench.pool.kill(TaskId(2), FencingToken(2));
     assert_eq!(bench.next().await, (2, r#"Crashed("cancelled")"#.into()));
     bench.run_where(4, "on", 0, true);
     assert_eq!(bench.next().await, (4, "on".into()));
@@ -242,7 +242,7 @@ async fn under_random_interrupts_kills_and_timeouts_every_attempt_ends_exactly_o
         }
         for _ in 0..chance.random_range(0..2) {
             let other = chance.random_range(0..=task);
-            bench.pool.kill(TaskId(other), Token(other as u64));
+            bench.pool.kill(TaskId(other), FencingToken(other as u64));
         }
         if chance.random_range(0..50) == 0 {
             let (ended, _) = bench.next().await;

@@ -1,10 +1,10 @@
 //! Simulated clusters whose tasks have large arguments and results, with a small store and with faults. The tests and
 //! `make sim-values` share them.
 
-use hustings::sim::failures::{FAILURE_KINDS, FailureKind, Failures};
-use hustings::sim::loads::Loads;
-use hustings::sim::work::{LARGE, Work};
-use hustings::sim::{Run, Spec, simulate};
+use hustings_sim::failures::{FAILURE_KINDS, FailureKind, Failures};
+use hustings_sim::loads::Loads;
+use hustings_sim::work::{LARGE, Work};
+use hustings_sim::{Run, Spec, simulate};
 use std::time::Duration;
 
 /// The store holds about 25 values.
@@ -12,7 +12,7 @@ pub const STORE_BYTES: u64 = 64 << 10;
 
 /// The faults that a scenario injects into the voters.
 #[derive(Clone, Copy, Debug)]
-pub enum Fate {
+pub enum FaultScenario {
     /// Any fault; a restarted voter has its data.
     Faults,
     /// Voters in memory are restarted one after the other, each as soon as the last one is ready.
@@ -21,9 +21,10 @@ pub enum Fate {
     FailingDisks,
 }
 
-pub const FATES: [Fate; 3] = [Fate::Faults, Fate::RollingRestarts, Fate::FailingDisks];
+pub const FATES: [FaultScenario; 3] =
+    [FaultScenario::Faults, FaultScenario::RollingRestarts, FaultScenario::FailingDisks];
 
-pub fn spec(fate: Fate, seed: u64, seconds: u64) -> Spec {
+pub fn spec(fate: FaultScenario, seed: u64, seconds: u64) -> Spec {
     let (nodes, workers) = (3 + 2 * (seed as usize % 2), seed as usize % 3);
     // Long tasks make the arguments pile up.
     let mean = Duration::from_millis(1_500);
@@ -49,12 +50,12 @@ pub fn spec(fate: Fate, seed: u64, seconds: u64) -> Spec {
     spec.config.limits.payload_bytes = LARGE - 1;
     spec.config.limits.blobs_bytes = STORE_BYTES;
     match fate {
-        Fate::Faults => {}
-        Fate::RollingRestarts => {
+        FaultScenario::Faults => {}
+        FaultScenario::RollingRestarts => {
             (spec.disk, failures.spare_majority) = (false, true);
             failures.kinds = vec![FailureKind::Kill];
         }
-        Fate::FailingDisks => (spec.storage, failures.kinds) = (true, kinds().collect()),
+        FaultScenario::FailingDisks => (spec.storage, failures.kinds) = (true, kinds().collect()),
     }
     Spec { failures: Some(failures), ..spec }
 }

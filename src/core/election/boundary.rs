@@ -1,15 +1,15 @@
 //! The outputs of the election: the election loop calls [`Elector`](super::Elector) and performs the returned
 //! [`ElectionEffect`]s in order.
 
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::core::record::Record;
+use crate::ids::{LogIndex, NodeId, Term};
+use crate::record::Record;
 use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ElectionEffect {
     /// Ask every other voter whether it suspects the leader too. In the first tries the suspect itself is left out,
     /// because the poll would wait for its answer.
-    Poll(PollQuestion, Option<NodeId>),
+    Poll(PreVoteRequest, Option<NodeId>),
     /// A quorum suspects the leader: start a Raft election now.
     Campaign,
     /// Hand leadership to a live, caught-up voter.
@@ -28,7 +28,7 @@ pub enum ElectionEffect {
 
 /// A candidate's question to the voters. It plays the part of Raft's pre-vote.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PollQuestion {
+pub struct PreVoteRequest {
     pub candidate: NodeId,
     /// The leader that the candidate suspects.
     pub suspect: NodeId,
@@ -45,7 +45,7 @@ pub struct PollQuestion {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum PollAnswer {
+pub enum PreVoteResponse {
     /// The voter suspects the leader too and could vote for the candidate.
     Agree,
     /// The voter does not agree now.

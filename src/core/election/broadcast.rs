@@ -2,8 +2,8 @@
 //! cluster stays idle.
 
 use super::ranking::RankEntry;
-use crate::core::Moment;
-use crate::core::ids::{LogIndex, Term};
+use crate::MonotonicTime;
+use crate::ids::{LogIndex, Term};
 use std::time::Duration;
 
 /// A new leader sends its first tables quickly, so that all voters soon agree on the ranks.
@@ -26,15 +26,15 @@ pub fn is_news(told: f64, now: f64) -> bool {
 #[derive(Clone, Debug, Default)]
 pub struct Broadcast {
     sent: u32,
-    last: Option<Moment>,
-    next: Option<Moment>,
+    last: Option<MonotonicTime>,
+    next: Option<MonotonicTime>,
     told: Vec<RankEntry>,
     log: (Term, LogIndex),
 }
 
 impl Broadcast {
     /// When the next table is due; `None`: now.
-    pub fn due(&self) -> Option<Moment> {
+    pub fn due(&self) -> Option<MonotonicTime> {
         self.next
     }
 
@@ -44,7 +44,7 @@ impl Broadcast {
     }
 
     /// A table was sent. `log` is the end of the leader's log.
-    pub fn on_told(&mut self, now: Moment, rows: &[RankEntry], log: (Term, LogIndex)) {
+    pub fn on_told(&mut self, now: MonotonicTime, rows: &[RankEntry], log: (Term, LogIndex)) {
         self.sent = self.sent.saturating_add(1);
         let ranked = |rows: &[RankEntry]| -> Vec<_> {
             rows.iter().map(|row| (row.node, row.caught_up)).collect()
@@ -70,7 +70,7 @@ impl Broadcast {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::ids::NodeId;
+    use crate::ids::NodeId;
 
     fn rows(scores: &[f64]) -> Vec<RankEntry> {
         let row = |(i, score): (usize, &f64)| RankEntry {
@@ -81,8 +81,8 @@ mod tests {
         scores.iter().enumerate().map(row).collect()
     }
 
-    fn at(ms: u64) -> Moment {
-        Moment(1_000_000 + ms * 1_000)
+    fn at(ms: u64) -> MonotonicTime {
+        MonotonicTime(1_000_000 + ms * 1_000)
     }
 
     /// Times in ms at which tables are sent before `until`. `log` gives the end of the log at each time.

@@ -6,11 +6,11 @@
 //! ```
 //! `d` is the rank delay. A round lasts 60 ms between near voters. Both are longer the farther the voters are apart.
 
+use crate::MonotonicTime;
 use crate::config::ElectionConfig;
-use crate::core::Moment;
-use crate::core::election::boundary::{PollAnswer, PollQuestion};
-use crate::core::ids::Term;
-use crate::core::round_trips::Limit;
+use crate::election::boundary::{PreVoteRequest, PreVoteResponse};
+use crate::ids::Term;
+use crate::round_trips::Limit;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::time::Duration;
@@ -47,22 +47,22 @@ pub struct Campaign {
     /// Length of a round. A voter that has granted a vote also waits this long before it agrees to another candidate,
     /// so that one slow fsync cannot depose a new leader.
     round: Duration,
-    due: Option<Moment>,
+    due: Option<MonotonicTime>,
     tries: u32,
     /// Elections in which this node voted since it last heard a leader.
     elections: u32,
     /// Time and term of this node's last vote, including votes for itself.
-    granted: Option<(Moment, Term)>,
+    granted: Option<(MonotonicTime, Term)>,
     /// When this node last agreed to a poll, and the rank of that candidate.
-    agreed: Option<(Moment, u32)>,
+    agreed: Option<(MonotonicTime, u32)>,
     poll: Option<Poll>,
     random: SmallRng,
 }
 
 #[derive(Clone, Debug)]
 struct Poll {
-    question: PollQuestion,
-    opened: Moment,
+    question: PreVoteRequest,
+    opened: MonotonicTime,
 }
 
 impl Campaign {
@@ -113,7 +113,7 @@ impl Campaign {
         (self.due, self.tries, self.elections, self.poll) = (None, 0, 0, None);
     }
 
-    pub fn on_vote_granted(&mut self, now: Moment, term: Term) {
+    pub fn on_vote_granted(&mut self, now: MonotonicTime, term: Term) {
         if self.granted.is_none_or(|(_, granted)| granted != term) {
             self.elections += 1;
         }
@@ -134,24 +134,24 @@ impl Campaign {
     }
 
     /// This node agreed to the poll of a candidate with this rank.
-    pub fn on_agreed(&mut self, now: Moment, rank: u32) {
+    pub fn on_agreed(&mut self, now: MonotonicTime, rank: u32) {
         if !self.prefers(now, rank) {
             self.agreed = Some((now, rank));
         }
     }
 
     /// True if this node recently agreed to a better candidate. Agreeing to two would split the votes.
-    pub fn prefers(&self, now: Moment, rank: u32) -> bool {
+    pub fn prefers(&self, now: MonotonicTime, rank: u32) -> bool {
         self.agreed.is_some_and(|(at, other)| other < rank && now < at.after(self.round / 2))
     }
 
     /// True if a better candidate appeared after the poll was opened, or one that already has votes.
-    pub fn must_yield(&self, now: Moment, rank: u32) -> bool {
+    pub fn must_yield(&self, now: MonotonicTime, rank: u32) -> bool {
         self.resting(now).is_some() || (!self.is_insistent() && self.prefers(now, rank))
     }
 
     /// How long this node must still wait after it granted a vote.
-    pub fn resting(&self, now: Moment) -> Option<Duration> {
+    pub fn resting(&self, now: MonotonicTime) -> Option<Duration> {
         let until = self.granted?.0.after(self.election());
         (now < until).then(|| until.since(now))
     }
@@ -174,12 +174,12 @@ impl Campaign {
     }
 
     /// True while a poll waits for answers. A poll that was never closed expires after two rounds.
-    pub fn is_polling(&self, now: Moment) -> bool {
+    pub fn is_polling(&self, now: MonotonicTime) -> bool {
         self.poll.as_ref().is_some_and(|poll| now < poll.opened.after(self.round * 2))
     }
 
     /// When to poll: one rank delay after `since` for each rank. Without a table, the score replaces the rank.
-    pub fn due(&mut self, since: Moment, rank: Option<u32>, score: f64) -> Moment {
+    pub fn due(&mut self, since: MonotonicTime, rank: Option<u32>, score: f64) -> MonotonicTime {
         let base = match self.due {
             Some(due) => due,
             None => {
@@ -203,23 +203,23 @@ impl Campaign {
     }
 
     /// A poll was sent.
-    pub fn open_poll(&mut self, now: Moment, question: PollQuestion) {
+    pub fn open_poll(&mut self, now: MonotonicTime, question: PreVoteRequest) {
         self.tries = self.tries.saturating_add(1);
         self.poll = Some(Poll { question, opened: now });
     }
 
     /// Ends the poll and returns its question.
-    pub fn close_poll(&mut self) -> Option<PollQuestion> {
+    pub fn close_poll(&mut self) -> Option<PreVoteRequest> {
         self.poll.take().map(|poll| poll.question)
     }
 
     /// The poll found no quorum. Schedules the next one: at first when the voters said, later at a random time, so that
     /// equal candidates do not collide for ever.
-    pub fn on_poll_lost(&mut self, now: Moment, answers: &[PollAnswer]) {
+    pub fn on_poll_lost(&mut self, now: MonotonicTime, answers: &[PreVoteResponse]) {
         let wait = if self.tries <= ORDERLY_TRIES {
             let told = answers.iter().filter_map(|answer| match answer {
-                PollAnswer::Agree => None,
-                PollAnswer::Refuse { retry_after, .. } => Some(*retry_after),
+                PreVoteResponse::Agree => None,
+                PreVoteResponse::Refuse { retry_after, .. } => Some(*retry_after),
             });
             // Nobody answered: the network may need a moment.
             let least = told.min().unwrap_or(Duration::from_millis(20));
@@ -231,7 +231,7 @@ impl Campaign {
     }
 
     /// RequestVote was sent. Schedules the next poll in case nobody wins.
-    pub fn on_campaigned(&mut self, now: Moment, term: Term, rank: u32) {
+    pub fn on_campaigned(&mut self, now: MonotonicTime, term: Term, rank: u32) {
         self.on_vote_granted(now, term);
         let order = if self.is_insistent() { 0 } else { rank.min(64) };
         let wait = self.election() + self.rank_delay * order + self.backoff();
@@ -239,7 +239,7 @@ impl Campaign {
     }
 
     /// When the next step is due.
-    pub fn deadline(&self) -> Option<Moment> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         match &self.poll {
             Some(poll) => Some(poll.opened.after(self.round * 2)),
             None => self.due,
@@ -270,22 +270,22 @@ impl Campaign {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::core::election::boundary::PollRefusal;
+    use crate::election::boundary::PollRefusal;
 
-    const SINCE: Moment = Moment(2_000_000);
+    const SINCE: MonotonicTime = MonotonicTime(2_000_000);
     const ROUND: Duration = Duration::from_millis(60);
 
     fn campaign(seed: u64) -> Campaign {
         Campaign::new(&Config::default().election, seed)
     }
 
-    fn refuse(ms: u64) -> PollAnswer {
+    fn refuse(ms: u64) -> PreVoteResponse {
         let retry_after = Duration::from_millis(ms);
-        PollAnswer::Refuse { reason: PollRefusal::LeaderAlive, retry_after }
+        PreVoteResponse::Refuse { reason: PollRefusal::LeaderAlive, retry_after }
     }
 
-    fn ask(campaign: &mut Campaign, now: Moment) {
-        let question = PollQuestion {
+    fn ask(campaign: &mut Campaign, now: MonotonicTime) {
+        let question = PreVoteRequest {
             candidate: Default::default(),
             suspect: Default::default(),
             term: 1,

@@ -8,11 +8,11 @@
 //! create it, and no vote depends on a score.
 
 use super::ranking::{RankEntry, Ranking};
+use crate::MonotonicTime;
 use crate::config::Config;
-use crate::core::Moment;
-use crate::core::election::score_sanitizer::ScoreSanitizer;
-use crate::core::ids::{ClusterId, NodeId};
-use crate::core::tasks::command::Member;
+use crate::election::score_sanitizer::ScoreSanitizer;
+use crate::ids::{ClusterId, NodeId};
+use crate::state::command::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub enum Next {
     /// Call them again, because a founder or the list is missing.
     CallAgain,
     /// Call them again at this time at the latest, because a founder has not measured itself yet.
-    CallAgainBy(Moment),
+    CallAgainBy(MonotonicTime),
     /// The cluster exists without this node as a founder: join it.
     Join,
     /// The list is complete: create the log.
@@ -57,7 +57,7 @@ pub struct Founding {
     met: BTreeMap<String, Met>,
     /// Addresses at which a new process appeared since this founder started its calls.
     replaced: BTreeSet<String>,
-    complete_since: Option<Moment>,
+    complete_since: Option<MonotonicTime>,
     list: Vec<Member>,
 }
 
@@ -134,7 +134,7 @@ impl Founding {
     /// All calls of the round have ended. `answers` has at most one answer from each address.
     pub fn on_answers(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         me: &Member,
         mut answers: Vec<Introduction>,
         config: &Config,
@@ -171,7 +171,7 @@ impl Founding {
 
     fn write(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         me: &Member,
         answers: &[Introduction],
         config: &Config,
@@ -249,7 +249,7 @@ pub fn patience(list: &[Member], me: NodeId) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::chance::Chance;
+    use crate::rng::SeededRng;
 
     /// A process at a founder's address. It calls the others one by one, and a new process may replace it at any time.
     struct Process {
@@ -262,15 +262,15 @@ mod tests {
 
     struct World {
         processes: BTreeMap<String, Process>,
-        chance: Chance,
+        chance: SeededRng,
         started: u64,
-        now: Moment,
+        now: MonotonicTime,
     }
 
     impl World {
         fn new(scores: &[f64], seed: u64) -> Self {
-            let (processes, chance) = (BTreeMap::new(), Chance::seeded(seed));
-            let mut world = World { processes, chance, started: 0, now: Moment(1_000_000) };
+            let (processes, chance) = (BTreeMap::new(), SeededRng::seeded(seed));
+            let mut world = World { processes, chance, started: 0, now: MonotonicTime(1_000_000) };
             let addresses: Vec<String> = (0..scores.len()).map(|n| format!("h:{n}")).collect();
             for (address, score) in addresses.iter().zip(scores) {
                 world.start(address, &addresses, Some(*score));

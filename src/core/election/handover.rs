@@ -2,9 +2,9 @@
 //! detects a failed handover: nobody took over within the time of an election.
 
 use super::ranking::Ranking;
+use crate::MonotonicTime;
 use crate::config::ElectionConfig;
-use crate::core::Moment;
-use crate::core::ids::NodeId;
+use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -32,11 +32,11 @@ pub struct Stabiliser {
     dwell: Duration,
     cooldown: Duration,
     doublings: usize,
-    led_since: Option<Moment>,
-    worse_since: Option<Moment>,
+    led_since: Option<MonotonicTime>,
+    worse_since: Option<MonotonicTime>,
     /// An early handover may go to any voter except these; `None`: no early handover.
     early_except: Option<BTreeSet<NodeId>>,
-    yielded: VecDeque<Moment>,
+    yielded: VecDeque<MonotonicTime>,
 }
 
 impl Stabiliser {
@@ -54,7 +54,7 @@ impl Stabiliser {
         }
     }
 
-    pub fn on_leading(&mut self, now: Moment) {
+    pub fn on_leading(&mut self, now: MonotonicTime) {
         (self.led_since, self.worse_since, self.early_except) = (Some(now), None, None);
     }
 
@@ -72,7 +72,7 @@ impl Stabiliser {
     /// The voter that should take over now, if any.
     pub fn consider(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         table: &Ranking,
         me: NodeId,
         live: impl Fn(NodeId) -> bool,
@@ -101,19 +101,19 @@ impl Stabiliser {
     }
 
     /// A failed handover counts twice, so the next one waits longer.
-    pub fn on_failed(&mut self, now: Moment) {
+    pub fn on_failed(&mut self, now: MonotonicTime) {
         self.led_since = self.led_since.and(Some(now));
         self.note_yielded(now);
     }
 
-    fn note_yielded(&mut self, now: Moment) {
+    fn note_yielded(&mut self, now: MonotonicTime) {
         if self.yielded.len() > self.doublings {
             self.yielded.pop_front();
         }
         self.yielded.push_back(now);
     }
 
-    fn rest(&mut self, now: Moment) -> Duration {
+    fn rest(&mut self, now: MonotonicTime) -> Duration {
         self.yielded.retain(|at| now.since(*at) < MEMORY);
         self.cooldown * (1 << self.yielded.len().min(self.doublings))
     }
@@ -124,13 +124,13 @@ impl Stabiliser {
 pub struct Transfer {
     pending: Option<Pending>,
     failures: u32,
-    muted: BTreeMap<NodeId, Moment>,
+    muted: BTreeMap<NodeId, MonotonicTime>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     to: NodeId,
-    due: Moment,
+    due: MonotonicTime,
 }
 
 /// A handover that failed.
@@ -144,7 +144,7 @@ pub struct Failed {
 
 impl Transfer {
     /// `to` was asked to take over, and must do so within `patience`.
-    pub fn on_started(&mut self, now: Moment, to: NodeId, patience: Duration) {
+    pub fn on_started(&mut self, now: MonotonicTime, to: NodeId, patience: Duration) {
         self.pending = Some(Pending { to, due: now.after(patience) });
     }
 
@@ -154,12 +154,12 @@ impl Transfer {
     }
 
     /// When the current handover counts as failed.
-    pub fn due(&self) -> Option<Moment> {
+    pub fn due(&self) -> Option<MonotonicTime> {
         self.pending.map(|pending| pending.due)
     }
 
     /// Returns a handover that has failed by now, once. Its target is not asked again for a while.
-    pub fn take_overdue(&mut self, now: Moment) -> Option<Failed> {
+    pub fn take_overdue(&mut self, now: MonotonicTime) -> Option<Failed> {
         let Pending { to, .. } = self.pending.filter(|pending| now >= pending.due)?;
         self.pending = None;
         self.muted.retain(|_, until| now < *until);
@@ -176,7 +176,7 @@ impl Transfer {
     }
 
     /// True if `node` recently failed to take over.
-    pub fn is_muted(&self, now: Moment, node: NodeId) -> bool {
+    pub fn is_muted(&self, now: MonotonicTime, node: NodeId) -> bool {
         self.muted.get(&node).is_some_and(|until| now < *until)
     }
 }
@@ -185,7 +185,7 @@ impl Transfer {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::core::election::ranking::RankEntry;
+    use crate::election::ranking::RankEntry;
 
     const ME: NodeId = NodeId(1);
 
@@ -214,10 +214,11 @@ mod tests {
 
     /// Seconds until a leader with score `mine` hands over to a voter with score `theirs`.
     fn yields_after(stabiliser: &mut Stabiliser, mine: f64, theirs: f64) -> Option<u64> {
-        stabiliser.on_leading(Moment(0));
+        stabiliser.on_leading(MonotonicTime(0));
         let rows = table(&[(1, mine, true), (2, theirs, true)]);
         (0..7_200).find(|s| {
-            stabiliser.consider(Moment(s * 1_000_000), &rows, ME, |_| true) == Some(NodeId(2))
+            stabiliser.consider(MonotonicTime(s * 1_000_000), &rows, ME, |_| true)
+                == Some(NodeId(2))
         })
     }
 
@@ -232,11 +233,13 @@ mod tests {
     /// Seconds until a new leader hands over early to voter 2 with score `theirs`. `these` are excluded.
     fn yields_early(mine: f64, theirs: f64, these: &[u64], profile: &str) -> Option<u64> {
         let mut stabiliser = Stabiliser::new(&Config::profile(profile).unwrap().election);
-        stabiliser.on_leading(Moment(0));
+        stabiliser.on_leading(MonotonicTime(0));
         stabiliser.allow_early_except(these.iter().copied().map(NodeId).collect());
         let rows = table(&[(1, mine, true), (2, theirs, true)]);
         let moves: Vec<u64> = (0..55)
-            .filter(|s| stabiliser.consider(Moment(s * 1_000_000), &rows, ME, |_| true).is_some())
+            .filter(|s| {
+                stabiliser.consider(MonotonicTime(s * 1_000_000), &rows, ME, |_| true).is_some()
+            })
             .collect();
         assert!(moves.len() <= 1, "it flaps: {moves:?}");
         moves.first().copied()
@@ -253,12 +256,12 @@ mod tests {
     #[test]
     fn a_leader_yields_early_in_its_first_half_minute_alone() {
         let mut s = Stabiliser::new(&Config::default().election);
-        s.on_leading(Moment(0));
+        s.on_leading(MonotonicTime(0));
         s.allow_early_except(BTreeSet::new());
         let rows = table(&[(1, 0.7, true), (2, 0.96, true)]);
         let late = 27..7_200;
-        let mut moves =
-            late.filter(|t| s.consider(Moment(t * 1_000_000), &rows, ME, |_| true).is_some());
+        let mut moves = late
+            .filter(|t| s.consider(MonotonicTime(t * 1_000_000), &rows, ME, |_| true).is_some());
         assert_eq!(moves.next(), None, "2 has been better for three seconds when the time is over");
     }
 
@@ -267,10 +270,10 @@ mod tests {
         let mut s = Stabiliser::new(&Config::profile("classic").unwrap().election);
         assert_eq!(yields_after(&mut s.clone(), 44.0, 44.5), Some(3));
         assert_eq!(yields_after(&mut s.clone(), 44.0, 44.0), None, "an equal is not better");
-        s.on_leading(Moment(0));
+        s.on_leading(MonotonicTime(0));
         let rows = table(&[(1, 44.0, true), (2, 44.5, true)]);
         let moves: Vec<u64> = (0..20)
-            .filter(|t| s.consider(Moment(t * 1_000_000), &rows, ME, |_| true).is_some())
+            .filter(|t| s.consider(MonotonicTime(t * 1_000_000), &rows, ME, |_| true).is_some())
             .collect();
         assert_eq!(moves, [3, 6, 9, 12, 15, 18]);
     }
@@ -278,10 +281,10 @@ mod tests {
     #[test]
     fn the_cool_down_doubles() {
         let mut s = Stabiliser::new(&Config::default().election);
-        s.on_leading(Moment(0));
+        s.on_leading(MonotonicTime(0));
         let rows = table(&[(1, 0.1, true), (2, 0.9, true)]);
         let moves: Vec<u64> = (0..2_000)
-            .filter(|s_| s.consider(Moment(s_ * 1_000_000), &rows, ME, |_| true).is_some())
+            .filter(|s_| s.consider(MonotonicTime(s_ * 1_000_000), &rows, ME, |_| true).is_some())
             .collect();
         assert_eq!(&moves[..3], &[60, 180, 420]);
     }
@@ -289,12 +292,12 @@ mod tests {
     #[test]
     fn a_failed_handover_doubles_the_cool_down_once_more() {
         let mut s = Stabiliser::new(&Config::default().election);
-        s.on_leading(Moment(0));
+        s.on_leading(MonotonicTime(0));
         let rows = table(&[(1, 0.1, true), (2, 0.9, true)]);
         let mut moves = Vec::new();
         // The rest is doubled until the old handovers are forgotten.
         for second in 0..MEMORY.as_secs() {
-            let now = Moment(second * 1_000_000);
+            let now = MonotonicTime(second * 1_000_000);
             if s.consider(now, &rows, ME, |_| true).is_some() {
                 moves.push(second);
                 s.on_failed(now);
@@ -306,7 +309,7 @@ mod tests {
     #[test]
     fn a_handover_fails_once_its_time_is_over_and_who_failed_is_muted() {
         let (ms, two) = (Duration::from_millis, NodeId(2));
-        let (start, mut t) = (Moment(1_000_000), Transfer::default());
+        let (start, mut t) = (MonotonicTime(1_000_000), Transfer::default());
         t.on_started(start, two, ms(60));
         assert_eq!(t.take_overdue(start.after(ms(59))), None);
         assert!(!t.has_failed() && t.due() == Some(start.after(ms(60))));
@@ -325,12 +328,12 @@ mod tests {
     #[test]
     fn a_gust_shorter_than_the_dwell_moves_nobody() {
         let mut s = Stabiliser::new(&Config::default().election);
-        s.on_leading(Moment(0));
+        s.on_leading(MonotonicTime(0));
         let (bad, good) =
             (table(&[(1, 0.1, true), (2, 0.9, true)]), table(&[(1, 0.8, true), (2, 0.9, true)]));
         for second in 0..1_000 {
             let rows = if second % 5 == 4 { &good } else { &bad };
-            assert_eq!(s.consider(Moment(second * 1_000_000), rows, ME, |_| true), None);
+            assert_eq!(s.consider(MonotonicTime(second * 1_000_000), rows, ME, |_| true), None);
         }
     }
 }

@@ -4,18 +4,18 @@
 use super::handover::{Failed, plan_handover};
 use super::ranking::RankEntry;
 use super::{Elector, RaftRole};
-use crate::core::Moment;
-use crate::core::election::boundary::ElectionEffect;
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::core::record::{Record, RecordKind};
-use crate::core::round_trips::Limit;
+use crate::MonotonicTime;
+use crate::election::boundary::ElectionEffect;
+use crate::ids::{LogIndex, NodeId, Term};
+use crate::record::{Record, RecordKind};
+use crate::round_trips::Limit;
 use std::collections::BTreeSet;
 
 impl Elector {
     /// `node` answered a heartbeat with its score and the end of its log. Returns true if that changes the table.
     pub fn on_peer_score(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         node: NodeId,
         score: f64,
         last_log: (Term, LogIndex),
@@ -34,7 +34,7 @@ impl Elector {
     }
 
     /// The table, if it is due to be sent.
-    pub fn take_table(&mut self, now: Moment) -> Option<(Term, Vec<RankEntry>)> {
+    pub fn take_table(&mut self, now: MonotonicTime) -> Option<(Term, Vec<RankEntry>)> {
         if self.broadcast.due().is_some_and(|due| now < due) {
             return None;
         }
@@ -45,7 +45,7 @@ impl Elector {
     }
 
     /// Builds the table; `None` if this node does not lead.
-    pub fn build_table(&mut self, now: Moment) -> Option<(Term, Vec<RankEntry>)> {
+    pub fn build_table(&mut self, now: MonotonicTime) -> Option<(Term, Vec<RankEntry>)> {
         if self.view.role != RaftRole::Leader {
             return None;
         }
@@ -70,12 +70,12 @@ impl Elector {
     }
 
     /// The voter that would take over now: the best live, caught-up one that did not recently fail to do so.
-    pub fn plan_handover(&self, now: Moment) -> Option<NodeId> {
+    pub fn plan_handover(&self, now: MonotonicTime) -> Option<NodeId> {
         plan_handover(&self.ranking, self.me, |node| self.can_take_over(now, node))
     }
 
     /// Starts a handover at the next tick.
-    pub fn start_handover(&mut self, now: Moment, to: NodeId, why: &str) {
+    pub fn start_handover(&mut self, now: MonotonicTime, to: NodeId, why: &str) {
         let patience = self.campaign.round().max(self.limit(Limit::ELECTION, to));
         self.transfer.on_started(now, to, patience);
         let record = Record::new(RecordKind::HandoverStarted).term(self.view.term).subject(to);
@@ -85,7 +85,7 @@ impl Elector {
 
     /// Repairs a failed handover. The leader cannot simply continue: once a transfer has started, the Raft library
     /// sends neither entries nor heartbeats until a leader is elected.
-    pub(super) fn repair_transfer(&mut self, now: Moment) {
+    pub(super) fn repair_transfer(&mut self, now: MonotonicTime) {
         let Some(Failed { to, first }) = self.transfer.take_overdue(now) else { return };
         self.stabiliser.on_failed(now);
         if !first {
@@ -99,23 +99,23 @@ impl Elector {
     }
 
     /// When this leader must be called again, at the latest.
-    pub(super) fn next_duty(&self, now: Moment) -> Moment {
+    pub(super) fn next_duty(&self, now: MonotonicTime) -> MonotonicTime {
         let table = self.broadcast.due().unwrap_or(now);
         self.transfer.due().map_or(table, |due| due.min(table))
     }
 
-    fn can_take_over(&self, now: Moment, node: NodeId) -> bool {
+    fn can_take_over(&self, now: MonotonicTime, node: NodeId) -> bool {
         self.is_live(now, node) && !self.transfer.is_muted(now, node)
     }
 
-    fn is_live(&self, now: Moment, node: NodeId) -> bool {
+    fn is_live(&self, now: MonotonicTime, node: NodeId) -> bool {
         self.peers.is_live(now, node, self.limit(Limit::REACHABLE, node))
     }
 
     /// How many voters are reachable, including this node. A leader counts those that answered within the last second.
     /// A follower uses its leader's count. Without a leader, the answers to this node's polls count. 0 if this node is
     /// no voter.
-    pub fn live_voters(&self, now: Moment) -> usize {
+    pub fn live_voters(&self, now: MonotonicTime) -> usize {
         if !self.is_voter() {
             return 0;
         }
@@ -128,7 +128,7 @@ impl Elector {
     }
 
     /// Voters that answered this leader within the last second, including itself.
-    pub fn answering(&self, now: Moment) -> BTreeSet<NodeId> {
+    pub fn answering(&self, now: MonotonicTime) -> BTreeSet<NodeId> {
         let live = |node: &NodeId| *node == self.me || self.is_live(now, *node);
         self.view.voters.iter().copied().filter(live).collect()
     }

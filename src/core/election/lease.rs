@@ -3,8 +3,8 @@
 //! The lease is advice for dispatching and for people. It does not exclude a second leader: a process can freeze
 //! between the check and the action, and two leases may overlap. The log refuses late commands.
 
-use crate::core::Moment;
-use crate::core::ids::{NodeId, Term};
+use crate::MonotonicTime;
+use crate::ids::{NodeId, Term};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ const MAX_CONTACTS: usize = 64;
 /// True if a leader may dispatch tasks: a quorum answered messages sent at `last_quorum_ack` or later, and that is
 /// within the lease. A single voter is its own quorum.
 pub fn may_dispatch(
-    now: Moment,
-    last_quorum_ack: Option<Moment>,
+    now: MonotonicTime,
+    last_quorum_ack: Option<MonotonicTime>,
     lease: Duration,
     voters: usize,
 ) -> bool {
@@ -26,7 +26,7 @@ pub fn may_dispatch(
 
 /// True if a leader may send heartbeats. A leader without a quorum is silent for two leases, then speaks for two
 /// leases, and so on. Otherwise, voters that hear only this leader would keep the others from electing a new one.
-pub fn may_speak(now: Moment, last_quorum_ack: Moment, lease: Duration) -> bool {
+pub fn may_speak(now: MonotonicTime, last_quorum_ack: MonotonicTime, lease: Duration) -> bool {
     let unheard = now.since(last_quorum_ack);
     let turn = (unheard.saturating_sub(lease)).as_micros() / (lease * 2).as_micros().max(1);
     unheard < lease || turn % 2 == 1
@@ -46,7 +46,7 @@ pub struct Told {
 #[derive(Clone, Debug, Default)]
 pub struct Contacts {
     told: Option<Told>,
-    heard: BTreeMap<NodeId, Moment>,
+    heard: BTreeMap<NodeId, MonotonicTime>,
 }
 
 impl Contacts {
@@ -58,7 +58,7 @@ impl Contacts {
     }
 
     /// `node` answered a question of this node.
-    pub fn on_answer(&mut self, now: Moment, node: NodeId) {
+    pub fn on_answer(&mut self, now: MonotonicTime, node: NodeId) {
         if self.heard.len() < MAX_CONTACTS || self.heard.contains_key(&node) {
             self.heard.insert(node, now);
         }
@@ -73,7 +73,7 @@ impl Contacts {
     /// count is used, or 2 if it has sent none. Otherwise the voters count that recently answered this node's polls.
     pub fn reachable(
         &self,
-        now: Moment,
+        now: MonotonicTime,
         me: NodeId,
         heard: Option<Term>,
         voters: &[NodeId],
@@ -98,8 +98,8 @@ mod tests {
     const S: Duration = Duration::from_secs(1);
     const ME: NodeId = NodeId(1);
 
-    fn at(ms: u64) -> Moment {
-        Moment(1_000_000).after(Duration::from_millis(ms))
+    fn at(ms: u64) -> MonotonicTime {
+        MonotonicTime(1_000_000).after(Duration::from_millis(ms))
     }
 
     #[test]

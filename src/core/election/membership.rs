@@ -4,7 +4,7 @@
 //! A change commits only if a majority of the old voters and a majority of the new ones store it. A change that the
 //! reachable voters could not commit, or after which they would have no majority, is refused before it enters the log.
 
-use crate::core::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogIndex, NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most voters of a group. More make every commit slower and add hardly any safety.
@@ -12,7 +12,7 @@ pub const MAX_VOTERS: usize = 7;
 
 /// Name and address of a voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seat {
+pub struct VoterInfo {
     /// Unique; shown to people.
     pub name: String,
     pub address: String,
@@ -22,7 +22,7 @@ pub struct Seat {
 #[derive(Clone, Debug, Default)]
 pub struct Group {
     pub leader: NodeId,
-    pub voters: BTreeMap<NodeId, Seat>,
+    pub voters: BTreeMap<NodeId, VoterInfo>,
     /// Voters that answered within the last second, including the leader.
     pub reachable: BTreeSet<NodeId>,
 }
@@ -71,11 +71,11 @@ impl Group {
     /// Plans to add `node` as a voter. It replaces a voter with the same address, because two processes cannot share
     /// one, or with the same name, because a living node's name is never given to a second node. `None`: it is a voter
     /// already.
-    pub fn plan_seat(&self, node: NodeId, seat: &Seat) -> Result<Option<Plan>, Refusal> {
+    pub fn plan_seat(&self, node: NodeId, seat: &VoterInfo) -> Result<Option<Plan>, Refusal> {
         if self.voters.contains_key(&node) {
             return Ok(None);
         }
-        let successor = |(_, known): &(&NodeId, &Seat)| {
+        let successor = |(_, known): &(&NodeId, &VoterInfo)| {
             known.address == seat.address || known.name == seat.name
         };
         let old = self.voters.iter().find(successor).map(|(old, _)| *old);
@@ -141,8 +141,8 @@ pub fn is_stranger(
 mod tests {
     use super::*;
 
-    fn seat(n: u64) -> Seat {
-        Seat { name: format!("n{n}"), address: format!("h:{n}") }
+    fn seat(n: u64) -> VoterInfo {
+        VoterInfo { name: format!("n{n}"), address: format!("h:{n}") }
     }
 
     fn ids(of: &[u64]) -> BTreeSet<NodeId> {
@@ -193,12 +193,12 @@ mod tests {
     fn a_newcomer_takes_the_seat_of_whom_it_succeeds() {
         let group = group(3, &[1, 2]);
         let new = NodeId(9);
-        let voters = |s: &Seat| group.plan_seat(new, s).unwrap().unwrap().voters;
+        let voters = |s: &VoterInfo| group.plan_seat(new, s).unwrap().unwrap().voters;
         assert_eq!(voters(&seat(9)), ids(&[1, 2, 3, 9]));
-        assert_eq!(voters(&Seat { address: "h:3".into(), ..seat(9) }), ids(&[1, 2, 9]));
-        assert_eq!(voters(&Seat { address: "h:2".into(), ..seat(9) }), ids(&[1, 3, 9]));
+        assert_eq!(voters(&VoterInfo { address: "h:3".into(), ..seat(9) }), ids(&[1, 2, 9]));
+        assert_eq!(voters(&VoterInfo { address: "h:2".into(), ..seat(9) }), ids(&[1, 3, 9]));
         // The new node has another address, because its old port was taken, but the same name.
-        assert_eq!(voters(&Seat { name: "n3".into(), ..seat(9) }), ids(&[1, 2, 9]));
+        assert_eq!(voters(&VoterInfo { name: "n3".into(), ..seat(9) }), ids(&[1, 2, 9]));
         assert_eq!(group.plan_seat(NodeId(2), &seat(2)), Ok(None));
     }
 
@@ -207,7 +207,7 @@ mod tests {
         let full = group(7, &[1, 2, 3, 4, 5, 6, 7]);
         let refusal = full.plan_seat(NodeId(9), &seat(9)).unwrap_err();
         assert!(refusal.to_string().contains("voter 8 of at most 7"), "{refusal}");
-        assert!(full.plan_seat(NodeId(9), &Seat { address: "h:7".into(), ..seat(9) }).is_ok());
+        assert!(full.plan_seat(NodeId(9), &VoterInfo { address: "h:7".into(), ..seat(9) }).is_ok());
         let lost = group(5, &[1, 2]);
         let refusal = lost.plan_seat(NodeId(9), &seat(9)).unwrap_err();
         assert_eq!(refusal, Refusal::NoMajorityNow { reachable: 2, voters: 5 });

@@ -25,12 +25,12 @@ pub mod suspicion;
 mod voter;
 pub mod watchdog;
 
-use super::Moment;
-use super::ids::{LogIndex, NodeId, Term};
-use super::record::{Record, RecordKind};
-use super::round_trips::{Limit, RoundTrips};
+use crate::MonotonicTime;
 use crate::config::Config;
-use boundary::{ElectionEffect, PollAnswer, PollQuestion};
+use crate::ids::{LogIndex, NodeId, Term};
+use crate::record::{Record, RecordKind};
+use crate::round_trips::{Limit, RoundTrips};
+use boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
 use broadcast::{Broadcast, is_news};
 use campaign::Campaign;
 use handover::{Stabiliser, Transfer};
@@ -192,7 +192,13 @@ impl Elector {
     }
 
     /// The leader of `term` sent entries or a heartbeat. Only regular heartbeats (`is_heartbeat`) are measured.
-    pub fn on_append(&mut self, now: Moment, leader: NodeId, term: Term, is_heartbeat: bool) {
+    pub fn on_append(
+        &mut self,
+        now: MonotonicTime,
+        leader: NodeId,
+        term: Term,
+        is_heartbeat: bool,
+    ) {
         if let Some(gap) = self.detector.on_append(now, leader, term, is_heartbeat) {
             let record = Record::new(RecordKind::FalseSuspicion).term(term).subject(leader);
             self.record(record.value(gap.as_secs_f64()));
@@ -204,19 +210,19 @@ impl Elector {
     }
 
     /// The port of `leader` refused a connection.
-    pub fn on_connection_evidence(&mut self, now: Moment, leader: NodeId) {
+    pub fn on_connection_evidence(&mut self, now: MonotonicTime, leader: NodeId) {
         self.detector.on_refused(now, leader);
     }
 
     /// This node granted a real vote. The caller records it at once, before the candidate learns of it: an effect would
     /// wait for the next tick, and the vote would appear in the history after the leader that it elected.
     #[must_use]
-    pub fn on_vote_granted(&mut self, now: Moment, term: Term, to: NodeId) -> Record {
+    pub fn on_vote_granted(&mut self, now: MonotonicTime, term: Term, to: NodeId) -> Record {
         self.campaign.on_vote_granted(now, term);
         Record::new(RecordKind::Voted).term(term).subject(to)
     }
 
-    pub fn on_raft_changed(&mut self, now: Moment, view: RaftView) {
+    pub fn on_raft_changed(&mut self, now: MonotonicTime, view: RaftView) {
         let was_leading = self.view.role == RaftRole::Leader;
         let leads = view.role == RaftRole::Leader;
         let new_term = view.term != self.view.term;
@@ -277,7 +283,7 @@ impl Elector {
     }
 
     /// The leader that this follower hears, unless that leader has said that it lost its quorum.
-    pub fn heard_leader(&self, now: Moment) -> Option<NodeId> {
+    pub fn heard_leader(&self, now: MonotonicTime) -> Option<NodeId> {
         let follows = self.view.role == RaftRole::Follower && !self.suspects(now);
         let heard = self.view.leader.filter(|leader| follows && self.watched() == Some(*leader));
         heard.filter(|_| self.contacts.is_leased(self.view.term))
@@ -285,7 +291,7 @@ impl Elector {
 
     /// True if this node suspects the leader, or leads itself after a failed handover. It may then ignore the lease for
     /// a candidate that also suspects the leader.
-    pub fn suspects(&self, now: Moment) -> bool {
+    pub fn suspects(&self, now: MonotonicTime) -> bool {
         match self.view.role {
             RaftRole::Leader => self.transfer.has_failed(),
             _ => self.suspicion(now).is_some(),
@@ -294,7 +300,7 @@ impl Elector {
 
     /// How long this voter still waits for a sign of its leader or, if it suspects the leader, for its turn to poll.
     /// `None` if it leads, or if the Raft library decides.
-    pub fn patience(&self, now: Moment) -> Option<Duration> {
+    pub fn patience(&self, now: MonotonicTime) -> Option<Duration> {
         if self.plain || self.view.role == RaftRole::Leader {
             return None;
         }
@@ -311,17 +317,17 @@ impl Elector {
     }
 
     /// True if a quorum agrees already, so that the poll can end early.
-    pub fn is_poll_decided(&self, answers: &[(NodeId, PollAnswer)]) -> bool {
+    pub fn is_poll_decided(&self, answers: &[(NodeId, PreVoteResponse)]) -> bool {
         self.agreeing(answers) >= self.quorum()
     }
 
     /// The poll has ended: by quorum, with all answers, or by timeout.
-    pub fn on_poll_closed(&mut self, now: Moment, answers: &[(NodeId, PollAnswer)]) {
+    pub fn on_poll_closed(&mut self, now: MonotonicTime, answers: &[(NodeId, PreVoteResponse)]) {
         for (node, _) in answers {
             self.contacts.on_answer(now, *node);
         }
         let Some(question) = self.campaign.close_poll() else { return };
-        let words: Vec<PollAnswer> = answers.iter().map(|(_, answer)| *answer).collect();
+        let words: Vec<PreVoteResponse> = answers.iter().map(|(_, answer)| *answer).collect();
         self.watchdog.on_poll(self.quorum(), &words);
         let suspects = self.suspects(now) && self.is_voter();
         // The term has grown since the question: another candidate campaigns already, and this node may have voted for
@@ -345,7 +351,7 @@ impl Elector {
     }
 
     /// Makes all decisions that are due, and returns the effects in order.
-    pub fn tick(&mut self, now: Moment) -> Vec<ElectionEffect> {
+    pub fn tick(&mut self, now: MonotonicTime) -> Vec<ElectionEffect> {
         self.detector.tick(now);
         self.follow_distances();
         if self.view.role == RaftRole::Leader {
@@ -371,11 +377,11 @@ impl Elector {
     }
 
     /// The latest time of the next [`Elector::tick`]. If the tick comes later, this node knows that it is slow itself.
-    pub fn next_tick(&self) -> Option<Moment> {
+    pub fn next_tick(&self) -> Option<MonotonicTime> {
         self.detector.promised()
     }
 
-    fn next_look(&self, now: Moment) -> Moment {
+    fn next_look(&self, now: MonotonicTime) -> MonotonicTime {
         let look = self.detector.next_look(now);
         let Some(due) = self.suspicion(now).and_then(|_| self.campaign.deadline()) else {
             return look;
@@ -384,7 +390,7 @@ impl Elector {
         if due > now { look.min(due) } else { look }
     }
 
-    fn tick_follower(&mut self, now: Moment) {
+    fn tick_follower(&mut self, now: MonotonicTime) {
         let Some((since, cause)) = self.detector.suspected(now) else {
             self.campaign.reset();
             return;
@@ -408,8 +414,8 @@ impl Elector {
         }
     }
 
-    fn open_poll(&mut self, now: Moment, suspect: NodeId, rank: u32) {
-        let question = PollQuestion {
+    fn open_poll(&mut self, now: MonotonicTime, suspect: NodeId, rank: u32) {
+        let question = PreVoteRequest {
             candidate: self.me,
             suspect,
             term: self.view.term,
@@ -431,7 +437,7 @@ impl Elector {
         }
     }
 
-    fn start_campaign(&mut self, now: Moment, question: &PollQuestion) {
+    fn start_campaign(&mut self, now: MonotonicTime, question: &PreVoteRequest) {
         self.stood_in = self.view.term + 1;
         self.campaign.on_campaigned(now, self.view.term + 1, question.rank);
         let record = Record::new(RecordKind::Campaigned).term(self.view.term + 1).subject(self.me);
@@ -439,7 +445,7 @@ impl Elector {
         self.push(ElectionEffect::Campaign);
     }
 
-    fn tick_watchdog(&mut self, now: Moment) {
+    fn tick_watchdog(&mut self, now: MonotonicTime) {
         let heard = self.detector.suspected(now).is_none() && self.detector.leader().is_some();
         let content = heard || self.view.role == RaftRole::Leader || !self.is_voter();
         if let Some(on) = self.watchdog.tick(now, content) {
@@ -468,7 +474,7 @@ impl Elector {
     }
 
     /// Since when and why the leader is suspected. `None` in plain Raft, where the Raft library decides.
-    fn suspicion(&self, now: Moment) -> Option<(Moment, Cause)> {
+    fn suspicion(&self, now: MonotonicTime) -> Option<(MonotonicTime, Cause)> {
         self.detector.suspected(now).filter(|_| !self.plain)
     }
 
@@ -486,9 +492,10 @@ impl Elector {
     }
 
     /// Number of voters that agree, including this node.
-    fn agreeing(&self, answers: &[(NodeId, PollAnswer)]) -> usize {
-        let agrees =
-            |voter: &&NodeId| **voter == self.me || answers.contains(&(**voter, PollAnswer::Agree));
+    fn agreeing(&self, answers: &[(NodeId, PreVoteResponse)]) -> usize {
+        let agrees = |voter: &&NodeId| {
+            **voter == self.me || answers.contains(&(**voter, PreVoteResponse::Agree))
+        };
         self.view.voters.iter().filter(agrees).count()
     }
 

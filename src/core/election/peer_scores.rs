@@ -1,8 +1,8 @@
 //! Collects the scores that the voters report to the leader, and builds the table from them.
 
 use super::ranking::{MAX_RANKED, RankEntry, Ranking};
-use crate::core::Moment;
-use crate::core::ids::{LogIndex, NodeId, Term};
+use crate::MonotonicTime;
+use crate::ids::{LogIndex, NodeId, Term};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const FADE_S: f64 = 5.0;
 
 #[derive(Clone, Copy, Debug)]
 struct Heard {
-    at: Moment,
+    at: MonotonicTime,
     /// True if the node itself reported the score to this leader; false if the score is from the last leader's table.
     itself: bool,
     score: f64,
@@ -35,7 +35,7 @@ impl PeerScores {
     /// unless there are too many.
     pub fn note(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         node: NodeId,
         score: f64,
         log: (Term, LogIndex),
@@ -52,7 +52,7 @@ impl PeerScores {
 
     /// A new leader starts with the last table, without the `lost` leader. No voter counts as live before it has
     /// answered.
-    pub fn inherit(&mut self, now: Moment, table: &Ranking, lost: Option<NodeId>) {
+    pub fn inherit(&mut self, now: MonotonicTime, table: &Ranking, lost: Option<NodeId>) {
         let rows = table.rows().iter().filter(|row| Some(row.node) != lost);
         let heard = |row: &RankEntry| Heard {
             at: now.before(FRESH_FOR),
@@ -64,14 +64,14 @@ impl PeerScores {
     }
 
     /// True if `node` answered within the last `fresh`.
-    pub fn is_live(&self, now: Moment, node: NodeId, fresh: Duration) -> bool {
+    pub fn is_live(&self, now: MonotonicTime, node: NodeId, fresh: Duration) -> bool {
         self.heard.get(&node).is_some_and(|heard| heard.itself && now.since(heard.at) <= fresh)
     }
 
     /// Builds the table of `voters`. `own` is the score of `me`.
     pub fn table(
         &self,
-        now: Moment,
+        now: MonotonicTime,
         term: Term,
         voters: &[NodeId],
         (me, own): (NodeId, f64),
@@ -104,8 +104,9 @@ mod tests {
     /// `age_s` seconds later.
     fn check(log: (Term, LogIndex), age_s: u64, expected: (f64, bool)) {
         let mut scores = PeerScores::default();
-        scores.note(Moment(0), NodeId(2), 0.8, log, (2, 1000));
-        let table = scores.table(Moment(age_s * 1_000_000), 2, &VOTERS, (NodeId(1), 0.5), 0.01);
+        scores.note(MonotonicTime(0), NodeId(2), 0.8, log, (2, 1000));
+        let table =
+            scores.table(MonotonicTime(age_s * 1_000_000), 2, &VOTERS, (NodeId(1), 0.5), 0.01);
         let row = table.row(NodeId(2)).unwrap();
         assert!((row.score - expected.0).abs() < 1e-3, "{row:?}");
         assert_eq!(row.caught_up, expected.1);
@@ -131,9 +132,9 @@ mod tests {
         let row = |n, score| RankEntry { node: NodeId(n), score, caught_up: true };
         let old = Ranking::adopt(2, vec![row(1, 0.9), row(2, 0.8), row(3, 0.7)]);
         let mut scores = PeerScores::default();
-        scores.inherit(Moment(9_000_000), &old, Some(NodeId(1)));
-        assert!(!scores.is_live(Moment(9_000_000), NodeId(3), FRESH_FOR));
-        let table = scores.table(Moment(9_000_000), 3, &VOTERS, (NodeId(2), 0.8), 0.01);
+        scores.inherit(MonotonicTime(9_000_000), &old, Some(NodeId(1)));
+        assert!(!scores.is_live(MonotonicTime(9_000_000), NodeId(3), FRESH_FOR));
+        let table = scores.table(MonotonicTime(9_000_000), 3, &VOTERS, (NodeId(2), 0.8), 0.01);
         let order: Vec<u64> = table.rows().iter().map(|row| row.node.0).collect();
         assert_eq!(order, [2, 3, 1]);
     }
@@ -141,9 +142,9 @@ mod tests {
     #[test]
     fn live_means_heard_within_the_time_given() {
         let mut scores = PeerScores::default();
-        scores.note(Moment(0), NodeId(2), f64::NAN, (2, 1), (2, 1));
-        assert!(scores.is_live(Moment(1_000_000), NodeId(2), FRESH_FOR));
-        assert!(!scores.is_live(Moment(1_000_001), NodeId(2), FRESH_FOR));
-        assert!(!scores.is_live(Moment(0), NodeId(3), FRESH_FOR));
+        scores.note(MonotonicTime(0), NodeId(2), f64::NAN, (2, 1), (2, 1));
+        assert!(scores.is_live(MonotonicTime(1_000_000), NodeId(2), FRESH_FOR));
+        assert!(!scores.is_live(MonotonicTime(1_000_001), NodeId(2), FRESH_FOR));
+        assert!(!scores.is_live(MonotonicTime(0), NodeId(3), FRESH_FOR));
     }
 }

@@ -2,7 +2,7 @@
 //! is gone.
 
 use super::score::tie_break;
-use crate::core::ids::{NodeId, Term};
+use crate::ids::{NodeId, Term};
 
 /// Most rows of a table. A Raft group has fewer voters.
 pub const MAX_RANKED: usize = 64;

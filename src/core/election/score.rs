@@ -1,9 +1,9 @@
 //! Computes a node's score from its load. Higher is better.
 
+use crate::MonotonicTime;
 use crate::config::ScoreWeights;
-use crate::core::Moment;
-use crate::core::ids::{NodeId, Term};
-use crate::core::load::Load;
+use crate::ids::{NodeId, Term};
+use crate::load::Load;
 use std::time::Duration;
 
 /// Uptime at which its part of the score reaches 1 - 1/e. A long uptime shows only that a node is stable.
@@ -49,7 +49,7 @@ impl Scorer {
     }
 
     /// Returns the smoothed score. Only the classic formula uses `jitter`, which is in [-1, 1].
-    pub fn update(&mut self, now: Moment, load: &Load, jitter: f64) -> f64 {
+    pub fn update(&mut self, now: MonotonicTime, load: &Load, jitter: f64) -> f64 {
         let sampled = match self.weights.classic {
             true => classic_score(load, jitter),
             false => score(load, &self.weights),
@@ -84,7 +84,7 @@ fn weight(x: f64) -> f64 {
 #[derive(Clone, Debug)]
 pub struct Ewma {
     tau: Duration,
-    value: Option<(Moment, f64)>,
+    value: Option<(MonotonicTime, f64)>,
 }
 
 impl Ewma {
@@ -94,7 +94,7 @@ impl Ewma {
     }
 
     /// Adds a sample and returns the average. NaN and infinite samples are ignored.
-    pub fn update(&mut self, now: Moment, sample: f64) -> f64 {
+    pub fn update(&mut self, now: MonotonicTime, sample: f64) -> f64 {
         let Some((at, value)) = self.value else {
             let first = if sample.is_finite() { sample } else { 0.0 };
             self.value = Some((now, first));
@@ -172,12 +172,12 @@ mod tests {
     #[test]
     fn the_average_forgets_with_its_time_constant() {
         let mut ewma = Ewma::new(Duration::from_secs(8));
-        assert_eq!(ewma.update(Moment(0), 1.0), 1.0);
-        let after_tau = ewma.update(Moment(8_000_000), 0.0);
+        assert_eq!(ewma.update(MonotonicTime(0), 1.0), 1.0);
+        let after_tau = ewma.update(MonotonicTime(8_000_000), 0.0);
         assert!((after_tau - (-1.0f64).exp()).abs() < 1e-9);
-        assert_eq!(ewma.update(Moment(9_000_000), f64::NAN), after_tau);
+        assert_eq!(ewma.update(MonotonicTime(9_000_000), f64::NAN), after_tau);
         let mut raw = Ewma::new(Duration::ZERO);
-        raw.update(Moment(0), 0.2);
-        assert_eq!(raw.update(Moment(1), 0.9), 0.9);
+        raw.update(MonotonicTime(0), 0.2);
+        assert_eq!(raw.update(MonotonicTime(1), 0.9), 0.9);
     }
 }

@@ -7,8 +7,8 @@
 
 use super::Elector;
 use crate::config::ScoreWeights;
-use crate::core::ids::NodeId;
-use crate::core::record::{Record, RecordKind};
+use crate::ids::NodeId;
+use crate::record::{Record, RecordKind};
 use std::collections::BTreeMap;
 
 /// Nodes that are counted separately. A Raft group has fewer.
@@ -59,11 +59,11 @@ impl Elector {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MonotonicTime;
     use crate::config::Config;
-    use crate::core::Moment;
-    use crate::core::election::boundary::{ElectionEffect, PollAnswer, PollQuestion};
-    use crate::core::election::ranking::RankEntry;
-    use crate::core::election::{RaftRole, RaftView};
+    use crate::election::boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
+    use crate::election::ranking::RankEntry;
+    use crate::election::{RaftRole, RaftView};
     use std::time::Duration;
 
     const ME: NodeId = NodeId(1);
@@ -114,12 +114,12 @@ mod tests {
         let leader = Some(if role == RaftRole::Leader { me } else { ME });
         let voters = VOTERS.map(NodeId).into();
         let view = RaftView { term: 3, role, leader, voters, last_log: (3, 100) };
-        elector.on_raft_changed(Moment(0), view);
+        elector.on_raft_changed(MonotonicTime(0), view);
         elector
     }
 
-    fn seconds(s: f64) -> Moment {
-        Moment(0).after(Duration::from_secs_f64(s))
+    fn seconds(s: f64) -> MonotonicTime {
+        MonotonicTime(0).after(Duration::from_secs_f64(s))
     }
 
     /// Simulates `hours` with a table every 250 ms: the leader's score is `own`, the liar claims `claim` with its log
@@ -129,7 +129,7 @@ mod tests {
         leader.set_score(own);
         let mut moves = Vec::new();
         for quarter in 0..hours * 3_600 * 4 {
-            let now = Moment(quarter * 250_000);
+            let now = MonotonicTime(quarter * 250_000);
             for voter in [2, 3, 4, 5].map(NodeId) {
                 let (score, log) = if voter == LIAR { (claim, log) } else { (0.6, (3, 100)) };
                 leader.on_peer_score(now, voter, score, log);
@@ -137,7 +137,7 @@ mod tests {
             leader.build_table(now);
             for effect in leader.tick(now) {
                 if let ElectionEffect::TransferLeader { to } = effect {
-                    moves.push((now.since(Moment(0)).as_secs_f64(), to));
+                    moves.push((now.since(MonotonicTime(0)).as_secs_f64(), to));
                 }
             }
         }
@@ -204,7 +204,7 @@ mod tests {
             voter.tick(now);
             if voter.suspects(now) {
                 let since = *suspected.get_or_insert(now);
-                let question = PollQuestion {
+                let question = PreVoteRequest {
                     candidate: NodeId(3),
                     suspect: ME,
                     term: 3,
@@ -213,7 +213,7 @@ mod tests {
                     rank: 1,
                     insistent: false,
                 };
-                if voter.on_poll(now, &question) == PollAnswer::Agree {
+                if voter.on_poll(now, &question) == PreVoteResponse::Agree {
                     let waited = now.since(since);
                     assert!(waited <= Config::default().election.rank_delay * 2, "{waited:?}");
                     return;

@@ -1,8 +1,8 @@
 //! When the leader records its table in the history. The last record before an election shows who should have won it.
 
 use super::ranking::Ranking;
-use crate::core::Moment;
-use crate::core::record::{Record, RecordKind};
+use crate::MonotonicTime;
+use crate::record::{Record, RecordKind};
 use std::time::Duration;
 
 /// Regular interval.
@@ -12,11 +12,11 @@ const REORDERED: Duration = Duration::from_millis(100);
 
 /// Time and content of the last record.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Scored(Option<(Moment, Ranking)>);
+pub(super) struct Scored(Option<(MonotonicTime, Ranking)>);
 
 impl Scored {
     /// The records of `table`, if they are due.
-    pub(super) fn rows(&mut self, now: Moment, table: &Ranking) -> Vec<Record> {
+    pub(super) fn rows(&mut self, now: MonotonicTime, table: &Ranking) -> Vec<Record> {
         let due = self.0.as_ref().is_none_or(|(at, written)| {
             now.since(*at) >= if written.has_order_of(table) { EVERY } else { REORDERED }
         });
@@ -35,8 +35,8 @@ impl Scored {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::election::ranking::RankEntry;
-    use crate::core::ids::NodeId;
+    use crate::election::ranking::RankEntry;
+    use crate::ids::NodeId;
 
     #[test]
     fn a_new_order_is_written_down_sooner_than_an_old_one() {
@@ -46,7 +46,7 @@ mod tests {
             let row = |n, score| RankEntry { node: NodeId(n), score, caught_up: true };
             let second = if ms >= 840 { 0.9 } else { 0.1 + ms as f64 / 1e4 };
             let table = Ranking::order(3, vec![row(1, 0.5), row(2, second)], 0.01);
-            let rows = scored.rows(Moment(ms * 1_000), &table);
+            let rows = scored.rows(MonotonicTime(ms * 1_000), &table);
             if let Some(best) = rows.first() {
                 assert_eq!((rows.len(), best.rank, rows[1].rank, best.term), (2, 0, 1, 3));
                 written.push((ms, best.subject.0));

@@ -10,10 +10,10 @@
 //!      └── each wake-up has a promised time: if it is late, this node itself is slow ──▶ grace period
 //! ```
 
+use crate::MonotonicTime;
 use crate::config::ElectionConfig;
-use crate::core::Moment;
-use crate::core::ids::{NodeId, Term};
-use crate::core::round_trips::Limit;
+use crate::ids::{NodeId, Term};
+use crate::round_trips::Limit;
 use std::time::Duration;
 
 /// Heartbeats that must be measured before the bound adapts to them.
@@ -48,14 +48,14 @@ pub struct Detector {
     most: Limit,
     leader: Option<NodeId>,
     term: Term,
-    contact: Option<Moment>,
-    last_heartbeat: Option<Moment>,
+    contact: Option<MonotonicTime>,
+    last_heartbeat: Option<MonotonicTime>,
     gaps: Gaps,
-    evidence: Option<Moment>,
+    evidence: Option<MonotonicTime>,
     announced: bool,
-    doubled_until: Moment,
-    grace_until: Moment,
-    armed: Option<Moment>,
+    doubled_until: MonotonicTime,
+    grace_until: MonotonicTime,
+    armed: Option<MonotonicTime>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -94,8 +94,8 @@ impl Detector {
             gaps: Gaps::default(),
             evidence: None,
             announced: false,
-            doubled_until: Moment(0),
-            grace_until: Moment(0),
+            doubled_until: MonotonicTime(0),
+            grace_until: MonotonicTime(0),
             armed: None,
         }
     }
@@ -105,7 +105,7 @@ impl Detector {
     }
 
     /// When the leader was last heard, or when this node started to listen.
-    pub fn contact(&self) -> Option<Moment> {
+    pub fn contact(&self) -> Option<MonotonicTime> {
         self.contact
     }
 
@@ -114,7 +114,7 @@ impl Detector {
     }
 
     /// The longest silence that is not suspicious now.
-    pub fn bound(&self, now: Moment) -> Duration {
+    pub fn bound(&self, now: MonotonicTime) -> Duration {
         let (min, max) = (self.least.of(self.trip), self.most.of(self.trip));
         let bound = if self.gaps.count < WARM_SAMPLES {
             Limit::WARM_UP.of(self.trip)
@@ -133,7 +133,7 @@ impl Detector {
     /// the bound too short for idle times.
     pub fn on_append(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         leader: NodeId,
         term: Term,
         is_heartbeat: bool,
@@ -170,24 +170,24 @@ impl Detector {
     }
 
     /// While this node leads, it suspects nobody.
-    pub fn on_leading(&mut self, now: Moment, me: NodeId, term: Term) {
+    pub fn on_leading(&mut self, now: MonotonicTime, me: NodeId, term: Term) {
         (self.leader, self.term, self.contact) = (Some(me), term, Some(now));
         (self.last_heartbeat, self.evidence, self.announced) = (None, None, false);
     }
 
     /// This node lost its leadership. The new leader must be heard soon.
-    pub fn on_stepped_down(&mut self, now: Moment) {
+    pub fn on_stepped_down(&mut self, now: MonotonicTime) {
         (self.leader, self.contact) = (None, Some(now));
     }
 
-    pub fn on_refused(&mut self, now: Moment, leader: NodeId) {
+    pub fn on_refused(&mut self, now: MonotonicTime, leader: NodeId) {
         if self.leader == Some(leader) && self.evidence.is_none() {
             self.evidence = Some(now);
         }
     }
 
     /// Starts a grace period if this tick comes later than promised, because then this node itself was slow.
-    pub fn tick(&mut self, now: Moment) {
+    pub fn tick(&mut self, now: MonotonicTime) {
         if self.is_late(now) {
             self.grace_until = now.after(self.heartbeat * GRACE);
         }
@@ -195,16 +195,16 @@ impl Detector {
     }
 
     /// Notes when the next tick will come at the latest.
-    pub fn promise(&mut self, at: Moment) {
+    pub fn promise(&mut self, at: MonotonicTime) {
         self.armed = Some(at);
     }
 
-    pub fn promised(&self) -> Option<Moment> {
+    pub fn promised(&self) -> Option<MonotonicTime> {
         self.armed
     }
 
     /// When a follower must check again: after a quiet time if it heard the leader recently, otherwise every [`TICK`].
-    pub fn next_look(&self, now: Moment) -> Moment {
+    pub fn next_look(&self, now: MonotonicTime) -> MonotonicTime {
         let Some(due) = self.deadline(now).filter(|due| *due > now) else {
             return now.after(TICK);
         };
@@ -214,7 +214,7 @@ impl Detector {
 
     /// The part of the bound that may pass without a tick. If this node freezes in that time without noticing, the rest
     /// of the bound is still longer than the grace period of a node that does notice.
-    fn quiet(&self, now: Moment) -> Duration {
+    fn quiet(&self, now: MonotonicTime) -> Duration {
         let bound = self.bound(now);
         let watched = self.tolerance() + self.heartbeat * GRACE;
         (bound / 2).min(bound.saturating_sub(watched))
@@ -226,7 +226,7 @@ impl Detector {
     }
 
     /// Since when and why the leader is suspected.
-    pub fn suspected(&self, now: Moment) -> Option<(Moment, Cause)> {
+    pub fn suspected(&self, now: MonotonicTime) -> Option<(MonotonicTime, Cause)> {
         if let Some(at) = self.evidence {
             return Some((at, Cause::Refused));
         }
@@ -238,7 +238,7 @@ impl Detector {
     }
 
     /// When the silence becomes suspicious.
-    pub fn deadline(&self, now: Moment) -> Option<Moment> {
+    pub fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let contact = self.contact?;
         let bound = match (self.leader, self.term) {
             // A cluster that never had a leader need not wait.
@@ -261,7 +261,7 @@ impl Detector {
         }
     }
 
-    fn is_late(&self, now: Moment) -> bool {
+    fn is_late(&self, now: MonotonicTime) -> bool {
         self.armed.is_some_and(|at| now.since(at) > self.tolerance())
     }
 }
@@ -282,8 +282,8 @@ mod tests {
         fn new() -> Self {
             Bench { detector: Detector::new(&Config::default().election), now: 1_000_000 }
         }
-        fn ms(&self) -> Moment {
-            Moment(self.now)
+        fn ms(&self) -> MonotonicTime {
+            MonotonicTime(self.now)
         }
         /// Time passes in ticks of 1 ms. If `beat` is given, the leader sends a heartbeat every `beat` ms.
         fn run(&mut self, ms: u64, beat: Option<u64>) {

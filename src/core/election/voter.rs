@@ -2,8 +2,8 @@
 //! milliseconds.
 
 use super::{Elector, RaftRole};
-use crate::core::Moment;
-use crate::core::election::boundary::{PollAnswer, PollQuestion, PollRefusal};
+use crate::MonotonicTime;
+use crate::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
 use std::time::Duration;
 
 /// A candidate that is better by this much is worth a short wait. Smaller differences do not matter.
@@ -15,8 +15,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(4);
 
 impl Elector {
     /// Answers whether this voter also suspects the leader and could vote for the candidate.
-    pub fn on_poll(&mut self, now: Moment, question: &PollQuestion) -> PollAnswer {
-        let refuse = |reason, retry_after| PollAnswer::Refuse { reason, retry_after };
+    pub fn on_poll(&mut self, now: MonotonicTime, question: &PreVoteRequest) -> PreVoteResponse {
+        let refuse = |reason, retry_after| PreVoteResponse::Refuse { reason, retry_after };
         if self.view.role == RaftRole::Leader {
             return self.on_poll_as_leader(question);
         }
@@ -34,21 +34,26 @@ impl Elector {
             return refuse(PollRefusal::BetterCandidate, wait);
         }
         self.campaign.on_agreed(now, question.rank);
-        PollAnswer::Agree
+        PreVoteResponse::Agree
     }
 
     /// A leader refuses, except after a failed handover. Then any candidate with an up-to-date log may replace it.
-    fn on_poll_as_leader(&self, question: &PollQuestion) -> PollAnswer {
+    fn on_poll_as_leader(&self, question: &PreVoteRequest) -> PreVoteResponse {
         let reason = match self.transfer.has_failed() {
-            true if question.last_log >= self.view.last_log => return PollAnswer::Agree,
+            true if question.last_log >= self.view.last_log => return PreVoteResponse::Agree,
             true => PollRefusal::StaleLog,
             false => PollRefusal::ILead,
         };
-        PollAnswer::Refuse { reason, retry_after: ASK_AGAIN }
+        PreVoteResponse::Refuse { reason, retry_after: ASK_AGAIN }
     }
 
     /// How long the candidate should wait for a better one. Limited by the patience of this suspicion.
-    fn preference(&self, now: Moment, since: Moment, question: &PollQuestion) -> Option<Duration> {
+    fn preference(
+        &self,
+        now: MonotonicTime,
+        since: MonotonicTime,
+        question: &PreVoteRequest,
+    ) -> Option<Duration> {
         let delay = self.campaign.rank_delay();
         let void = since.after(self.campaign.patience());
         if question.insistent || now >= void {
@@ -66,7 +71,7 @@ impl Elector {
     }
 
     /// True if a live, caught-up voter, possibly this one, is clearly better than the candidate.
-    fn knows_better(&self, question: &PollQuestion) -> bool {
+    fn knows_better(&self, question: &PreVoteRequest) -> bool {
         let enough = question.score + CLEARLY_BETTER - ROUNDING;
         let dead = self.detector.leader();
         self.ranking.rows().iter().any(|row| {
@@ -82,14 +87,16 @@ impl Elector {
 }
 
 /// Summary of the answers to a lost poll, for the history.
-pub(super) fn describe(answers: &[PollAnswer]) -> String {
-    let word = |answer: &PollAnswer| match answer {
-        PollAnswer::Agree => "agrees",
-        PollAnswer::Refuse { reason: PollRefusal::LeaderAlive, .. } => "hears the leader",
-        PollAnswer::Refuse { reason: PollRefusal::StaleLog, .. } => "has a newer log",
-        PollAnswer::Refuse { reason: PollRefusal::BetterCandidate, .. } => "knows a better one",
-        PollAnswer::Refuse { reason: PollRefusal::ILead, .. } => "leads",
-        PollAnswer::Refuse { reason: PollRefusal::JustVoted, .. } => "has just voted",
+pub(super) fn describe(answers: &[PreVoteResponse]) -> String {
+    let word = |answer: &PreVoteResponse| match answer {
+        PreVoteResponse::Agree => "agrees",
+        PreVoteResponse::Refuse { reason: PollRefusal::LeaderAlive, .. } => "hears the leader",
+        PreVoteResponse::Refuse { reason: PollRefusal::StaleLog, .. } => "has a newer log",
+        PreVoteResponse::Refuse { reason: PollRefusal::BetterCandidate, .. } => {
+            "knows a better one"
+        }
+        PreVoteResponse::Refuse { reason: PollRefusal::ILead, .. } => "leads",
+        PreVoteResponse::Refuse { reason: PollRefusal::JustVoted, .. } => "has just voted",
     };
     if answers.is_empty() {
         return "nobody answered".into();
@@ -101,13 +108,13 @@ pub(super) fn describe(answers: &[PollAnswer]) -> String {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::core::election::RaftView;
-    use crate::core::election::ranking::RankEntry;
-    use crate::core::ids::NodeId;
+    use crate::election::RaftView;
+    use crate::election::ranking::RankEntry;
+    use crate::ids::NodeId;
 
-    const T0: Moment = Moment(1_000_000);
+    const T0: MonotonicTime = MonotonicTime(1_000_000);
 
-    fn at(ms: u64) -> Moment {
+    fn at(ms: u64) -> MonotonicTime {
         T0.after(Duration::from_millis(ms))
     }
 
@@ -145,8 +152,8 @@ mod tests {
         }
     }
 
-    fn question(candidate: u64, log: (u64, u64), score: f64, rank: u32) -> PollQuestion {
-        PollQuestion {
+    fn question(candidate: u64, log: (u64, u64), score: f64, rank: u32) -> PreVoteRequest {
+        PreVoteRequest {
             candidate: NodeId(candidate),
             suspect: NodeId(1),
             term: 3,
@@ -157,10 +164,10 @@ mod tests {
         }
     }
 
-    fn check(elector: &mut Elector, ms: u64, q: PollQuestion, expected: Option<PollRefusal>) {
+    fn check(elector: &mut Elector, ms: u64, q: PreVoteRequest, expected: Option<PollRefusal>) {
         let got = match elector.on_poll(at(ms), &q) {
-            PollAnswer::Agree => None,
-            PollAnswer::Refuse { reason, .. } => Some(reason),
+            PreVoteResponse::Agree => None,
+            PreVoteResponse::Refuse { reason, .. } => Some(reason),
         };
         assert_eq!(got, expected, "at {ms} ms: {q:?}");
     }
@@ -211,7 +218,7 @@ mod tests {
         run(&mut v, 520);
         let late_rank = question(3, (3, 100), 0.5, 2);
         check(&mut v, 520, late_rank.clone(), Some(PollRefusal::BetterCandidate));
-        check(&mut v, 520, PollQuestion { insistent: true, ..late_rank.clone() }, None);
+        check(&mut v, 520, PreVoteRequest { insistent: true, ..late_rank.clone() }, None);
         run(&mut v, 540);
         check(&mut v, 539, late_rank.clone(), Some(PollRefusal::BetterCandidate));
         check(&mut v, 540, late_rank, None);

@@ -1,7 +1,7 @@
 //! The steps of the nodes in the model: they work, ask for work and die, and the leader notices.
 
 use super::*;
-use crate::core::boundary::Ended;
+use crate::messages::Ended;
 
 impl Model {
     pub(super) fn work(&mut self, node: NodeId, event: Option<Event>) {
@@ -45,7 +45,7 @@ impl Model {
         }
     }
 
-    pub(super) fn finish(&mut self, node: NodeId, task: TaskId, token: Token) {
+    pub(super) fn finish(&mut self, node: NodeId, task: TaskId, token: FencingToken) {
         if let Some(hand) = self.hands.get_mut(&node) {
             hand.running.remove(&(task, token));
         }

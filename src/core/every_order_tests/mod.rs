@@ -11,16 +11,16 @@ mod hands;
 mod model;
 mod search;
 
-use super::Moment;
-use super::scheduling::Leader;
+use crate::MonotonicTime;
 use crate::config::{Config, Placement};
-use crate::core::boundary::{Change, Effect, Event, Finished, NodeStatus};
-use crate::core::ids::{NodeId, SessionId, TaskId, Term, Token};
-use crate::core::tasks::command::{
+use crate::ids::{FencingToken, NodeId, SessionId, TaskId, Term};
+use crate::messages::{Change, Effect, Event, Finished, NodeStatus};
+use crate::scheduler::Scheduler;
+use crate::state::ClusterState;
+use crate::state::command::{
     AssignCause, Batch, Codec, Command, Function, FunctionSource, Member, Payload, Report, TaskSpec,
 };
-use crate::core::tasks::state::ClusterState;
-use crate::core::worker::Worker;
+use crate::worker::Worker;
 use bytes::Bytes;
 use search::{Found, Search};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -65,7 +65,7 @@ enum Step {
     Commit,
     /// All proposals are committed in one entry.
     CommitAll,
-    Finish(NodeId, TaskId, Token),
+    Finish(NodeId, TaskId, FencingToken),
     Ask(NodeId),
     /// A node dies. Its messages may still arrive.
     Die(NodeId),
@@ -93,13 +93,13 @@ struct Hand {
     inbox: VecDeque<Event>,
     outbox: VecDeque<Event>,
     calls: VecDeque<Event>,
-    running: BTreeSet<(TaskId, Token)>,
+    running: BTreeSet<(TaskId, FencingToken)>,
 }
 
 /// What happened on the way to a state.
 #[derive(Debug, Default)]
 struct Seen {
-    begun: BTreeSet<(TaskId, Token)>,
+    begun: BTreeSet<(TaskId, FencingToken)>,
     finished: BTreeSet<TaskId>,
     delivered: BTreeMap<TaskId, Arc<Finished>>,
     late: usize,
@@ -109,9 +109,9 @@ struct Seen {
 struct Model {
     size: Size,
     left: Budget,
-    now: Moment,
+    now: MonotonicTime,
     term: Term,
-    leader: Leader,
+    leader: Scheduler,
     state: ClusterState,
     wishes: VecDeque<Command>,
     hands: BTreeMap<NodeId, Hand>,

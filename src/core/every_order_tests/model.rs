@@ -13,9 +13,9 @@ impl Model {
         let mut model = Model {
             size,
             left: size.budget,
-            now: Moment(1_000_000),
+            now: MonotonicTime(1_000_000),
             term: 0,
-            leader: Leader::new(LEADER, Arc::new(config), 1),
+            leader: Scheduler::new(LEADER, Arc::new(config), 1),
             state: ClusterState::default(),
             wishes: VecDeque::new(),
             hands: BTreeMap::new(),

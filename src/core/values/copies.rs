@@ -2,8 +2,8 @@
 
 use super::table::ValueTable;
 use super::{Stamp, ValueChange, ValueStatus};
-use crate::core::Moment;
-use crate::core::ids::{BlobId, BlobRef, LogIndex};
+use crate::MonotonicTime;
+use crate::ids::{BlobId, BlobRef, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub struct Copies {
     /// Missing values by the entry that listed them.
     missing_since: BTreeSet<(LogIndex, BlobId)>,
     /// Missing values that are not being fetched, by the time of the next attempt.
-    due: BTreeSet<(Moment, BlobId)>,
+    due: BTreeSet<(MonotonicTime, BlobId)>,
     /// Values that are being fetched, with their sizes.
     repairing: BTreeMap<BlobId, u64>,
     /// The changes up to this entry are included.
@@ -48,7 +48,7 @@ struct Held {
     promises: Vec<Stamp>,
     /// The copy was found at the start, so its promises are unknown.
     is_inherited: bool,
-    uploaded: Moment,
+    uploaded: MonotonicTime,
     was_listed: bool,
 }
 
@@ -56,12 +56,12 @@ struct Held {
 struct Missing {
     size: u64,
     since: LogIndex,
-    due: Moment,
+    due: MonotonicTime,
 }
 
 impl Copies {
     /// The copies that a voter finds at its start.
-    pub fn found(now: Moment, blobs: impl IntoIterator<Item = BlobRef>) -> Self {
+    pub fn found(now: MonotonicTime, blobs: impl IntoIterator<Item = BlobRef>) -> Self {
         let mut copies = Copies::default();
         for blob in blobs {
             copies.insert(now, blob).is_inherited = true;
@@ -112,7 +112,7 @@ impl Copies {
     /// Follows the changes of the entry `index`. `table` may include later entries.
     pub fn on_applied(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         table: &ValueTable,
         index: LogIndex,
         changes: impl Iterator<Item = ValueChange>,
@@ -138,7 +138,7 @@ impl Copies {
     /// A copy was written. Its `stamp` is that of its upload; a repair has none.
     pub fn on_written(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         table: &ValueTable,
         blob: BlobRef,
         stamp: Option<Stamp>,
@@ -156,7 +156,7 @@ impl Copies {
     /// Keeps a held copy for the upload with `stamp`. Returns false if there is no copy.
     pub fn promise(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         table: &ValueTable,
         blob: BlobRef,
         stamp: Stamp,
@@ -174,13 +174,13 @@ impl Copies {
     }
 
     /// A copy turned out to be damaged, and was removed.
-    pub fn on_damaged(&mut self, now: Moment, table: &ValueTable, id: BlobId) {
+    pub fn on_damaged(&mut self, now: MonotonicTime, table: &ValueTable, id: BlobId) {
         self.remove(id);
         self.review(now, table, id);
     }
 
     /// Copies that may be dropped now. `has_floor`: the cluster is at feature level 3.
-    pub fn garbage(&self, now: Moment, table: &ValueTable, has_floor: bool) -> Vec<BlobId> {
+    pub fn garbage(&self, now: MonotonicTime, table: &ValueTable, has_floor: bool) -> Vec<BlobId> {
         let is_garbage = |id: &BlobId| self.is_garbage(now, table, has_floor, *id);
         self.unlisted.iter().copied().filter(is_garbage).collect()
     }
@@ -188,7 +188,7 @@ impl Copies {
     /// Forgets a copy if it may be dropped. The caller must then remove it before it writes this value again.
     pub fn take_garbage(
         &mut self,
-        now: Moment,
+        now: MonotonicTime,
         table: &ValueTable,
         has_floor: bool,
         id: BlobId,
@@ -201,7 +201,7 @@ impl Copies {
     }
 
     /// The next value to fetch, if one is due and the bounds allow it. The caller must call [`Copies::end_repair`].
-    pub fn next_repair(&mut self, now: Moment) -> Option<BlobRef> {
+    pub fn next_repair(&mut self, now: MonotonicTime) -> Option<BlobRef> {
         let &(due, id) = self.due.first().filter(|(due, _)| *due <= now && self.may_repair())?;
         self.due.remove(&(due, id));
         let size = self.missing.get(&id)?.size;
@@ -209,7 +209,7 @@ impl Copies {
         Some(BlobRef { id, size })
     }
 
-    pub fn end_repair(&mut self, now: Moment, id: BlobId) {
+    pub fn end_repair(&mut self, now: MonotonicTime, id: BlobId) {
         self.repairing.remove(&id);
         if let Some(missing) = self.missing.get_mut(&id) {
             missing.due = now.after(REPAIR_DELAY);
@@ -218,7 +218,7 @@ impl Copies {
     }
 
     /// When the next repair is due, unless it has to wait for another one to end.
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub fn next_deadline(&self) -> Option<MonotonicTime> {
         self.due.first().filter(|_| self.may_repair()).map(|(due, _)| *due)
     }
 
@@ -239,7 +239,13 @@ impl Copies {
             || held.promises.iter().any(|promise| promise.index >= floor)
     }
 
-    fn is_garbage(&self, now: Moment, table: &ValueTable, has_floor: bool, id: BlobId) -> bool {
+    fn is_garbage(
+        &self,
+        now: MonotonicTime,
+        table: &ValueTable,
+        has_floor: bool,
+        id: BlobId,
+    ) -> bool {
         let Some(held) = self.held.get(&id).filter(|_| !table.needs(id)) else { return false };
         if has_floor {
             return !self.is_promised(table, held);
@@ -250,7 +256,7 @@ impl Copies {
     }
 
     /// Compares one value with the table. If it is missing, it is fetched at `due`.
-    fn review(&mut self, due: Moment, table: &ValueTable, id: BlobId) {
+    fn review(&mut self, due: MonotonicTime, table: &ValueTable, id: BlobId) {
         let listed = table.get(id);
         match self.held.get_mut(&id) {
             Some(_) if listed.is_none() => drop(self.unlisted.insert(id)),
@@ -274,7 +280,7 @@ impl Copies {
         }
     }
 
-    fn insert(&mut self, now: Moment, blob: BlobRef) -> &mut Held {
+    fn insert(&mut self, now: MonotonicTime, blob: BlobRef) -> &mut Held {
         self.bytes += blob.size;
         self.held.entry(blob.id).or_insert(Held {
             size: blob.size,

@@ -20,10 +20,10 @@ pub mod table;
 mod tests;
 pub mod uploads;
 
-use crate::core::ids::{BlobId, BlobRef, LogIndex, TaskId};
-use crate::core::task::{id_bytes, task_id};
-use crate::core::tasks::messages::{ids_from_proto, ids_to_proto};
+use crate::ids::{BlobId, BlobRef, LogIndex, TaskId};
 use crate::proto as pb;
+use crate::state::messages::{ids_from_proto, ids_to_proto};
+use crate::task::{id_bytes, task_id};
 
 /// The feature level from which the log lists uploaded values and bounds their size.
 pub const LEVEL: u32 = 3;

@@ -1,9 +1,9 @@
 //! The replicated table of large values: what refers to each, and how many bytes each kind of use takes.
 
 use super::{Lease, Stamp, ValueChange};
-use crate::core::ids::{BlobId, BlobRef, LogIndex};
-use crate::core::shared_map::SharedMap;
+use crate::ids::{BlobId, BlobRef, LogIndex};
 use crate::proto as pb;
+use crate::shared_map::SharedMap;
 use std::collections::BTreeSet;
 
 /// The kind of a reference. A value's bytes count for the first kind that refers to the value.

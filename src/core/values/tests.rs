@@ -5,10 +5,10 @@ use super::copies::Copies;
 use super::table::{Use, ValueTable};
 use super::uploads::{Denial, Purpose, Uploads};
 use super::{Lease, Stamp, ValueChange, ValueCommand};
+use crate::MonotonicTime;
 use crate::config::Limits;
-use crate::core::Moment;
-use crate::core::chance::Chance;
-use crate::core::ids::{BlobId, BlobRef, LogIndex, NodeId};
+use crate::ids::{BlobId, BlobRef, LogIndex, NodeId};
+use crate::rng::SeededRng;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ struct Voter {
     table: ValueTable,
     copies: Copies,
     index: LogIndex,
-    now: Moment,
+    now: MonotonicTime,
 }
 
 impl Voter {
@@ -70,7 +70,8 @@ fn a_confirmed_copy_stays_for_any_time_until_the_log_has_decided() {
 #[test]
 fn a_copy_from_before_a_restart_stays_until_the_floor_is_above_the_restart() {
     let found = blob(1, 10);
-    let mut voter = Voter { copies: Copies::found(Moment::default(), [found]), ..Voter::default() };
+    let mut voter =
+        Voter { copies: Copies::found(MonotonicTime::default(), [found]), ..Voter::default() };
     voter.apply(|table| table.raise_floor(100));
     assert_eq!(voter.garbage(), [], "the log may still be replayed");
     voter.copies.on_admitted(120, true);
@@ -106,7 +107,7 @@ fn totals_and_copies_follow_any_sequence_of_changes() {
     let kinds = [Use::Work, Use::Transit, Use::Unread, Use::Spare];
     for seed in 0..50 {
         let (mut chance, mut voter, mut held) =
-            (Chance::seeded(seed), Voter::default(), Vec::new());
+            (SeededRng::seeded(seed), Voter::default(), Vec::new());
         for _ in 0..300 {
             let number = chance.below(6) as u8;
             let (one, kind) = (blob(number, 1 << number), kinds[chance.below(4)]);

@@ -3,7 +3,7 @@
 use super::table::{Use, ValueTable};
 use super::{Lease, Stamp, ValueCommand};
 use crate::config::Limits;
-use crate::core::ids::{BlobRef, LogIndex, NodeId, TaskId};
+use crate::ids::{BlobRef, LogIndex, NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Results may exceed the limit of the store by 1/4, and so may the uploads that are in progress.

@@ -1,7 +1,7 @@
 //! The queue of attempts on a node: first in, first out, except that an attempt may pass others that do not fit yet.
 
-use crate::core::boundary::Assignment;
-use crate::core::ids::{TaskId, Token};
+use crate::ids::{FencingToken, TaskId};
+use crate::messages::Assignment;
 use std::collections::BTreeMap;
 
 /// How often others may pass the first attempt while it waits for slots or resources.
@@ -28,7 +28,7 @@ impl Queue {
         self.order.values()
     }
 
-    pub(super) fn token(&self, task: TaskId) -> Option<Token> {
+    pub(super) fn token(&self, task: TaskId) -> Option<FencingToken> {
         self.index.get(&task).and_then(|at| self.order.get(at)).map(|a| a.token)
     }
 

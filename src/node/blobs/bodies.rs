@@ -1,8 +1,8 @@
 //! Fetches functions that are too large for the log, once for all attempts that run them on this node.
 
-use crate::core::ids::{BlobRef, FunctionHash};
-use crate::core::tasks::command::{Function, FunctionSource};
 use bytes::Bytes;
+use hustings_core::ids::{BlobRef, FunctionHash};
+use hustings_core::state::command::{Function, FunctionSource};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::OnceCell;

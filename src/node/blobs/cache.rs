@@ -1,9 +1,9 @@
 //! Keeps recently used values in memory, so that the tasks of a node fetch or read each value once.
 
-use crate::core::Moment;
-use crate::core::ids::{BlobId, BlobRef};
-use crate::node::client::lock;
+use crate::platform::lock;
 use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{BlobId, BlobRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,8 +23,8 @@ pub(super) struct Cache {
 
 #[derive(Default)]
 struct Inner {
-    cells: BTreeMap<BlobId, (Moment, u64, Cell)>,
-    by_use: BTreeSet<(Moment, BlobId)>,
+    cells: BTreeMap<BlobId, (MonotonicTime, u64, Cell)>,
+    by_use: BTreeSet<(MonotonicTime, BlobId)>,
     bytes: u64,
 }
 
@@ -35,7 +35,7 @@ impl Cache {
     }
 
     /// The cell of a value, which counts as used now.
-    pub(super) fn cell(&self, now: Moment, blob: BlobRef) -> Cell {
+    pub(super) fn cell(&self, now: MonotonicTime, blob: BlobRef) -> Cell {
         let mut inner = lock(&self.inner);
         let cell = inner.remove(blob.id).unwrap_or_default();
         while (inner.bytes + blob.size > self.limit || inner.cells.len() >= MAX_VALUES)
@@ -49,7 +49,7 @@ impl Cache {
         cell
     }
 
-    pub(super) fn insert(&self, now: Moment, blob: BlobRef, content: Bytes) {
+    pub(super) fn insert(&self, now: MonotonicTime, blob: BlobRef, content: Bytes) {
         // An error means that the content is there already, or on its way.
         let _ = self.cell(now, blob).set(content);
     }
@@ -64,7 +64,7 @@ impl Cache {
     }
 
     /// Drops the values that were not used for a while.
-    pub(super) fn expire(&self, now: Moment) {
+    pub(super) fn expire(&self, now: MonotonicTime) {
         let mut inner = lock(&self.inner);
         while let Some(&(_, id)) = inner.by_use.first().filter(|(used, _)| now.since(*used) >= KEPT)
         {

@@ -3,17 +3,18 @@
 
 use super::Values;
 use super::bodies::Bodies;
-use super::naming::name_in_steps;
-use super::transport::{Put, TransferError};
-use crate::core::boundary::{Assignment, Ended, Event, Progress};
-use crate::core::ids::{BlobRef, TaskId, Token};
-use crate::core::tasks::command::{Failure, Function, Payload, Report};
-use crate::core::values::Lease;
-use crate::core::values::uploads::{Denial, Purpose};
-use crate::node::client::lock;
-use crate::node::task_loop::{Input, TaskExecutor};
+use crate::content::naming::name_in_steps;
+use crate::driver::Input;
+use crate::net::value_transport::{Put, TransferError};
+use crate::platform::lock;
+use crate::runner::executor::TaskExecutor;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use hustings_core::ids::{BlobRef, FencingToken, TaskId};
+use hustings_core::messages::{Assignment, Ended, Event, Progress};
+use hustings_core::state::command::{Failure, Function, Payload, Report};
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::{Denial, Purpose};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,7 +33,7 @@ const FETCHED_AT_ONCE: usize = 4;
 pub struct BlobExecutor {
     values: Arc<Values>,
     runners: Arc<dyn TaskExecutor>,
-    transfers: Arc<Mutex<BTreeMap<Token, Transfer>>>,
+    transfers: Arc<Mutex<BTreeMap<FencingToken, Transfer>>>,
     bodies: Arc<Bodies>,
 }
 
@@ -77,7 +78,7 @@ impl BlobExecutor {
     /// Runs `transfer`, then `next` with its result, unless the attempt is killed or handed back meanwhile.
     fn spawn<T: Send>(
         &self,
-        (task, token): (TaskId, Token),
+        (task, token): (TaskId, FencingToken),
         stage: Stage,
         transfer: impl Future<Output = T> + Send + 'static,
         next: impl FnOnce(&BlobExecutor, T) + Send + 'static,
@@ -150,7 +151,7 @@ impl BlobExecutor {
     }
 
     /// Uploads a result, however long there is no leader or no room, and returns the report.
-    async fn upload(self, (task, token): (TaskId, Token), value: Payload) -> Report {
+    async fn upload(self, (task, token): (TaskId, FencingToken), value: Payload) -> Report {
         let (values, Payload { codec, body, blob }) = (&self.values, value);
         let blob = match blob {
             Some(blob) => blob,
@@ -184,7 +185,7 @@ impl BlobExecutor {
     }
 
     /// Lets other tasks use the slot of an attempt whose result waits for room.
-    fn free_slot(&self, (task, token): (TaskId, Token), size: u64) {
+    fn free_slot(&self, (task, token): (TaskId, FencingToken), size: u64) {
         let mut transfers = lock(&self.transfers);
         if let Some(transfer) = transfers.get_mut(&token).filter(|t| t.stage == Stage::Uploading) {
             transfer.stage = Stage::Waiting(size);
@@ -219,15 +220,15 @@ impl TaskExecutor for BlobExecutor {
         self.runners.run(whole);
     }
 
-    fn take_progress(&self) -> Vec<(TaskId, Token, Progress)> {
+    fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
         self.runners.take_progress()
     }
 
-    fn take_back(&self, task: TaskId, token: Token) -> bool {
+    fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
         self.runners.take_back(task, token)
     }
 
-    fn begun(&self) -> Vec<(TaskId, Token)> {
+    fn begun(&self) -> Vec<(TaskId, FencingToken)> {
         let mut begun = self.runners.begun();
         begun.extend(lock(&self.transfers).iter().map(|(token, transfer)| (transfer.task, *token)));
         begun
@@ -262,7 +263,7 @@ impl TaskExecutor for BlobExecutor {
         self.runners.hand_back();
     }
 
-    fn kill(&self, task: TaskId, token: Token) {
+    fn kill(&self, task: TaskId, token: FencingToken) {
         let transfer = lock(&self.transfers).remove(&token);
         let Some(transfer) = transfer else { return self.runners.kill(task, token) };
         transfer.abort.abort();

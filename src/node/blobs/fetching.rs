@@ -1,10 +1,10 @@
 //! Finds the content of a value: in memory, in this node's copies, or on another voter.
 
 use super::Values;
-use super::region::Region;
-use super::transport::{Transfer, TransferError};
-use crate::core::ids::BlobRef;
+use crate::content::region::Region;
+use crate::net::value_transport::{Transfer, TransferError};
 use bytes::Bytes;
+use hustings_core::ids::BlobRef;
 
 impl Values {
     /// The content, if this node has it in memory.

@@ -1,17 +1,17 @@
 //! The copies that a voter keeps, in memory or in its data directory. [`Copies`] decides; this reads and writes.
 
-use crate::core::boundary::Change;
-use crate::core::ids::{BlobId, BlobRef, LogIndex};
-use crate::core::tasks::command::Member;
-use crate::core::tasks::state::ClusterState;
-use crate::core::values::copies::Copies;
-use crate::core::values::{Stamp, ValueChange, ValueStatus};
-use crate::error::Result;
-use crate::node::client::lock;
-use crate::node::clock::Clock;
-use crate::node::raft::Replica;
-use crate::node::storage::{BlobRead, Storage};
+use crate::clock::Clock;
+use crate::platform::lock;
+use crate::raft::Replica;
+use crate::storage::{BlobRead, Storage};
 use bytes::Bytes;
+use hustings_core::error::Result;
+use hustings_core::ids::{BlobId, BlobRef, LogIndex};
+use hustings_core::messages::Change;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::Member;
+use hustings_core::values::copies::Copies;
+use hustings_core::values::{Stamp, ValueChange, ValueStatus};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{Notify, OwnedMutexGuard};
@@ -200,7 +200,7 @@ impl LocalCopies {
                     dropped.iter().filter_map(|id| lock(all).remove(id)).collect();
                 if !contents.is_empty() {
                     // Freeing gigabytes takes longer than a heartbeat may wait.
-                    crate::node::raft::let_go(contents);
+                    crate::platform::background::let_go(contents);
                 }
             }
         }

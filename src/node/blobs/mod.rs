@@ -1,4 +1,4 @@
-//! Moves the bytes of large values (blobs) as [`crate::core::values`] decides. The simulation runs this code too, with
+//! Moves the bytes of large values (blobs) as [`hustings_core::values`] decides. The simulation runs this code too, with
 //! its own [`transport`].
 //!
 //! ```text
@@ -8,30 +8,24 @@
 
 mod bodies;
 mod cache;
-pub mod collector;
 pub mod executor;
 mod fetching;
 pub mod local;
-pub mod naming;
-pub mod region;
 mod repair;
-pub mod transport;
 pub mod uploading;
 mod voters;
 
-pub use naming::name;
-
-use crate::config::Config;
-use crate::core::ids::NodeId;
-use crate::core::tasks::command::Member;
-use crate::node::clock::Clock;
-use crate::node::raft::Consensus;
-use crate::node::task_loop::Input;
+use crate::clock::Clock;
+use crate::driver::Input;
+use crate::net::value_transport::ValueTransport;
+use crate::raft::Consensus;
 use cache::Cache;
+use hustings_core::config::Config;
+use hustings_core::ids::NodeId;
+use hustings_core::state::command::Member;
 use local::LocalCopies;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
-use transport::ValueTransport;
 use voters::{Voter, Voters};
 
 /// The large values of one node.

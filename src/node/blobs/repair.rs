@@ -1,10 +1,10 @@
 //! Keeps the copies of a voter consistent with the log: fetches missing ones, drops unused ones, finds damaged ones.
 
 use super::Values;
-use super::transport::TransferError;
-use crate::core::ids::{BlobRef, NodeId};
-use crate::core::values::ValueCommand;
+use crate::net::value_transport::TransferError;
 use futures::future::join_all;
+use hustings_core::ids::{BlobRef, NodeId};
+use hustings_core::values::ValueCommand;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! Uploads values: on the leader to a majority of the voters and into the log, on other nodes to the leader.
 
 use super::Values;
-use super::transport::{Put, Receipt, Transfer, TransferError};
 use super::voters::{Voter, copy_to_majority};
-use crate::core::ids::{BlobRef, NodeId};
-use crate::core::values::uploads::{Denial, HEADROOM, Purpose};
-use crate::core::values::{Lease, Stamp, ValueCommand};
-use crate::node::raft::runtime::random_u64;
-use crate::node::task_loop::Input;
+use crate::driver::Input;
+use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
+use crate::platform::random::random_u64;
 use bytes::Bytes;
+use hustings_core::ids::{BlobRef, NodeId};
+use hustings_core::values::uploads::{Denial, HEADROOM, Purpose};
+use hustings_core::values::{Lease, Stamp, ValueCommand};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! The other voters as places for blobs. A silent one must neither hold up tasks nor use up this node's connections.
 
-use super::transport::{Peer, Transfer, TransferError};
-use crate::core::ids::NodeId;
-use crate::node::client::lock;
+use crate::net::value_transport::{Peer, Transfer, TransferError};
+use crate::platform::lock;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hustings_core::ids::NodeId;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

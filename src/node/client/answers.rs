@@ -1,9 +1,9 @@
 //! Converts a node's answers to core types, for simulated clients.
 
 use super::wire;
-use crate::core::ids::TaskId;
-use crate::core::tasks::command::Outcome;
-use crate::node::proto::{OutcomesResponse, Refusal, SubmitResponse};
+use crate::proto::{OutcomesResponse, Refusal, SubmitResponse};
+use hustings_core::ids::TaskId;
+use hustings_core::state::command::Outcome;
 
 /// One answer about a task.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,18 +2,19 @@
 
 use super::exchange::{Fetch, settle_all};
 use super::handle::Settled;
-use super::{Client, Shared, lock};
-use crate::core::ids::{BlobRef, TaskId};
-use crate::core::tasks::command::{Outcome, Payload};
-use crate::core::values::Lease;
-use crate::core::values::uploads::{Denial, Purpose};
-use crate::error::{Error, Result};
-use crate::node::blobs::name;
-use crate::node::blobs::region::{LEAST, Region};
-use crate::node::blobs::transport::{Put, TransferError};
-use crate::node::clock::Clock;
-use crate::node::rpc::blob_calls::BlobPeer;
+use super::{Client, Shared};
+use crate::clock::Clock;
+use crate::content::naming::name;
+use crate::content::region::{LEAST, Region};
+use crate::net::blob_calls::BlobPeer;
+use crate::net::value_transport::{Put, TransferError};
+use crate::platform::lock;
 use bytes::Bytes;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{BlobRef, TaskId};
+use hustings_core::state::command::{Outcome, Payload};
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::{Denial, Purpose};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -110,13 +111,13 @@ impl Shared {
                         self.lists_uploads.store(receipt.is_listed, Ordering::Relaxed);
                         return Ok(());
                     }
-                    Err(TransferError::Denied(Denial::TooLarge { limit, setting: knob })) => {
+                    Err(TransferError::Denied(Denial::TooLarge { limit, setting })) => {
                         let (what, size) = ("a value of the call".to_owned(), content.len());
                         return Err(Error::PayloadTooLarge {
                             what,
                             size,
                             limit: limit as usize,
-                            knob,
+                            setting,
                         });
                     }
                     Err(TransferError::Denied(Denial::Full(detail))) => {

@@ -2,11 +2,12 @@
 
 use super::control::PAUSE;
 use super::exchange::{self, settle_all};
-use super::{Client, Handle, lock, wire};
-use crate::core::ids::TaskId;
-use crate::error::{Error, Result};
-use crate::node::clock::Clock;
-use crate::node::proto;
+use super::{Client, Handle, wire};
+use crate::clock::Clock;
+use crate::platform::lock;
+use crate::proto;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::TaskId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

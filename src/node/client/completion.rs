@@ -1,8 +1,8 @@
 //! Returns the indices of handles in the order in which they settle.
 
 use super::handle::Handle;
-use super::lock;
-use crate::error::Result;
+use crate::platform::lock;
+use hustings_core::error::Result;
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -73,10 +73,10 @@ impl CompletionQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::super::handle::Settled;
     use super::*;
-    use crate::core::ids::TaskId;
-    use crate::error::Error;
+    use crate::client::handle::Settled;
+    use hustings_core::error::Error;
+    use hustings_core::ids::TaskId;
 
     #[test]
     fn indices_come_in_the_order_of_settling() {
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn dropped_queues_leave_nothing_behind() {
         let handle = Handle::new(TaskId(1));
-        for _ in 0..super::super::handle::MAX_WATCHERS * 2 {
+        for _ in 0..crate::client::handle::MAX_WATCHERS * 2 {
             CompletionQueue::new(std::iter::once(&handle)).unwrap();
         }
     }

@@ -1,17 +1,19 @@
 //! The connection of a client: keeps two streams open, moves them to the leader, and reconnects after errors.
 
+use super::Shared;
 use super::attachments::upload_again;
 use super::blobs::fetch_and_settle;
 use super::exchange::{cancelled, session_bytes, settle_all};
 use super::found::{Found, Respondent, leader_in, leads};
 use super::handle::Settled;
 use super::identity::Backoff;
-use super::peers::{Grpc, STATUS_TIMEOUT, describe};
-use super::{Shared, lock};
-use crate::error::Error;
-use crate::node::clock::Clock;
-use crate::node::proto::{OutcomesRequest, SubmitRequest};
-use crate::node::rpc::succession::{self, named_in};
+use super::peers::{Grpc, STATUS_TIMEOUT};
+use crate::clock::Clock;
+use crate::net::describe;
+use crate::net::succession::{self, named_in};
+use crate::platform::lock;
+use crate::proto::{OutcomesRequest, SubmitRequest};
+use hustings_core::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

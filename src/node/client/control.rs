@@ -1,20 +1,21 @@
 //! Single requests of a client: status, lists of tasks, drain, transfer of leadership, and others.
 
-use super::address;
-use super::peers::{STATUS_TIMEOUT, describe};
+use super::found::{mark_silent, own_id, quorum_of};
+use super::peers::STATUS_TIMEOUT;
 use super::refused::{
     Again, Attempt, NOT_ADMITTED, change_refused, from_status, no_quorum, schedule_refused,
 };
 use super::table::hash_of;
-use super::{
-    Client, Grpc, Handle, Phase, found::mark_silent, found::own_id, found::quorum_of, lock, wire,
-};
-use crate::core::ids::{NodeId, TaskId};
-use crate::core::load::Position;
-use crate::error::{Error, Result};
-use crate::node::clock::Clock;
-use crate::node::proto::{self, StatusResponse, TaskState};
+use super::{Client, Grpc, Handle, Phase, wire};
+use crate::clock::Clock;
+use crate::net::address;
+use crate::net::describe;
+use crate::platform::lock;
+use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{NodeId, TaskId};
+use hustings_core::load::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;

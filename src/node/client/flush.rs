@@ -1,10 +1,11 @@
 //! Waits until the cluster has answered for all submitted tasks, and reports those that it did not accept.
 
+use super::Client;
 use super::handle::{Handle, Settled};
 use super::table::{Stage, Table};
-use super::{Client, lock};
-use crate::core::ids::TaskId;
-use crate::error::{Error, Result};
+use crate::platform::lock;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::TaskId;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

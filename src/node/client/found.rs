@@ -1,8 +1,8 @@
 //! Finds the leader in the answers of nodes.
 
-use crate::core::ids::NodeId;
-use crate::node::proto::{Role, StatusResponse};
-use crate::node::shared::Whereabouts;
+use crate::net::succession::LeaderHint;
+use crate::proto::{Role, StatusResponse};
+use hustings_core::ids::NodeId;
 
 /// A node that answered.
 pub(super) struct Respondent {
@@ -57,8 +57,8 @@ impl From<&Respondent> for Found {
     }
 }
 
-impl From<Whereabouts> for Found {
-    fn from(Whereabouts { term, node, address }: Whereabouts) -> Self {
+impl From<LeaderHint> for Found {
+    fn from(LeaderHint { term, node, address }: LeaderHint) -> Self {
         Found { address, node, term, expected: true, rules: None }
     }
 }
@@ -74,7 +74,7 @@ pub(super) fn leader_in(answer: &Respondent, after: Option<u64>) -> Option<Found
     let elsewhere = !leader_address.is_empty() && NodeId(*leader_node) != own_id(&answer.status);
     (news && elsewhere).then(|| {
         let (term, node, address) = (*term, NodeId(*leader_node), leader_address.clone());
-        Found { rules: Some((&answer.status).into()), ..Whereabouts { term, node, address }.into() }
+        Found { rules: Some((&answer.status).into()), ..LeaderHint { term, node, address }.into() }
     })
 }
 
@@ -114,7 +114,7 @@ pub(super) fn own_id(status: &StatusResponse) -> NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::proto;
+    use crate::proto;
 
     const ME: u64 = 1;
 

@@ -1,13 +1,13 @@
 //! The future result of one task. It settles once, and threads, callbacks and queues can wait for it.
 
 use super::completion::Slot;
-use super::lock;
-use crate::core::boundary::Progress;
-use crate::core::ids::{NodeId, TaskId};
-use crate::core::tasks::command::Outcome;
-use crate::error::{Error, Result};
-use crate::node::proto::Refusal;
+use crate::platform::lock;
+use crate::proto::Refusal;
 use bytes::Bytes;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{NodeId, TaskId};
+use hustings_core::messages::Progress;
+use hustings_core::state::command::Outcome;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;

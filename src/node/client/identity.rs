@@ -1,8 +1,8 @@
 //! Random values of a client: its session id, the ids of its tasks (UUIDv7), and the jitter of its backoff.
 
-use crate::core::ids::{SessionId, TaskId};
-use crate::error::{Error, Result};
-use crate::node::clock::Clock;
+use crate::clock::Clock;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{SessionId, TaskId};
 use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, RngExt, SeedableRng};
 use std::time::Duration;

@@ -1,14 +1,15 @@
 //! Uploads functions that are too large for the log to the voters, and keeps them for a second upload.
 
+use super::Client;
 use super::blobs::Upload;
-use super::{Client, lock};
-use crate::core::Moment;
-use crate::core::ids::FunctionHash;
-use crate::core::tasks::command::FunctionSource;
-use crate::core::values::Lease;
-use crate::core::values::uploads::Purpose;
-use crate::error::Result;
-use crate::node::clock::Clock;
+use crate::clock::Clock;
+use crate::platform::lock;
+use hustings_core::MonotonicTime;
+use hustings_core::error::Result;
+use hustings_core::ids::FunctionHash;
+use hustings_core::state::command::FunctionSource;
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::Purpose;
 use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,7 @@ const MAX_KEPT: u64 = 512 << 20;
 /// The large functions that a client has uploaded, with the time of their last use.
 pub(super) struct LargeFunctions {
     clock: Clock,
-    bodies: Mutex<HashMap<FunctionHash, (Moment, Upload)>>,
+    bodies: Mutex<HashMap<FunctionHash, (MonotonicTime, Upload)>>,
     /// False for most clients; then a submit skips the lock.
     any: AtomicBool,
 }

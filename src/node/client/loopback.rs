@@ -1,11 +1,12 @@
 //! A client without a network connection, for a cluster in the same process. Method calls replace its streams.
 
 use super::exchange::{session_bytes, settle_all};
-use super::{Client, ClientOptions, Shared, lock};
-use crate::core::ids::SessionId;
-use crate::error::Result;
-use crate::node::proto::{OutcomesRequest, OutcomesResponse, SubmitRequest, SubmitResponse};
-use crate::node::rpc::dialling::Dialler;
+use super::{Client, ClientOptions, Shared};
+use crate::net::dialling::Dialler;
+use crate::platform::lock;
+use crate::proto::{OutcomesRequest, OutcomesResponse, SubmitRequest, SubmitResponse};
+use hustings_core::error::Result;
+use hustings_core::ids::SessionId;
 use std::sync::{Arc, Mutex};
 
 impl Client {

@@ -9,7 +9,6 @@
 //! A failure loses nothing: tasks without an answer are sent again with the same ids, and accepted tasks are followed
 //! by id.
 
-pub mod address;
 pub mod answers;
 mod attachments;
 mod blobs;
@@ -40,37 +39,38 @@ pub use control::MAX_LISTED;
 pub use handle::{Handle, MAX_WATCHERS, Phase, Settled};
 pub use large_functions::INLINE_FUNCTION;
 pub use parts::SharedPart;
-pub(crate) use peers::describe;
 pub use reader::{Item, READ_AHEAD, READ_AHEAD_BYTES, Reader};
 pub use table::{MAX_BODY, MAX_KEY, MAX_NAME, MAX_PENDING, MAX_QUEUED_BYTES, Submitted};
 pub use watch::MAX_RECORDS;
 
 /// The protobuf messages that a cluster answers with.
 pub mod messages {
-    pub use crate::node::proto::{
+    pub use crate::proto::{
         Counters, ExplainResponse, FailedFilter, FailedTask, InjectFaultsRequest, LimitStatus,
         LinkFault, Load, Member, MemberStatus, RankedVoter, Record, Refusals, Retried, Role,
         ScheduleInfo, StatusResponse, Steals, TaskEvent, TaskInfo, TaskState, fact, outcome,
     };
 }
-pub use crate::node::proto::change_schedule_request::Change as ScheduleChange;
-pub use crate::node::proto::{Refusal, Schedule, TaskSpec};
+pub use crate::proto::change_schedule_request::Change as ScheduleChange;
+pub use crate::proto::{Refusal, Schedule, TaskSpec};
 
-use crate::config::Limits;
-use crate::core::ids::{FunctionHash, SessionId, TaskId};
-use crate::core::tasks::command::FunctionSource;
-use crate::error::{Error, Result};
-use crate::node::proto::{Record, StatusResponse};
-use crate::node::raft::watch::{Sender, channel};
-use crate::node::rpc::dialling::Dialler;
-use crate::node::security::{Role, Tls};
+use crate::net::address;
+use crate::net::dialling::Dialler;
+use crate::platform::lock;
+use crate::platform::watch::{Sender, channel};
+use crate::proto::{Record, StatusResponse};
+use crate::tls::{Role, Tls};
+use hustings_core::config::Limits;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{FunctionHash, SessionId, TaskId};
+use hustings_core::state::command::FunctionSource;
 use identity::Identity;
 use large_functions::LargeFunctions;
 use peers::{Grpc, Peers};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use table::Table;
 use tokio::sync::{Notify, Semaphore};
@@ -422,9 +422,4 @@ impl Drop for Client {
     fn drop(&mut self) {
         self.begin_close();
     }
-}
-
-/// Locks a mutex even after a panic. Every change is a single step, so the value is valid.
-pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

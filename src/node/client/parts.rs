@@ -3,11 +3,12 @@
 
 use super::blobs::Upload;
 use super::peers::STATUS_TIMEOUT;
-use super::{Client, Shared, lock};
-use crate::core::ids::BlobRef;
-use crate::core::values::Lease;
-use crate::core::values::uploads::Purpose;
-use crate::error::Result;
+use super::{Client, Shared};
+use crate::platform::lock;
+use hustings_core::error::Result;
+use hustings_core::ids::BlobRef;
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::Purpose;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};

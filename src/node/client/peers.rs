@@ -1,19 +1,21 @@
 //! The nodes that a client knows, its channels to them, and the choice of the node to connect to.
 
+use super::Shared;
 use super::found::{Found, Respondent, leader_in, leads, own_id, quorum_of};
 use super::identity::Backoff;
 use super::refused::NOT_ADMITTED;
 use super::table::MAX_BODY;
-use super::{Shared, lock};
-use crate::core::ids::NodeId;
-use crate::error::{Error, Result};
-use crate::node::clock::Clock;
-use crate::node::proto::client_service_client::ClientServiceClient;
-use crate::node::proto::{self, StatusResponse};
-use crate::node::rpc::dialling::Dialler;
-use crate::node::rpc::socket::distrust_in;
+use crate::clock::Clock;
+use crate::net::describe;
+use crate::net::dialling::Dialler;
+use crate::net::socket::distrust_in;
+use crate::platform::lock;
+use crate::proto::client_service_client::ClientServiceClient;
+use crate::proto::{self, StatusResponse};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -380,18 +382,6 @@ fn speak(channel: Channel) -> Grpc {
     ClientServiceClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE)
-}
-
-/// The innermost cause of an error, such as "Connection refused"; it is the one that helps the user.
-pub(crate) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut inner = error;
-    while let Some(source) = inner.source() {
-        inner = source;
-    }
-    match error.downcast_ref::<tonic::Status>() {
-        Some(status) if std::ptr::addr_eq(inner, error) => status.message().to_string(),
-        _ => inner.to_string(),
-    }
 }
 
 #[cfg(test)]

@@ -12,13 +12,14 @@
 
 use super::handle::Handle;
 use super::identity::Backoff;
-use super::{Client, Shared, lock};
-use crate::core::ids::TaskId;
-use crate::core::tasks::command::{Codec, Payload};
-use crate::error::{Error, Result};
-use crate::node::proto::{self, TaskState};
-use crate::node::runners::streams::link;
+use super::{Client, Shared};
+use crate::content::naming::link;
+use crate::platform::lock;
+use crate::proto::{self, TaskState};
 use bytes::Bytes;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::TaskId;
+use hustings_core::state::command::{Codec, Payload};
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};

@@ -1,8 +1,9 @@
 //! Decides whether a refused request becomes an error or is tried again.
 
-use super::peers::{STATUS_TIMEOUT, describe};
-use crate::error::Error;
-use crate::node::rpc::socket::distrust_in;
+use super::peers::STATUS_TIMEOUT;
+use crate::net::describe;
+use crate::net::socket::distrust_in;
+use hustings_core::error::Error;
 
 /// Prefix of the text of [`Error::Auth`].
 pub(super) const NOT_ADMITTED: &str = "not admitted: ";

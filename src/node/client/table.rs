@@ -4,11 +4,11 @@ use super::attachments::Attachments;
 use super::flush::Answers;
 use super::handle::{Handle, Settled};
 use super::identity::Identity;
-use crate::core::boundary::Progress;
-use crate::core::ids::{FunctionHash, TaskId};
-use crate::core::tasks::command::{Function, FunctionSource};
-use crate::error::{Error, Result};
-use crate::node::proto::TaskSpec;
+use crate::proto::TaskSpec;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{FunctionHash, TaskId};
+use hustings_core::messages::Progress;
+use hustings_core::state::command::{Function, FunctionSource};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Weak};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -149,7 +149,7 @@ impl Table {
                 what: format!("function {name:?}"),
                 size: source.size(),
                 limit: MAX_BODY,
-                knob: "limits.function_bytes",
+                setting: "limits.function_bytes",
             });
         }
         let function = Function::new(name.into(), source);
@@ -398,9 +398,9 @@ pub(super) fn check_task(task: &TaskSpec) -> Result<()> {
 fn check_payload(task: &TaskSpec, limit: usize) -> Result<()> {
     let size = task.payload.len();
     if size > limit {
-        let (what, knob) =
+        let (what, setting) =
             (format!("arguments of {:?}", task.function_name), "limits.payload_bytes");
-        return Err(Error::PayloadTooLarge { what, size, limit, knob });
+        return Err(Error::PayloadTooLarge { what, size, limit, setting });
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! Follows the history of every member with one Watch stream each and merges the records in order of arrival. So the
 //! records of a killed leader stay available.
 
+use super::Shared;
 use super::found::own_id;
 use super::peers::STATUS_TIMEOUT;
-use super::{Shared, lock};
-use crate::core::ids::NodeId;
-use crate::node::proto::{Record, WatchRequest};
+use crate::platform::lock;
+use crate::proto::{Record, WatchRequest};
+use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Converts ids for messages, and tells which refusals are not final.
 
-use crate::core::ids::TaskId;
-use crate::node::proto;
+use crate::proto;
 use bytes::Bytes;
+use hustings_core::ids::TaskId;
 
 pub(super) fn id_bytes(id: TaskId) -> Bytes {
     Bytes::copy_from_slice(&id.to_bytes())

@@ -1,8 +1,8 @@
 //! Texts for values of the client protocol, as used in Python's dicts and in the dashboard's JSON.
 
 use super::messages::{Record, Role, TaskState};
-use crate::core::ids::{NodeId, TaskId};
-use crate::error::{Error, Result};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{NodeId, TaskId};
 use std::collections::BTreeMap;
 
 /// The names that [`state`] accepts.

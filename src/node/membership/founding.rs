@@ -1,13 +1,13 @@
 //! Founders call each other until one of them has started the log. Real and simulated nodes use this code.
 
-use crate::config::Config;
-use crate::core::election::founding::{Founding, Introduction, Next, cluster_of, patience};
-use crate::core::ids::ClusterId;
-use crate::core::tasks::command::Member;
-use crate::error::Result;
-use crate::node::clock::Clock;
-use crate::node::raft::Consensus;
-use crate::node::rpc::admission::Refused;
+use crate::clock::Clock;
+use crate::membership::admission::Refused;
+use crate::raft::Consensus;
+use hustings_core::config::Config;
+use hustings_core::election::founding::{Founding, Introduction, Next, cluster_of, patience};
+use hustings_core::error::Result;
+use hustings_core::ids::ClusterId;
+use hustings_core::state::command::Member;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;

@@ -1,21 +1,23 @@
-//! Brings a node into a cluster. Founders create one (see [`crate::node::membership::founding`]), and later nodes join.
+//! Brings a node into a cluster. Founders create one (see [`crate::membership::founding`]), and later nodes join.
 //! A node that restarts with its data keeps its voter's seat; without its data it gets another one.
 
+pub mod admission;
+pub mod envelope;
 pub mod founding;
 pub mod relocation;
 pub mod removal;
 
-use super::shared::Shared;
-use crate::core::Moment;
-use crate::core::election::founding::Introduction;
-use crate::core::election::membership::MAX_VOTERS;
-use crate::core::ids::ClusterId;
-use crate::core::tasks::command::Member;
-use crate::error::Error;
-use crate::node::membership::founding::{Founder, FounderTransport, ROUND, SLOW_ROUND};
-use crate::node::raft::{Consensus, Voter};
-use crate::node::rpc::admission::{Admission, Refused, call_join, call_meet};
-use crate::node::rpc::raft_transport::Target;
+use crate::membership::admission::{Admission, Refused, call_join, call_meet};
+use crate::membership::founding::{Founder, FounderTransport, ROUND, SLOW_ROUND};
+use crate::net::raft_transport::Target;
+use crate::raft::{Consensus, Voter};
+use crate::shared::Shared;
+use hustings_core::MonotonicTime;
+use hustings_core::election::founding::Introduction;
+use hustings_core::election::membership::MAX_VOTERS;
+use hustings_core::error::Error;
+use hustings_core::ids::ClusterId;
+use hustings_core::state::command::Member;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -215,7 +217,7 @@ async fn tell_trouble(shared: Arc<Shared>) {
 /// The members that refused this node permanently, since the last other answer.
 #[derive(Default)]
 struct Refusals {
-    since: Option<Moment>,
+    since: Option<MonotonicTime>,
     by: BTreeSet<String>,
 }
 
@@ -316,7 +318,7 @@ async fn ask_to_join(
     address: &str,
     given: &BTreeSet<String>,
     contacts: &mut BTreeSet<String>,
-    in_use_since: &mut Option<Moment>,
+    in_use_since: &mut Option<MonotonicTime>,
 ) -> Asked {
     let mut answer = call_join(shared, address).await;
     let elsewhere = match &answer {
@@ -390,7 +392,7 @@ fn next_contact(shared: &Shared, contacts: &BTreeSet<String>, turn: usize) -> Op
 }
 
 async fn known_addresses(shared: &Shared) -> Vec<String> {
-    let told = |task_loop: &mut crate::node::task_loop::TaskLoop| {
+    let told = |task_loop: &mut crate::driver::TaskLoop| {
         task_loop.told_members.iter().map(|m| m.address.clone()).collect::<Vec<_>>()
     };
     shared.ask(told).await.unwrap_or_default()

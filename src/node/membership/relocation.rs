@@ -1,12 +1,12 @@
 //! Moves a member to another position: the leader proposes it, and it counts once it is committed.
 
-use crate::core::boundary::Event;
-use crate::core::ids::NodeId;
-use crate::core::load::Position;
-use crate::error::{Error, Result};
-use crate::node::raft::State;
-use crate::node::shared::Shared;
-use crate::node::task_loop::Input;
+use crate::driver::Input;
+use crate::raft::State;
+use crate::shared::Shared;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
+use hustings_core::load::Position;
+use hustings_core::messages::Event;
 use std::sync::Arc;
 use std::time::Duration;
 

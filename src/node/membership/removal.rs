@@ -1,11 +1,11 @@
 //! Removes a member: first transfers leadership if necessary, then removes it from the voters, then from the members.
 
-use crate::core::boundary::Event;
-use crate::core::ids::NodeId;
-use crate::error::{Error, Result};
-use crate::node::raft::{Consensus, State};
-use crate::node::shared::Shared;
-use crate::node::task_loop::Input;
+use crate::driver::Input;
+use crate::raft::{Consensus, State};
+use crate::shared::Shared;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
+use hustings_core::messages::Event;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Limits the log's length and size: takes a snapshot when the log is long, then purges the entries that it covers.
 
 use super::Consensus;
-use super::replica::{can_give_back, give_back};
-use super::types::position;
-use crate::config::Limits;
-use crate::core::ids::{LogIndex, NodeId};
+use crate::platform::background::{can_give_back, give_back};
+use crate::storage::raft_types::position;
+use hustings_core::config::Limits;
+use hustings_core::ids::{LogIndex, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -1,17 +1,17 @@
 //! The election loop: wakes the core's elector in time and performs its decisions.
 
 use super::Consensus;
-use super::types::{TypeConfig, Vote};
-use crate::core::Moment;
-use crate::core::election::RaftRole;
-use crate::core::election::boundary::{ElectionEffect, PollQuestion};
-use crate::core::election::lease::{Told, may_speak};
-use crate::core::election::ranking::RankEntry;
-use crate::core::ids::{NodeId, Term};
-use crate::core::round_trips::Limit;
-use crate::node::rpc::raft_transport::{Dialled, Heartbeat, Target};
+use crate::net::raft_transport::{Dialled, Heartbeat, Target};
+use crate::storage::raft_types::{TypeConfig, Vote};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hustings_core::MonotonicTime;
+use hustings_core::election::RaftRole;
+use hustings_core::election::boundary::{ElectionEffect, PreVoteRequest};
+use hustings_core::election::lease::{Told, may_speak};
+use hustings_core::election::ranking::RankEntry;
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::round_trips::Limit;
 use openraft::ServerState;
 use openraft::errors::Fatal;
 use openraft::raft::VoteRequest;
@@ -93,7 +93,7 @@ impl Consensus {
     }
 
     /// The time at which the election loop must run again at the latest.
-    fn next_tick(&self, now: Moment) -> Moment {
+    fn next_tick(&self, now: MonotonicTime) -> MonotonicTime {
         let due = self.elector().next_tick().unwrap_or(now);
         let leads = self.raft_view().role == RaftRole::Leader;
         if !leads {
@@ -187,7 +187,7 @@ impl Consensus {
     }
 
     /// Asks all voters except `spared` at the same time, and closes the poll once it is decided.
-    async fn poll_voters(self: Arc<Self>, question: PollQuestion, spared: Option<NodeId>) {
+    async fn poll_voters(self: Arc<Self>, question: PreVoteRequest, spared: Option<NodeId>) {
         let ttl = self.elector().poll_ttl();
         let mut asked = FuturesUnordered::new();
         for target in self.others().into_iter().filter(|t| Some(t.node) != spared) {

@@ -9,9 +9,9 @@
 //! openraft takes every answer as a sign that the voter still follows this leader, which is not true for these answers.
 //! They must not confirm a read, so they end before the first read of a term.
 
-use super::log_store::LogStore;
-use super::types::{LogId, TypeConfig};
-use crate::core::ids::{NodeId, Term};
+use crate::storage::log_store::LogStore;
+use crate::storage::raft_types::{LogId, TypeConfig};
+use hustings_core::ids::{NodeId, Term};
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -70,7 +70,7 @@ impl Matched {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::raft::types::{Entry, Vote};
+    use crate::storage::raft_types::{Entry, Vote};
     use openraft::entry::RaftEntry;
     use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId;

@@ -1,13 +1,13 @@
 //! Founds the Raft group, adds and removes voters, and transfers leadership. The core decides which changes are safe.
 
-use super::types::TypeConfig;
 use super::{Consensus, Voter, stopped, voters_of};
-use crate::core::election::RaftRole;
-use crate::core::election::membership::{Group, MAX_VOTERS, Plan, Refusal, Seat};
-use crate::core::ids::NodeId;
-use crate::core::round_trips::Limit;
-use crate::core::tasks::command::Member;
-use crate::error::{Error, Result};
+use crate::storage::raft_types::TypeConfig;
+use hustings_core::election::RaftRole;
+use hustings_core::election::membership::{Group, MAX_VOTERS, Plan, Refusal, VoterInfo};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
+use hustings_core::round_trips::Limit;
+use hustings_core::state::command::Member;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::{ChangeMembers, Instant};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +132,7 @@ impl Consensus {
     /// Returns once the new configuration is committed, with a warning if there is one.
     pub async fn seat(&self, new: Member) -> Result<Option<String>> {
         let _guard = self.begin_change().await?;
-        let seat = Seat { name: new.name.clone(), address: new.address.clone() };
+        let seat = VoterInfo { name: new.name.clone(), address: new.address.clone() };
         let Some(plan) = self.plan(|group| group.plan_seat(new.id, &seat)).await? else {
             return Ok(None);
         };
@@ -200,7 +200,7 @@ impl Consensus {
 
     /// Returns an error if `new` cannot become a voter and waiting would not help.
     pub fn check_seat(&self, new: &Member) -> Result<()> {
-        let seat = Seat { name: new.name.clone(), address: new.address.clone() };
+        let seat = VoterInfo { name: new.name.clone(), address: new.address.clone() };
         match self.group().plan_seat(new.id, &seat) {
             Err(refusal @ Refusal::TooMany { .. }) => Err(refused(refusal)),
             _ => Ok(()),
@@ -225,7 +225,7 @@ impl Consensus {
 
     fn group(&self) -> Group {
         let now = self.clock.now();
-        let seat = |Voter { name, address }: Voter| Seat { name, address };
+        let seat = |Voter { name, address }: Voter| VoterInfo { name, address };
         Group {
             leader: self.me,
             voters: self.voters().iter().map(|(id, voter)| (*id, seat(voter.clone()))).collect(),

@@ -9,47 +9,43 @@
 
 mod compaction;
 mod elector;
-pub mod log_store;
 mod matched;
 mod membership;
-pub mod messages;
 pub mod network;
 mod replica;
-pub mod runtime;
 mod server;
-pub mod snapshots;
 pub mod state_machine;
 mod times;
-pub mod types;
 pub mod view;
-pub mod watch;
 
+pub use crate::storage::raft_types::Voter;
 pub use replica::Replica;
-pub(crate) use replica::let_go;
 pub use state_machine::{ReplicatedState, State};
-pub use types::Voter;
 pub use view::View;
 use view::VoterSet;
 
-use crate::config::Config;
-use crate::core::boundary::Change;
-use crate::core::election::Elector;
-use crate::core::election::ranking::RankEntry;
-use crate::core::ids::{LogIndex, NodeId, Term, Token};
-use crate::core::load::Load;
-use crate::core::record::Record;
-use crate::core::tasks::command::Batch;
-use crate::error::{Error, Result};
-use crate::node::clock::Clock;
-use crate::node::rpc::raft_transport::RaftTransport;
+use crate::clock::Clock;
+use crate::net::raft_transport::RaftTransport;
+use crate::platform::random::random_u64;
+use crate::platform::watch;
+use crate::storage::Stores;
+use crate::storage::raft_types::EncodedBatch;
+use crate::storage::raft_types::TypeConfig;
 use elector::InFlight;
-use log_store::LogStore;
+use hustings_core::config::Config;
+use hustings_core::election::Elector;
+use hustings_core::election::ranking::RankEntry;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{FencingToken, LogIndex, NodeId, Term};
+use hustings_core::load::Load;
+use hustings_core::messages::Change;
+use hustings_core::record::Record;
+use hustings_core::state::command::Batch;
 use matched::Matched;
 use network::Network;
 use openraft::impls::{ProgressResponder, leader_id_std};
 use openraft::vote::RaftLeaderId;
 use openraft::{ServerState, SnapshotPolicy};
-use snapshots::Snapshots;
 use state_machine::{Progress, StateMachine};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -62,7 +58,6 @@ use times::Times;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
-use types::{EncodedBatch, Raft, TypeConfig};
 
 /// After a snapshot, 1/10 of the entries are kept for voters that lag a little.
 const KEPT_BEHIND_SNAPSHOT: u64 = 10;
@@ -88,7 +83,7 @@ pub struct ConsensusOptions {
     pub clock: Clock,
     /// Connections to the other voters.
     pub peers: Arc<dyn RaftTransport>,
-    /// Log, vote and snapshots: empty ones in memory, or those that [`crate::node::storage`] read from disk.
+    /// Log, vote and snapshots: empty ones in memory, or those that [`crate::storage`] read from disk.
     pub stores: Stores,
     /// Receives history records; must not block.
     pub records: Arc<dyn Fn(Record) + Send + Sync>,
@@ -96,13 +91,7 @@ pub struct ConsensusOptions {
     pub applied: UnboundedSender<(LogIndex, Vec<Change>)>,
 }
 
-/// The persistent state of Raft; clones share it. By default it is in memory and lives as long as the process.
-#[derive(Clone, Debug, Default)]
-pub struct Stores {
-    /// Entries, vote, and the last committed and purged entries.
-    pub log: LogStore,
-    pub snapshots: Snapshots,
-}
+pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Raft on one node.
 pub struct Consensus {
@@ -180,7 +169,7 @@ impl Consensus {
         let machine = StateMachine::new(options.applied, options.stores.snapshots.clone())?;
         let (state, progress) = (machine.state(), machine.progress());
         let news = Arc::new(Notify::new());
-        let elector = Elector::new(options.me, &options.config, runtime::random_u64());
+        let elector = Elector::new(options.me, &options.config, random_u64());
         let elector = Arc::new(Mutex::new(elector));
         let (matched, is_mute) = (Arc::<Matched>::default(), Arc::<AtomicBool>::default());
         let network = Network {
@@ -250,11 +239,11 @@ impl Consensus {
     pub async fn propose(&self, term: Term, batch: Batch) -> Proposal {
         let (count, size) = (batch.commands.len(), batch.size());
         let limit = self.config.limits.message_bytes as usize;
-        if count > Token::MAX_PER_ENTRY || size > limit {
+        if count > FencingToken::MAX_PER_ENTRY || size > limit {
             return lost(format!(
                 "a batch of {count} commands and {size} bytes; an entry holds at most {} commands and {limit} bytes \
                  (limits.message_bytes): propose it in parts",
-                Token::MAX_PER_ENTRY
+                FencingToken::MAX_PER_ENTRY
             ));
         }
         let leads = self.raft.server_metrics().value().state == ServerState::Leader;
@@ -395,9 +384,9 @@ fn stopped(error: impl std::fmt::Display) -> Error {
 
 /// Converts members to openraft's nodes.
 fn voters_of(
-    members: &BTreeMap<NodeId, crate::core::tasks::command::Member>,
+    members: &BTreeMap<NodeId, hustings_core::state::command::Member>,
 ) -> BTreeMap<u64, Voter> {
-    let voter = |member: &crate::core::tasks::command::Member| Voter {
+    let voter = |member: &hustings_core::state::command::Member| Voter {
         address: member.address.clone(),
         name: member.name.clone(),
     };

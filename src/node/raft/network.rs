@@ -1,16 +1,17 @@
 //! Implements openraft's network on top of `RaftTransport`.
 
-use super::log_store::LogStore;
 use super::matched::Matched;
-use super::messages::{append_answer, transfer_answer};
-use super::snapshots::SnapshotData;
-use super::types::{Snapshot, TypeConfig, Vote, Voter};
-use crate::core::election::Elector;
-use crate::core::ids::NodeId;
-use crate::node::clock::Clock;
-use crate::node::rpc::raft_transport::{Lane, RaftTransport, Target};
-use crate::proto as pb;
+use crate::clock::Clock;
+use crate::net::raft_transport::{Lane, RaftTransport, Target};
+use crate::storage::log_store::LogStore;
+use crate::storage::raft_messages::{FromProto, ToProto, vote_in};
+use crate::storage::raft_messages::{append_answer, transfer_answer};
+use crate::storage::raft_types::{Snapshot, TypeConfig, Vote, Voter};
+use crate::storage::snapshots::SnapshotData;
 use futures::{Stream, StreamExt, future, stream};
+use hustings_core::election::Elector;
+use hustings_core::ids::NodeId;
+use hustings_core::proto as pb;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
@@ -143,7 +144,7 @@ impl NetStreamAppend<TypeConfig> for Link {
                 return Ok(stream::once(future::ready(Ok(Ok(Some(last))))).boxed());
             }
             let requests = stream::once(future::ready(first)).chain(worth_sending(input));
-            let requests = requests.map(pb::AppendEntries::from);
+            let requests = requests.map(|request| request.to_proto());
             // A heartbeat gets one answer; a stream of entries gets one answer for each message.
             let (requests, expected) = match self.lane {
                 Lane::Heartbeat => (self.repeat(requests.boxed()).await, 1),
@@ -179,8 +180,9 @@ impl NetVote<TypeConfig> for Link {
         option: RPCOption,
     ) -> Reply<VoteResponse<TypeConfig>> {
         let peers = &self.network.peers;
-        let answer = peers.request_vote(&self.target, request.into(), option.soft_ttl()).await;
-        let response = answer.map_err(unreachable)?.try_into().map_err(unreachable)?;
+        let answer = peers.request_vote(&self.target, request.to_proto(), option.soft_ttl()).await;
+        let response =
+            VoteResponse::from_proto(answer.map_err(unreachable)?).map_err(unreachable)?;
         self.network.matched.on_vote(self.target.node, &response);
         Ok(response)
     }
@@ -200,8 +202,8 @@ impl NetSnapshot<TypeConfig> for Link {
             StreamingError::Network(NetworkError::from_string(error.to_string()))
         };
         let head = pb::SnapshotHead {
-            vote: Some(vote.into()),
-            meta: Some((&snapshot.meta).into()),
+            vote: Some(vote.to_proto()),
+            meta: Some(snapshot.meta.to_proto()),
             size: snapshot.snapshot.size(),
             checksum: snapshot.snapshot.checksum(),
         };
@@ -213,7 +215,7 @@ impl NetSnapshot<TypeConfig> for Link {
             closed = pin!(cancel) => return Err(closed.into()),
             answer = call => answer.map_err(|e| failed(&e))?,
         };
-        Ok(SnapshotResponse::new(answer.into()))
+        Ok(SnapshotResponse::new(vote_in(answer)))
     }
 }
 
@@ -223,7 +225,7 @@ impl NetTransferLeader<TypeConfig> for Link {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Reply<TransferLeaderResponse<TypeConfig>> {
-        let (peers, transfer) = (&self.network.peers, (&request).into());
+        let (peers, transfer) = (&self.network.peers, request.to_proto());
         let answer = peers.transfer_leader(&self.target, transfer, option.soft_ttl()).await;
         Ok(transfer_answer(&request, answer.map_err(unreachable)?))
     }
@@ -232,7 +234,7 @@ impl NetTransferLeader<TypeConfig> for Link {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::raft::types::{Entry, LogId};
+    use crate::storage::raft_types::{Entry, LogId};
     use futures::FutureExt;
     use openraft::entry::RaftEntry;
     use openraft::impls::leader_id_std::LeaderId;

@@ -1,17 +1,18 @@
 //! Handles Raft messages from other voters. The gRPC service checks the envelopes first.
 
-use super::messages::{append_result, transfer_result};
-use super::types::{Snapshot, SnapshotMeta, TypeConfig, position};
 use super::{Consensus, stopped};
-use crate::core::election::boundary::{PollAnswer, PollQuestion};
-use crate::core::election::membership::is_stranger;
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::error::{Error, Result};
-use crate::node::rpc::raft_transport::{Heartbeat, HeartbeatReply, Lane};
-use crate::proto as pb;
+use crate::net::raft_transport::{Heartbeat, HeartbeatReply, Lane};
+use crate::storage::raft_messages::{FromProto, ToProto, vote_in};
+use crate::storage::raft_messages::{append_result, transfer_result};
+use crate::storage::raft_types::{Snapshot, SnapshotMeta, TypeConfig, position};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
+use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::membership::is_stranger;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::proto as pb;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest,
 };
@@ -32,7 +33,7 @@ impl Consensus {
     /// RequestVote. Only Raft's rules decide. If this voter itself suspects the leader, it does not wait for the end of
     /// the lease; openraft has a flag for this, meant for leadership transfers.
     pub async fn on_request_vote(&self, request: pb::VoteRequest) -> Result<pb::VoteResponse> {
-        let mut request = VoteRequest::<TypeConfig>::try_from(request)?;
+        let mut request = VoteRequest::<TypeConfig>::from_proto(request)?;
         let leader_id = *request.vote.leader_id();
         let its_log = position(request.last_log_id.as_ref());
         if self.is_stranger(NodeId(*leader_id.node_id()), its_log) {
@@ -49,7 +50,7 @@ impl Consensus {
             let record = self.elector().on_vote_granted(now, leader_id.term, candidate);
             (self.records)(record);
         }
-        Ok(response.into())
+        Ok(response.to_proto())
     }
 
     /// Handles a stream of appends and returns the answers in order.
@@ -62,7 +63,7 @@ impl Consensus {
         let sender = AtomicU64::new(0);
         let requests = requests.map(move |message| match message {
             Ok(message) => {
-                let request = AppendEntriesRequest::<TypeConfig>::try_from(message).ok()?;
+                let request = AppendEntriesRequest::<TypeConfig>::from_proto(message).ok()?;
                 // An empty append on the replication lane only carries the commit index. It depends on the load, so it
                 // does not count as a heartbeat.
                 let is_heartbeat = lane == Lane::Heartbeat && request.entries.is_empty();
@@ -132,13 +133,13 @@ impl Consensus {
         let (Some(vote), Some(meta)) = (vote, meta) else {
             return Err(stopped("a snapshot's head lacks its vote, or what it covers"));
         };
-        let meta = SnapshotMeta::try_from(meta)?;
+        let meta = SnapshotMeta::from_proto(meta)?;
         if size > MAX_SNAPSHOT_BYTES {
             return Err(Error::PayloadTooLarge {
                 what: "snapshot".into(),
                 size: size as usize,
                 limit: MAX_SNAPSHOT_BYTES as usize,
-                knob: "fixed; lower limits.queued_bytes and limits.outcome_bytes",
+                setting: "fixed; lower limits.queued_bytes and limits.outcome_bytes",
             });
         }
         let mut receiving = self.stores.snapshots.receive().await.map_err(stopped)?;
@@ -157,8 +158,8 @@ impl Consensus {
             )));
         }
         let snapshot = Snapshot { meta, snapshot: data };
-        let installed = self.raft.install_full_snapshot(vote.into(), snapshot).await;
-        Ok(installed.map_err(stopped)?.vote.into())
+        let installed = self.raft.install_full_snapshot(vote_in(vote), snapshot).await;
+        Ok(installed.map_err(stopped)?.vote.to_proto())
     }
 
     /// TransferLeader. The target may be this node or another one.
@@ -166,13 +167,13 @@ impl Consensus {
         &self,
         transfer: pb::LeaderTransfer,
     ) -> Result<pb::LeaderTransferResult> {
-        let request = TransferLeaderRequest::try_from(transfer)?;
+        let request = TransferLeaderRequest::from_proto(transfer)?;
         let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(transfer_result(response))
     }
 
     /// A candidate asks whether this voter also suspects the leader. The answer includes this voter's term.
-    pub fn on_poll(&self, question: &PollQuestion) -> Result<(Term, PollAnswer)> {
+    pub fn on_poll(&self, question: &PreVoteRequest) -> Result<(Term, PreVoteResponse)> {
         if self.is_stranger(question.candidate, question.last_log) {
             return Err(stranger(question.candidate));
         }

@@ -1,23 +1,27 @@
 //! Applies committed entries to the replicated state in log order, and tells the task loop what changed.
 
-use super::log_store::size_of_entry;
-use super::replica::{Replica, aside, let_go};
-use super::snapshots::{SnapshotData, Snapshots};
-use super::types::{Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::core::boundary::Change;
-use crate::core::ids::{LogIndex, Term};
-use crate::core::tasks::command::Batch;
-use crate::core::tasks::state::ClusterState;
-use crate::core::values::ValueChange;
-use crate::error::{Error, Result};
-use crate::node::storage::spill::Spill;
+use super::replica::Replica;
+use crate::platform::background::{aside, let_go};
+use crate::platform::lock;
+use crate::storage::log_store::size_of_entry;
+use crate::storage::raft_types::{
+    Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+};
+use crate::storage::snapshots::{SnapshotData, Snapshots};
+use crate::storage::spill::Spill;
 use futures::{Stream, TryStreamExt};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{LogIndex, Term};
+use hustings_core::messages::Change;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::Batch;
+use hustings_core::values::ValueChange;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -152,7 +156,7 @@ impl StateMachine {
         covered.last = meta.last_log_id;
         covered.membership = meta.last_membership.clone();
         drop(covered);
-        self.progress.advance(super::types::position(meta.last_log_id.as_ref()));
+        self.progress.advance(crate::storage::raft_types::position(meta.last_log_id.as_ref()));
     }
 
     /// Applies one entry. An error stops this node, since its state would lack the entry from then on.
@@ -179,7 +183,7 @@ impl StateMachine {
         lock(&self.covered).last = Some(id);
         // The send fails while the node stops; the entry is applied anyway.
         let _ = self.applied.send((id.index(), changes));
-        self.progress.advance(super::types::position(Some(&id)));
+        self.progress.advance(crate::storage::raft_types::position(Some(&id)));
         Ok(id.index())
     }
 }
@@ -189,12 +193,6 @@ fn decode_state(encoded: &mut dyn Read, spill: &Spill) -> Result<State, String> 
     let keep =
         |content: &[u8]| spill.keep(content, bytes.replace(bytes.get() + content.len() as u64));
     State::decode_into(encoded, &keep)
-}
-
-/// Ignores that another thread panicked. A panic inside `apply` stops Raft on this node, but readers may still use the
-/// state.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A snapshot to be written: the state and the last entry that it covers, taken at the same time.
@@ -257,7 +255,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let state = data.decode(move |encoded| decode_state(encoded, &spill)).await?;
         self.snapshots.keep(meta.clone(), data).await?;
         self.progress.restart_growth();
-        let index = super::types::position(meta.last_log_id.as_ref()).1;
+        let index = crate::storage::raft_types::position(meta.last_log_id.as_ref()).1;
         self.restore(meta, state);
         let _ = self.applied.send((index, vec![Change::Value(ValueChange::Replaced)]));
         Ok(())

@@ -1,8 +1,8 @@
 //! Measures commits and round trips between voters for metrics: once per entry and heartbeat, not per task.
 
 use super::Consensus;
-use crate::core::Moment;
-use crate::node::observe::metrics::histogram::{Histogram, SHORT_SECONDS};
+use crate::histogram::{Histogram, SHORT_SECONDS};
+use hustings_core::MonotonicTime;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Measurements since this node started.
@@ -25,17 +25,17 @@ fn lock(histogram: &Mutex<Histogram>) -> MutexGuard<'_, Histogram> {
 
 impl Consensus {
     /// The present time of this node's clock.
-    pub fn now(&self) -> Moment {
+    pub fn now(&self) -> MonotonicTime {
         self.clock.now()
     }
 
     /// Records that an entry proposed at `begun` is committed.
-    pub fn note_commit(&self, begun: Moment) {
+    pub fn note_commit(&self, begun: MonotonicTime) {
         lock(&self.times.commits).observe(self.now().since(begun).as_secs_f64());
     }
 
     /// Records the answer of a voter to a message sent at `begun`.
-    pub(super) fn note_round_trip(&self, begun: Moment) {
+    pub(super) fn note_round_trip(&self, begun: MonotonicTime) {
         lock(&self.times.round_trips).observe(self.now().since(begun).as_secs_f64());
     }
 

@@ -1,14 +1,15 @@
 //! This node's view of the Raft group, and notifications about changes.
 
-use super::types::{TypeConfig, position};
-use super::{Consensus, Voter, watch};
-use crate::core::Moment;
-use crate::core::election::lease::may_dispatch;
-use crate::core::election::{RaftRole, RaftView};
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::core::round_trips::Limit;
-use crate::error::{Error, Result};
-use crate::node::shared::Whereabouts;
+use super::{Consensus, Voter};
+use crate::net::succession::LeaderHint;
+use crate::platform::watch;
+use crate::storage::raft_types::{TypeConfig, position};
+use hustings_core::MonotonicTime;
+use hustings_core::election::lease::may_dispatch;
+use hustings_core::election::{RaftRole, RaftView};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::round_trips::Limit;
 use openraft::alias::StoredMembershipOf;
 use openraft::metrics::RaftDataMetrics;
 use openraft::{Instant, ReadPolicy, ServerState};
@@ -40,10 +41,10 @@ pub struct View {
 
 impl View {
     /// The node that this follower voted for: it may be the next leader.
-    pub fn successor(&self) -> Option<Whereabouts> {
+    pub fn successor(&self) -> Option<LeaderHint> {
         let node = self.voted_for.filter(|_| self.role == RaftRole::Follower)?;
         let address = self.voters.get(&node)?.address.clone();
-        Some(Whereabouts { term: self.term, node, address })
+        Some(LeaderHint { term: self.term, node, address })
     }
 
     /// True if subscribers must be notified. New log entries alone do not count.
@@ -212,12 +213,12 @@ impl Consensus {
     }
 
     /// The end of the lease if no voter answers any more; `None` without a lease.
-    pub(super) fn lease_end(&self) -> Option<Moment> {
+    pub(super) fn lease_end(&self) -> Option<MonotonicTime> {
         Some(self.last_quorum_ack()?.after(self.elector().lease()))
     }
 
     /// When this leader sent the last message that a quorum answered.
-    pub(super) fn last_quorum_ack(&self) -> Option<Moment> {
+    pub(super) fn last_quorum_ack(&self) -> Option<MonotonicTime> {
         let acked = self.raft.data_metrics().value().last_quorum_acked?;
         Some(self.clock.now().before(self.clock.measure(acked.elapsed())))
     }

@@ -8,10 +8,11 @@
 use super::disk::Disk;
 use super::engine::{Change, Engine, Recovered};
 use super::health::Health;
-use super::{Identity, check_joint, failed, format5, identity::IDENTITY, shelf};
-use crate::core::ids::{ClusterId, LogIndex, NodeId, Term};
-use crate::error::{Error, Result};
-use crate::node::raft::types::{Entry, LogId, SnapshotMeta, Vote, Voter, position};
+use super::identity::IDENTITY;
+use super::{Identity, check_joint, failed, format5, snapshot_store};
+use crate::storage::raft_types::{Entry, LogId, SnapshotMeta, Vote, Voter, position};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{ClusterId, LogIndex, NodeId, Term};
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +106,7 @@ fn refuse(disk: &dyn Disk, problem: &str) -> Error {
 fn read(disk: &dyn Disk, identity: &Identity) -> Result<(Stopped, Engine)> {
     let (engine, log) =
         Engine::open(disk, identity.store, &Arc::new(Health::default()), &Default::default())?;
-    let snapshot = shelf::newest(disk, identity.store)?.map(|(meta, _)| meta);
+    let snapshot = snapshot_store::newest(disk, identity.store)?.map(|(meta, _)| meta);
     Ok((Stopped::of(disk, identity, &log, snapshot.as_ref())?, engine))
 }
 

@@ -3,10 +3,10 @@
 
 use super::disk::{Disk, Open, Pace, UNFINISHED};
 use super::{Owner, Storage, failed};
-use crate::core::ids::{BlobId, BlobRef};
-use crate::error::{Error, Result};
-use crate::node::blobs::collector::{CollectError, Collector, PIECE};
+use crate::content::collector::{CollectError, Collector, PIECE};
 use bytes::Bytes;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{BlobId, BlobRef};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};

@@ -1,6 +1,6 @@
 //! The interface to a disk. A folder implements it, and a simulated disk that loses, damages and refuses writes.
 
-use crate::error::Result;
+use hustings_core::error::Result;
 use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;

@@ -8,13 +8,14 @@
 
 use super::disk::{Disk, DiskFile, Open, UNFINISHED};
 use super::health::Health;
+use super::raft_messages::{ToProto, log_id_in, vote_in};
 use super::record::{self, Flaw};
 use super::seal::{SEAL, Seal};
 use super::spill::Spill;
-use crate::error::{Error, Result};
-use crate::node::raft::log_store::{size_of_entry, spill_entry};
-use crate::node::raft::types::{Entry, LogId, Vote, position};
-use crate::proto as pb;
+use crate::storage::log_store::{size_of_entry, spill_entry};
+use crate::storage::raft_types::{Entry, LogId, Vote, position};
+use hustings_core::error::{Error, Result};
+use hustings_core::proto as pb;
 use openraft::EntryPayload;
 use redb::{
     BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend,
@@ -83,9 +84,9 @@ impl Engine {
             let state = pb::LogState {
                 store: store.to_be_bytes().to_vec().into(),
                 transaction: u64::from(!content.is_empty()),
-                vote: content.vote.map(Into::into),
-                committed: content.committed.map(Into::into),
-                purged: content.purged.map(Into::into),
+                vote: content.vote.map(|vote| vote.to_proto()),
+                committed: content.committed.map(|id| id.to_proto()),
+                purged: content.purged.map(|id| id.to_proto()),
             };
             let write = begin(&database, false)?;
             append(&mut write.open_table(ENTRIES)?, &content.entries)?;
@@ -144,9 +145,9 @@ impl Engine {
         let seal = Seal::open(disk, SEAL, store)?;
         check_newest(&seal, state.transaction)?;
         let mut recovered = Recovered {
-            vote: state.vote.map(Into::into),
-            committed: state.committed.map(Into::into),
-            purged: state.purged.map(Into::into),
+            vote: state.vote.map(vote_in),
+            committed: state.committed.map(log_id_in),
+            purged: state.purged.map(log_id_in),
             entries: Vec::new(),
         };
         let (mut order, mut bytes) = (Order::behind(recovered.purged.as_ref()), 0);
@@ -183,13 +184,13 @@ impl Engine {
                     }
                     Change::Purge(last) => {
                         leftovers = Some(position(Some(last)).1 + 1);
-                        state.purged = Some((*last).into());
+                        state.purged = Some(last.to_proto());
                     }
                     Change::Vote(vote) => {
                         voted = true;
-                        state.vote = Some((*vote).into());
+                        state.vote = Some(vote.to_proto());
                     }
-                    Change::Committed(last) => state.committed = Some((*last).into()),
+                    Change::Committed(last) => state.committed = Some(last.to_proto()),
                 }
             }
             if let Some(kept) = leftovers {
@@ -216,7 +217,7 @@ impl Recovered {
 fn append(rows: &mut redb::Table<'_, u64, &[u8]>, entries: &[Entry]) -> Result<(), Failure> {
     let mut row = Vec::new();
     for entry in entries {
-        record::seal(&pb::LogEntry::from(entry), &mut row);
+        record::seal(&entry.to_proto(), &mut row);
         rows.insert(position(Some(&entry.log_id)).1, row.as_slice())?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use super::disk::UNFINISHED;
 use super::disk::{Disk, DiskFile, Open, Pace};
-use crate::error::{Error, Result};
+use hustings_core::error::{Error, Result};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};

@@ -1,7 +1,7 @@
 //! Remembers the first storage error. It is final: after a failed sync the disk's content is unknown, so nothing is
 //! tried again.
 
-use crate::error::Error;
+use hustings_core::error::Error;
 use std::io;
 use std::sync::OnceLock;
 use tokio::sync::Notify;

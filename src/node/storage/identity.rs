@@ -11,8 +11,8 @@
 //! ```
 
 use super::disk::{Disk, read_all, replace};
-use crate::core::ids::{ClusterId, NodeId};
-use crate::error::{Error, Result};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{ClusterId, NodeId};
 use std::fmt::Write;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -2,9 +2,9 @@
 //! restart, the node finds exactly what it confirmed, or refuses to start.
 //!
 //! ```text
-//!   raft::log_store ───────▶ journal ──▶ engine (redb) ─┐
-//!   raft::snapshots ───────▶ shelf ─────────────────────┼──▶ Disk ──▶ folder, or a simulated disk
-//!   node::assembly ────────▶ identity, lock ────────────┘
+//!   log_store ─────────────▶ journal ──▶ engine (redb) ─┐
+//!   snapshots ─────────────▶ snapshot_store ────────────┼──▶ Disk ──▶ folder, or a simulated disk
+//!   startup ───────────────▶ identity, lock ────────────┘
 //! ```
 //!
 //! | file | holds | replaced |
@@ -27,9 +27,13 @@ mod format5;
 mod health;
 mod identity;
 mod journal;
+pub mod log_store;
+pub mod raft_messages;
+pub mod raft_types;
 mod record;
 mod seal;
-mod shelf;
+mod snapshot_store;
+pub mod snapshots;
 pub mod spill;
 
 pub use blobs::BlobRead;
@@ -37,19 +41,18 @@ pub use engine::Recovered;
 pub use health::Health;
 pub use identity::Identity;
 pub use journal::Journal;
-pub use shelf::{Draft, PIECE, Shelf, SnapshotFile};
+pub use snapshot_store::{Draft, PIECE, SnapshotFile, SnapshotStore};
 
-use crate::core::ids::ClusterId;
-use crate::error::{Error, Result};
-use crate::node::raft::Stores;
-use crate::node::raft::log_store::LogStore;
-use crate::node::raft::runtime::random_u64;
-use crate::node::raft::snapshots::Snapshots;
-use crate::node::raft::types::{LogId, SnapshotMeta, position};
+use crate::platform::random::random_u64;
+use crate::storage::log_store::LogStore;
+use crate::storage::raft_types::{LogId, SnapshotMeta, position};
+use crate::storage::snapshots::Snapshots;
 use disk::{Disk, UNFINISHED};
 use engine::{Engine, LOG};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::ClusterId;
 use identity::{FORMAT, IDENTITY};
-use shelf::SNAPSHOT;
+use snapshot_store::SNAPSHOT;
 use spill::Spill;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -65,6 +68,14 @@ struct Owner {
     disk: Arc<dyn Disk>,
     store: u128,
     _lock: Box<dyn Debug + Send + Sync>,
+}
+
+/// The persistent state of Raft; clones share it. By default it is in memory and lives as long as the process.
+#[derive(Clone, Debug, Default)]
+pub struct Stores {
+    /// Entries, vote, and the last committed and purged entries.
+    pub log: LogStore,
+    pub snapshots: Snapshots,
 }
 
 /// An open data directory.
@@ -99,7 +110,7 @@ impl Storage {
         let health = Arc::new(Health::default());
         let spill = Spill::new(disk.scratch());
         let (engine, recovered) = Engine::open(disk.as_ref(), identity.store, &health, &spill)?;
-        let snapshot = shelf::newest(disk.as_ref(), identity.store)?;
+        let snapshot = snapshot_store::newest(disk.as_ref(), identity.store)?;
         check_joint(disk.as_ref(), &recovered, snapshot.as_ref().map(|(meta, _)| meta))?;
         let started_before = identity.incarnation;
         identity.incarnation += 1;
@@ -110,7 +121,11 @@ impl Storage {
         let journal = Journal::start(engine, owner.clone(), health.clone())?;
         let stores = Stores {
             log: LogStore::recovered(recovered, journal.clone(), spill.clone()),
-            snapshots: Snapshots::on(Shelf::new(&owner, health.clone()), snapshot, spill.clone()),
+            snapshots: Snapshots::on(
+                SnapshotStore::new(&owner, health.clone()),
+                snapshot,
+                spill.clone(),
+            ),
         };
         let storage = Storage {
             path: disk.path(""),
@@ -274,7 +289,7 @@ fn settle(disk: &dyn Disk) -> Result<Identity> {
     }
     let store = u128::from(random_u64()) << 64 | u128::from(random_u64());
     // In an envelope, 0 means "any node at this address", so no node has this id.
-    let node = crate::core::ids::NodeId(random_u64().max(1));
+    let node = hustings_core::ids::NodeId(random_u64().max(1));
     let identity = Identity { node, store, cluster: None, incarnation: 0 };
     Engine::create(disk, store, &Recovered::default())?;
     identity.write(disk).map_err(|error| failed(disk, IDENTITY, &error))?;

@@ -1,8 +1,8 @@
 //! The format of a database row: a checksum, then a message of `proto/hustings/v1/raft.proto`.
 
-use crate::node::raft::messages::entry;
-use crate::node::raft::types::Entry;
-use crate::proto::{self as pb, Message};
+use crate::storage::raft_messages::entry;
+use crate::storage::raft_types::Entry;
+use hustings_core::proto::{self as pb, Message};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Size of the checksum in bytes.
@@ -59,9 +59,10 @@ pub fn open_entry(index: u64, row: &[u8]) -> Result<Entry, Flaw> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::ids::TaskId;
-    use crate::core::tasks::command::{Batch, Command};
-    use crate::node::raft::types::{EncodedBatch, LogId};
+    use crate::storage::raft_messages::ToProto;
+    use crate::storage::raft_types::{EncodedBatch, LogId};
+    use hustings_core::ids::TaskId;
+    use hustings_core::state::command::{Batch, Command};
     use openraft::entry::RaftEntry;
 
     fn sample() -> Entry {
@@ -73,7 +74,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_and_every_cut_of_a_row_is_noticed() {
         let mut row = Vec::new();
-        seal(&pb::LogEntry::from(&sample()), &mut row);
+        seal(&sample().to_proto(), &mut row);
         assert_eq!(open_entry(7, &row).unwrap(), sample());
         assert_eq!(open_entry(8, &row), Err(Flaw::Place));
         for bit in 0..row.len() * 8 {

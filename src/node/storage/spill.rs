@@ -5,7 +5,7 @@
 //!
 //! The file consists of segments. Each is divided into slots of one size, and is given back when all are free.
 
-use crate::node::client::lock;
+use crate::platform::lock;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -202,15 +202,15 @@ impl Drop for Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::chance::Chance;
-    use crate::node::storage::disk::Disk;
-    use crate::node::storage::folder::Folder;
+    use crate::storage::disk::Disk;
+    use crate::storage::folder::Folder;
+    use hustings_core::rng::SeededRng;
 
     #[test]
     fn payloads_keep_their_content_while_slots_and_segments_are_reused() {
         let spill = Spill::new(Folder::new(&std::env::temp_dir()).scratch());
         assert_eq!(spill.write(&[1; MIN_BYTES - 1]), None);
-        let (mut chance, mut kept) = (Chance::seeded(5), Vec::<(u8, usize, Bytes)>::new());
+        let (mut chance, mut kept) = (SeededRng::seeded(5), Vec::<(u8, usize, Bytes)>::new());
         for round in 0..3_000 {
             let length = [MIN_BYTES, 10_000, 1 << 20][round / 1_000] + chance.below(3);
             let byte = chance.draw() as u8;

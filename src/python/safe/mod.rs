@@ -20,8 +20,8 @@ mod decoding;
 mod encoding;
 
 use super::errors;
-use crate::error::Error;
 use encoding::{Encoder, Refused};
+use hustings_core::error::Error;
 use pyo3::buffer::PyBuffer;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyTuple};
@@ -101,8 +101,8 @@ fn finish<'py>(
     match done {
         Ok(()) => encoder.finish(py),
         Err(Refused::TooLarge(size)) => {
-            let (what, knob) = (name.to_owned(), "limits.blob_bytes");
-            Err(errors::raise(py, Error::PayloadTooLarge { what, size, limit, knob }))
+            let (what, setting) = (name.to_owned(), "limits.blob_bytes");
+            Err(errors::raise(py, Error::PayloadTooLarge { what, size, limit, setting }))
         }
         Err(Refused::Value { path, why }) => {
             let path: String = path.into_iter().rev().collect();

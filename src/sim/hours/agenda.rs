@@ -1,9 +1,9 @@
 //! The queue of future events. Simultaneous events keep the order in which they were added.
 
-use crate::core::Moment;
-use crate::core::boundary::{Ended, Event};
-use crate::core::ids::{TaskId, Term};
-use crate::core::tasks::command::Command;
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{TaskId, Term};
+use hustings_core::messages::{Ended, Event};
+use hustings_core::state::command::Command;
 use std::collections::BTreeMap;
 
 /// Something that reaches the process of a machine. While the process is frozen, it waits.
@@ -92,18 +92,18 @@ pub enum Happening {
 
 #[derive(Debug, Default)]
 pub struct Agenda {
-    items: BTreeMap<(Moment, u64), Happening>,
+    items: BTreeMap<(MonotonicTime, u64), Happening>,
     number: u64,
 }
 
 impl Agenda {
-    pub fn add(&mut self, at: Moment, what: Happening) {
+    pub fn add(&mut self, at: MonotonicTime, what: Happening) {
         self.number += 1;
         self.items.insert((at, self.number), what);
     }
 
     /// Takes the next event, if it is not after `end`.
-    pub fn next_before(&mut self, end: Moment) -> Option<(Moment, Happening)> {
+    pub fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, Happening)> {
         let first = self.items.first_entry().filter(|item| item.key().0 <= end)?;
         let ((at, _), what) = first.remove_entry();
         Some((at, what))

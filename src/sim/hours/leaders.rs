@@ -3,14 +3,14 @@
 use super::agenda::Input;
 use super::machines::{id_of, machine_of};
 use super::{Broken, HoursSim};
-use crate::core::Moment;
-use crate::core::boundary::{Change, Effect, Event};
-use crate::core::ids::{LogIndex, SessionId, Term};
-use crate::core::tasks::command::{Batch, Command};
-use crate::core::tasks::state::ClusterState;
-use crate::node::task_loop::proposals::{ENTRIES_IN_FLIGHT, PER_ENTRY};
-use crate::sim::bugs::distort;
-use crate::sim::invariants::LogEntry;
+use crate::bugs::distort;
+use crate::invariants::LogEntry;
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{LogIndex, SessionId, Term};
+use hustings_core::messages::{Change, Effect, Event};
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{Batch, Command};
+use hustings_node::driver::proposals::{ENTRIES_IN_FLIGHT, PER_ENTRY};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -30,8 +30,8 @@ pub struct Reign {
     proposed: u64,
     /// The stream to each machine.
     streams: BTreeMap<usize, u64>,
-    wakes: Option<Moment>,
-    lease_until: Moment,
+    wakes: Option<MonotonicTime>,
+    lease_until: MonotonicTime,
 }
 
 /// An entry that no majority has confirmed.
@@ -146,7 +146,7 @@ impl HoursSim {
             proposed: 0,
             streams: BTreeMap::new(),
             wakes: None,
-            lease_until: Moment(u64::MAX),
+            lease_until: MonotonicTime(u64::MAX),
         });
         let followed = host.followed;
         self.lead(next, Some(Event::LeadershipGained { term, wall_ms, followed, voters }));
@@ -363,7 +363,7 @@ impl HoursSim {
     fn set_alarm(&mut self, at: usize) {
         let host = &mut self.machines[at];
         let Some(reign) = &mut host.reign else { return };
-        let next = host.leader.next_due().unwrap_or(Moment(u64::MAX));
+        let next = host.leader.next_due().unwrap_or(MonotonicTime(u64::MAX));
         let soonest = self.now.after(Duration::from_millis(1));
         let next = next.min(self.now.after(LOOK_AGAIN)).max(soonest);
         if reign.wakes.is_none_or(|wakes| next < wakes || wakes < self.now) {

@@ -1,11 +1,11 @@
 //! No more attempts of a key are live, and no more start within a second, than its limit allows. The limit of a task is
 //! what its client said, not what the log says.
 
-use crate::core::boundary::Change;
-use crate::core::ids::TaskId;
-use crate::core::task::Limit;
-use crate::core::tasks::command::AssignCause;
-use crate::sim::invariants::LogEntry;
+use crate::invariants::LogEntry;
+use hustings_core::ids::TaskId;
+use hustings_core::messages::Change;
+use hustings_core::state::command::AssignCause;
+use hustings_core::task::Limit;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

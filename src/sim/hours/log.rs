@@ -1,9 +1,9 @@
 //! What a majority holds: the last snapshot and the entries since, as the nodes store them.
 
-use crate::core::ids::LogIndex;
-use crate::core::tasks::command::Batch;
-use crate::core::tasks::state::ClusterState;
-use crate::node::raft::types::EncodedBatch;
+use hustings_core::ids::LogIndex;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::Batch;
+use hustings_node::storage::raft_types::EncodedBatch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Entries after which the next snapshot is taken.

@@ -2,16 +2,16 @@
 
 use super::agenda::{Happening, Input};
 use super::leaders::Reign;
-use super::{Broken, EPOCH_MS, HoursSim, WORKER_LEASE, orders};
-use crate::config::Config;
-use crate::core::Moment;
-use crate::core::boundary::{Assignment, Effect, Ended, Event, NodeStatus};
-use crate::core::ids::{NodeId, TaskId, Token};
-use crate::core::scheduling::Leader;
-use crate::core::tasks::command::{Codec, Failure, Member, Payload, Report};
-use crate::core::worker::Worker;
-use crate::node::clock::START;
+use super::{Broken, EPOCH_MS, HoursSim, WORKER_LEASE, workload};
 use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::ids::{FencingToken, NodeId, TaskId};
+use hustings_core::messages::{Assignment, Effect, Ended, Event, NodeStatus};
+use hustings_core::scheduler::Scheduler;
+use hustings_core::state::command::{Codec, Failure, Member, Payload, Report};
+use hustings_core::worker::Worker;
+use hustings_node::clock::START;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,23 +28,23 @@ pub struct Machine {
     pub side: u8,
     /// Counts the starts of its process.
     pub life: u64,
-    pub booted: Moment,
+    pub booted: MonotonicTime,
     /// It has heard a leader since it started.
     pub followed: bool,
     /// How far its wall clock is beside the others.
     wall_offset_ms: i64,
     worker: Worker,
-    running: BTreeSet<(TaskId, Token)>,
-    worker_wakes: Option<Moment>,
+    running: BTreeSet<(TaskId, FencingToken)>,
+    worker_wakes: Option<MonotonicTime>,
     /// The leader that it hears, and the number of the stream.
     pub stream: Option<(usize, u64)>,
-    pub leader: Leader,
+    pub leader: Scheduler,
     /// While it leads, or has not noticed that another one does.
     pub reign: Option<Reign>,
     /// What came while it was frozen.
     pub held: Vec<Input>,
     /// When the last message of each machine arrives here. Later ones do not overtake it.
-    pub heard_until: Vec<Moment>,
+    pub heard_until: Vec<MonotonicTime>,
 }
 
 pub fn id_of(machine: usize) -> NodeId {
@@ -69,7 +69,7 @@ impl Machine {
         };
         Machine {
             worker: Worker::new(SLOTS, config.steal.cooldown),
-            leader: Leader::new(member.id, config.clone(), 0),
+            leader: Scheduler::new(member.id, config.clone(), 0),
             member,
             up: false,
             frozen: false,
@@ -113,7 +113,7 @@ impl HoursSim {
         (host.life, host.member.incarnation) = (host.life + 1, host.member.incarnation + 1);
         (host.booted, host.followed, host.wall_offset_ms) = (self.now, false, offset_ms);
         host.worker = Worker::new(SLOTS, self.config.steal.cooldown);
-        host.leader = Leader::new(host.member.id, self.config.clone(), seed);
+        host.leader = Scheduler::new(host.member.id, self.config.clone(), seed);
         host.heard_until = vec![START; machines];
         (host.worker_wakes, host.stream) = (None, None);
         self.tell(at, Duration::ZERO, Input::Status);
@@ -312,7 +312,7 @@ impl HoursSim {
             self.find(Broken::BeforeInputs, problem);
         }
         self.machines[machine].running.insert((task, token));
-        let took = self.about(orders::mean_of(&assignment.spec.payload));
+        let took = self.about(workload::mean_of(&assignment.spec.payload));
         let report = match self.chance.below(100) {
             0..6 => Report::Failure(Failure {
                 type_name: "ValueError".to_owned(),

@@ -12,31 +12,31 @@
 //! ```
 
 mod agenda;
+mod faults;
 mod leaders;
 mod limits;
 mod log;
 mod machines;
-mod orders;
-mod weather;
+mod workload;
 
-use super::bugs::Bug;
-use super::invariants::g17_schedules::{Flaw, Runs, Schedules};
-use super::invariants::g18_inputs::Inputs;
-use crate::config::Config;
-use crate::core::Moment;
-use crate::core::chance::Chance;
-use crate::core::ids::Term;
-use crate::error::{Error, Result};
-use crate::node::clock::START;
+use crate::bugs::Bug;
+use crate::invariants::g17_schedules::{Flaw, Runs, Schedules};
+use crate::invariants::g18_inputs::Inputs;
 use agenda::{Agenda, Happening};
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::Term;
+use hustings_core::rng::SeededRng;
+use hustings_node::clock::START;
 use leaders::Reign;
 use limits::Limits;
 use log::Log;
 use machines::Machine;
-use orders::Orders;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use workload::Orders;
 
 /// Virtual hours of one run.
 pub const MAX_HOURS: f64 = 10_000.0;
@@ -131,20 +131,20 @@ pub struct HoursRun {
 pub(super) struct HoursSim {
     bug: Option<Bug>,
     config: Arc<Config>,
-    now: Moment,
-    end: Moment,
+    now: MonotonicTime,
+    end: MonotonicTime,
     agenda: Agenda,
-    chance: Chance,
+    chance: SeededRng,
     machines: Vec<Machine>,
     /// The machine whose entries are committed.
     chief: Option<usize>,
     term: Term,
     electing: bool,
     /// Since when the leader has had its majority.
-    steady_since: Moment,
+    steady_since: MonotonicTime,
     log: Log,
     /// When the last entry was committed.
-    log_seen: Moment,
+    log_seen: MonotonicTime,
     /// The last leader, if it was killed.
     fallen: Option<Reign>,
     /// Leader and worker of each stream that works.
@@ -185,7 +185,7 @@ impl HoursSim {
             now: START,
             end: START.after(HOUR.mul_f64(spec.hours)),
             agenda: Agenda::default(),
-            chance: Chance::seeded(spec.seed),
+            chance: SeededRng::seeded(spec.seed),
             machines,
             chief: None,
             term: 0,
@@ -213,7 +213,7 @@ impl HoursSim {
         sim
     }
 
-    fn pass_until(&mut self, end: Moment) {
+    fn pass_until(&mut self, end: MonotonicTime) {
         while let Some((at, what)) = self.agenda.next_before(end) {
             self.now = at;
             self.happen(what);
@@ -268,7 +268,7 @@ impl HoursSim {
 
     /// A random duration with this mean, exponentially distributed.
     fn about(&mut self, mean: Duration) -> Duration {
-        super::loads::exponential(&mut self.chance, mean)
+        crate::loads::exponential(&mut self.chance, mean)
     }
 
     /// True once in `times`, at random.

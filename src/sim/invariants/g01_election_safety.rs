@@ -1,7 +1,7 @@
 //! G1: each term has at most one leader, and each voter votes at most once in it.
 
 use super::{Fact, Promise};
-use crate::core::ids::{NodeId, Term};
+use hustings_core::ids::{NodeId, Term};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

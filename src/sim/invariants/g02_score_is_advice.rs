@@ -1,7 +1,7 @@
 //! G2: scores do not affect votes: a candidate with an older log gets none, and a leader always has a majority.
 
 use super::{Fact, Promise};
-use crate::core::ids::{LogIndex, NodeId, Term};
+use hustings_core::ids::{LogIndex, NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! G3: a leader dispatches tasks only while a majority has answered it within the lease.
 
 use super::{Fact, Promise};
-use crate::core::ids::NodeId;
+use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! G4: all nodes apply the same entries in the same order, and no node goes back.
 
 use super::{Fact, Promise};
-use crate::core::ids::{LogIndex, NodeId, Term};
+use hustings_core::ids::{LogIndex, NodeId, Term};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

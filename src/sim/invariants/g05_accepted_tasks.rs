@@ -1,7 +1,7 @@
 //! G5 for tasks: an accepted task is in every later committed state until a client knows its outcome.
 
 use super::{Fact, Promise, TaskFact};
-use crate::core::ids::{LogIndex, TaskId};
+use hustings_core::ids::{LogIndex, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! G5: an acknowledged write stays in the log with its content.
 
 use super::{Fact, Promise};
-use crate::core::ids::LogIndex;
+use hustings_core::ids::LogIndex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! G6: one id is one task. A submission with the same content joins it; one with other content is refused.
 
 use super::{Fact, Promise, TaskFact};
-use crate::core::ids::{LogIndex, TaskId};
+use hustings_core::ids::{LogIndex, TaskId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

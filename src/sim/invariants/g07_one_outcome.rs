@@ -1,7 +1,7 @@
 //! G7: each task has one outcome, the same for every node and every client.
 
 use super::{Fact, Promise, TaskFact};
-use crate::core::ids::{LogIndex, TaskId};
+use hustings_core::ids::{LogIndex, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,16 +1,16 @@
 //! G8: only a live attempt can give a task its outcome.
 
 use super::{Fact, Promise, TaskFact};
-use crate::core::ids::{LogIndex, TaskId, Token};
-use crate::sim::work::attempt_of;
+use crate::work::attempt_of;
+use hustings_core::ids::{FencingToken, LogIndex, TaskId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The live attempts of one task.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tokens {
-    holder: Option<Token>,
-    copy: Option<Token>,
+    holder: Option<FencingToken>,
+    copy: Option<FencingToken>,
 }
 
 /// The live attempts of each task after each entry.

@@ -3,7 +3,7 @@
 //! neither runs then nor starts later.
 
 use super::{Fact, Promise, TaskFact};
-use crate::core::ids::{NodeId, TaskId, Token};
+use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ const EXCUSED: Duration = Duration::from_secs(30);
 /// Running attempts, finished tasks and the last fault.
 #[derive(Default)]
 pub struct Starts {
-    running: BTreeMap<TaskId, Token>,
+    running: BTreeMap<TaskId, FencingToken>,
     done: BTreeSet<TaskId>,
-    begun: BTreeMap<(TaskId, Token), NodeId>,
-    copies: BTreeSet<(TaskId, Token)>,
+    begun: BTreeMap<(TaskId, FencingToken), NodeId>,
+    copies: BTreeSet<(TaskId, FencingToken)>,
     excused_until: Duration,
 }
 

@@ -1,7 +1,7 @@
 //! G10: no queue exceeds its limit, whatever fails.
 
 use super::{Fact, Promise, TaskFact};
-use crate::config::Limits;
+use hustings_core::config::Limits;
 use std::time::Duration;
 
 /// The limits in the configuration of the nodes.

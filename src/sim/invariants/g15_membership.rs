@@ -1,7 +1,7 @@
 //! G15: every majority of one group of voters overlaps every majority of the next.
 
 use super::{Fact, Promise};
-use crate::core::ids::{LogIndex, NodeId};
+use hustings_core::ids::{LogIndex, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! checked at the end of a run.
 
 use super::{Fact, Promise};
-use crate::core::ids::Term;
+use hustings_core::ids::Term;
 use std::time::Duration;
 
 /// How long after the last fault, start or change of leader no further election may happen.

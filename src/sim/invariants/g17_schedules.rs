@@ -2,10 +2,10 @@
 //! computed here again, by plain arithmetic: neither the schedule's stored next time nor the cron library is trusted.
 
 use super::{Fact, LogEntry, Promise};
-use crate::core::boundary::Change;
-use crate::core::ids::{LogIndex, SessionId, TaskId};
-use crate::core::tasks::command::Command;
-use crate::core::tasks::schedules::{CatchUp, Fire, Overlap, Pace, Schedule};
+use hustings_core::ids::{LogIndex, SessionId, TaskId};
+use hustings_core::messages::Change;
+use hustings_core::state::command::Command;
+use hustings_core::state::schedules::{CatchUp, Fire, Overlap, Pace, Schedule};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 //! task, in the same entry of the log. What a task waits for is what its client said, not what the log says.
 
 use super::{Fact, LogEntry, Promise, TaskFact};
-use crate::core::boundary::Change;
-use crate::core::ids::{LogIndex, TaskId};
-use crate::core::tasks::command::{Command, Outcome};
+use hustings_core::ids::{LogIndex, TaskId};
+use hustings_core::messages::Change;
+use hustings_core::state::command::{Command, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 //! stays ready. Tasks and clients get it intact. The store keeps its bound, and copies follow the log in the end.
 
 use super::{Fact, LogEntry, Promise};
-use crate::core::boundary::Change;
-use crate::core::ids::{BlobId, NodeId, TaskId};
-use crate::core::tasks::command::Outcome;
+use hustings_core::ids::{BlobId, NodeId, TaskId};
+use hustings_core::messages::Change;
+use hustings_core::state::command::Outcome;
 use std::time::Duration;
 
 /// Something about large values, as observed from outside the nodes.

@@ -24,12 +24,12 @@ mod task_facts;
 pub use g19_values::ValueFact;
 pub use task_facts::TaskFact;
 
-use crate::config::Config;
-use crate::core::boundary::Change;
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::core::round_trips::Limit;
-use crate::core::tasks::command::Batch;
-use crate::sim::world::Ways;
+use crate::world::NetworkModel;
+use hustings_core::config::Config;
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::messages::Change;
+use hustings_core::round_trips::Limit;
+use hustings_core::state::command::Batch;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -141,7 +141,12 @@ pub struct Observer {
 
 impl Observer {
     /// `voters` is the first group; faults delay messages by `fault` at most.
-    pub fn new(config: &Config, ways: &Ways, fault: Duration, voters: BTreeSet<NodeId>) -> Self {
+    pub fn new(
+        config: &Config,
+        ways: &NetworkModel,
+        fault: Duration,
+        voters: BTreeSet<NodeId>,
+    ) -> Self {
         // Nodes measure round trips and add a margin for their variation.
         let trip = (ways.longest_trip() + fault * 2) * if ways.loss > 0.0 { 10 } else { 3 };
         let lease = Limit::LEASE.at_least(config.election.lease).of(trip);

@@ -1,6 +1,6 @@
 //! Facts about tasks, as observed by clients, in the logs that nodes apply, and by runners.
 
-use crate::core::ids::{LogIndex, NodeId, TaskId, Token};
+use hustings_core::ids::{FencingToken, LogIndex, NodeId, TaskId};
 use std::sync::Arc;
 
 /// Something that happened to a task, as observed from outside the nodes.
@@ -49,7 +49,7 @@ pub enum TaskFact {
     Assigned {
         index: LogIndex,
         task: TaskId,
-        token: Token,
+        token: FencingToken,
         /// True if the attempt runs beside another live one.
         copy: bool,
     },
@@ -58,7 +58,7 @@ pub enum TaskFact {
         index: LogIndex,
         task: TaskId,
         /// The attempt that ended.
-        token: Token,
+        token: FencingToken,
     },
     /// A node applied an entry that gives the task its outcome.
     Finished {
@@ -70,11 +70,11 @@ pub enum TaskFact {
         outcome: Arc<str>,
     },
     /// An attempt started on a node.
-    Began { node: NodeId, task: TaskId, token: Token },
+    Began { node: NodeId, task: TaskId, token: FencingToken },
     /// An attempt ended, and its node noticed it.
     Ended {
         task: TaskId,
-        token: Token,
+        token: FencingToken,
         /// True if the task needs no further attempt.
         done: bool,
     },

@@ -1,9 +1,9 @@
 //! The queue of future events, by virtual time. Simultaneous events keep the order in which they were added.
 
-use crate::core::Moment;
-use crate::core::boundary::Event;
-use crate::core::ids::{TaskId, Term, Token};
-use crate::core::tasks::command::{Batch, Report};
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{FencingToken, TaskId, Term};
+use hustings_core::messages::Event;
+use hustings_core::state::command::{Batch, Report};
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
@@ -50,7 +50,7 @@ pub enum Happening {
         machine: usize,
         life: u32,
         task: TaskId,
-        token: Token,
+        token: FencingToken,
         report: Report,
     },
     /// A timer of the leader.
@@ -85,7 +85,7 @@ pub enum Happening {
 
 #[derive(Debug)]
 struct Item {
-    at: Moment,
+    at: MonotonicTime,
     number: u64,
     /// Boxed, because the heap moves its items about.
     what: Box<Happening>,
@@ -121,7 +121,7 @@ pub struct Agenda {
 }
 
 impl Agenda {
-    pub fn add(&mut self, at: Moment, what: Happening) {
+    pub fn add(&mut self, at: MonotonicTime, what: Happening) {
         self.number += 1;
         let item = Item { at, number: self.number, what: Box::new(what) };
         match self.in_order.back().is_none_or(|last| last.at <= at) {
@@ -130,7 +130,7 @@ impl Agenda {
         }
     }
 
-    pub fn next(&mut self) -> Option<(Moment, Happening)> {
+    pub fn next(&mut self) -> Option<(MonotonicTime, Happening)> {
         let item = match self.in_order.front() > self.items.peek() {
             true => self.in_order.pop_front(),
             false => self.items.pop(),

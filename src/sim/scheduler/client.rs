@@ -6,12 +6,12 @@ use super::ideal::lower_bound;
 use super::spec::SchedulerSpec;
 use super::workload::Job;
 use super::{OPENING, SchedulerSim};
-use crate::core::Moment;
-use crate::core::boundary::{Event, Finished, Refusal};
-use crate::core::ids::{SessionId, TaskId};
-use crate::core::tasks::command::{Function, FunctionSource, Outcome, TaskSpec};
-use crate::node::clock::START;
-use crate::sim::total_queue::Kind;
+use crate::total_queue::Kind;
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{SessionId, TaskId};
+use hustings_core::messages::{Event, Finished, Refusal};
+use hustings_core::state::command::{Function, FunctionSource, Outcome, TaskSpec};
+use hustings_node::clock::START;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,12 +31,12 @@ pub(super) struct Client {
     lessons: usize,
     idempotent: bool,
     functions: BTreeMap<u32, Arc<Function>>,
-    sent: Vec<Option<Moment>>,
+    sent: Vec<Option<MonotonicTime>>,
     accepted: Vec<bool>,
-    done: Vec<Option<Moment>>,
+    done: Vec<Option<MonotonicTime>>,
     left: usize,
     held: Vec<TaskId>,
-    began: Moment,
+    began: MonotonicTime,
     pub(super) failed: usize,
 }
 
@@ -78,7 +78,7 @@ impl Client {
         self.jobs.iter().map(|job| job.comes).max().unwrap_or_default()
     }
 
-    pub(super) fn began(&self) -> Moment {
+    pub(super) fn began(&self) -> MonotonicTime {
         self.began
     }
 
@@ -100,10 +100,11 @@ impl Client {
     }
 
     /// The time of the last outcome, and for each task the time from submission to outcome.
-    pub(super) fn stays(&self) -> (Option<Moment>, Vec<Duration>) {
+    pub(super) fn stays(&self) -> (Option<MonotonicTime>, Vec<Duration>) {
         let done = &self.done[self.lessons..];
-        let stay =
-            |(done, sent): (&Option<Moment>, &Option<Moment>)| Some(done.as_ref()?.since((*sent)?));
+        let stay = |(done, sent): (&Option<MonotonicTime>, &Option<MonotonicTime>)| {
+            Some(done.as_ref()?.since((*sent)?))
+        };
         let stays = done.iter().zip(&self.sent[self.lessons..]).filter_map(stay).collect();
         (done.iter().flatten().max().copied(), stays)
     }
@@ -135,7 +136,7 @@ impl SchedulerSim<'_> {
         }
     }
 
-    fn submit_work(&mut self, at: Moment) {
+    fn submit_work(&mut self, at: MonotonicTime) {
         self.client.began = at;
         self.starving.begin(at);
         self.tally.begin(self.calls());
@@ -228,7 +229,7 @@ impl SchedulerSim<'_> {
 
     pub(super) fn on_outcomes(&mut self, outcomes: &[Arc<Finished>]) {
         for finished in outcomes {
-            let word = crate::sim::work::word(&finished.outcome);
+            let word = crate::work::word(&finished.outcome);
             if self.spec.detail {
                 let at = self.now.since(START);
                 self.diary.outcome(at, finished.task, &Arc::from("c1"), true, &word);

@@ -4,16 +4,16 @@
 use super::agenda::Happening;
 use super::figures::Calls;
 use super::{FAILOVER, SchedulerSim, id_of, machine_of};
-use crate::config::Config;
-use crate::core::Moment;
-use crate::core::boundary::{Change, Effect, Event};
-use crate::core::ids::{LogIndex, NodeId, Term};
-use crate::core::scheduling::Leader;
-use crate::core::tasks::command::{AssignCause, Batch, Command};
-use crate::core::tasks::state::ClusterState;
-use crate::node::clock::START;
-use crate::node::task_loop::proposals::{ENTRIES_IN_FLIGHT, PER_ENTRY};
-use crate::sim::world::Row;
+use crate::world::Row;
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::messages::{Change, Effect, Event};
+use hustings_core::scheduler::Scheduler;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{AssignCause, Batch, Command};
+use hustings_node::clock::START;
+use hustings_node::driver::proposals::{ENTRIES_IN_FLIGHT, PER_ENTRY};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -48,13 +48,13 @@ pub(super) struct Head {
     pub(super) term: Term,
     /// Number of the leader. Uncommitted entries of earlier leaders are void.
     reign: u64,
-    leader: Leader,
+    leader: Scheduler,
     pub(super) state: ClusterState,
     index: LogIndex,
     queue: VecDeque<Command>,
     in_flight: usize,
-    committed_until: Moment,
-    wakes: Option<Moment>,
+    committed_until: MonotonicTime,
+    wakes: Option<MonotonicTime>,
     streams: BTreeMap<usize, u64>,
     next_stream: u64,
 }
@@ -65,7 +65,7 @@ impl Head {
             me,
             term: 0,
             reign: 0,
-            leader: Leader::new(me, config, seed),
+            leader: Scheduler::new(me, config, seed),
             state: ClusterState::default(),
             index: 0,
             queue: VecDeque::new(),
@@ -147,7 +147,7 @@ impl SchedulerSim<'_> {
         }
     }
 
-    fn keep(&mut self, record: crate::core::record::Record) {
+    fn keep(&mut self, record: hustings_core::record::Record) {
         if !self.spec.detail {
             return;
         }
@@ -187,8 +187,8 @@ impl SchedulerSim<'_> {
 
     /// Results of the requests for work since this leader started.
     pub(super) fn calls(&self) -> Calls {
-        let thefts = self.head.leader.thefts();
-        Calls { asked: thefts.asked(), refused: thefts.refused().collect() }
+        let steals = self.head.leader.steals();
+        Calls { asked: steals.asked(), refused: steals.refused().collect() }
     }
 
     /// Puts queued commands into entries. Only a few entries are in transit at once, as in the product.
@@ -279,7 +279,7 @@ impl SchedulerSim<'_> {
         let head = &mut self.head;
         head.me = id_of(me);
         head.term += 1;
-        head.leader = Leader::new(head.me, self.config.clone(), self.spec.seed ^ head.term);
+        head.leader = Scheduler::new(head.me, self.config.clone(), self.spec.seed ^ head.term);
         let origin = self.machines[me].member.position;
         let within =
             |at: &super::Machine| at.member.position.distance(&origin) <= self.config.assign_reach;

@@ -4,18 +4,18 @@ use super::agenda::Happening;
 use super::spec::SchedulerSpec;
 use super::workload::STRAGGLER;
 use super::{SchedulerSim, id_of, machine_of};
-use crate::config::Config;
-use crate::core::Moment;
-use crate::core::boundary::{Assignment, Effect, Ended, Event, NodeStatus};
-use crate::core::chance::Chance;
-use crate::core::ids::{TaskId, Term, Token};
-use crate::core::load::{Load, Position};
-use crate::core::tasks::command::{Codec, Member, Payload, Report};
-use crate::core::worker::Worker;
-use crate::node::clock::START;
-use crate::sim::loads::{exponential, unit};
-use crate::sim::total_queue::Kind;
+use crate::loads::{exponential, unit};
+use crate::total_queue::Kind;
 use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::ids::{FencingToken, TaskId, Term};
+use hustings_core::load::{Load, Position};
+use hustings_core::messages::{Assignment, Effect, Ended, Event, NodeStatus};
+use hustings_core::rng::SeededRng;
+use hustings_core::state::command::{Codec, Member, Payload, Report};
+use hustings_core::worker::Worker;
+use hustings_node::clock::START;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,13 +37,13 @@ pub(super) struct Machine {
     pub(super) up: bool,
     /// The stream from the leader.
     pub(super) stream: Option<u64>,
-    running: BTreeMap<(TaskId, Token), Moment>,
-    next_status: Moment,
-    wakes: Option<Moment>,
+    running: BTreeMap<(TaskId, FencingToken), MonotonicTime>,
+    next_status: MonotonicTime,
+    wakes: Option<MonotonicTime>,
     /// Arrival of the last message from this machine. Later messages must not overtake it.
-    pub(super) said_until: Moment,
+    pub(super) said_until: MonotonicTime,
     /// The same for messages to this machine.
-    pub(super) heard_until: Moment,
+    pub(super) heard_until: MonotonicTime,
 }
 
 /// Messages to the leader that one step produces.
@@ -150,11 +150,11 @@ impl SchedulerSim<'_> {
         // Decides by task and number of the attempt whether it takes longer. The result is the same on any machine and
         // with any configuration.
         let draw = self.spec.seed ^ (task.0 as u64).rotate_left(20) ^ u64::from(assignment.attempt);
-        let straggles = unit(&mut Chance::seeded(draw)) < self.spec.workload.straggling;
+        let straggles = unit(&mut SeededRng::seeded(draw)) < self.spec.workload.straggling;
         // A machine can also be slow for a second. This affects all attempts that start then.
         let second = self.now.since(START).as_secs();
         let draw = self.spec.seed ^ (machine as u64 + 1).rotate_left(40) ^ second.rotate_left(8);
-        let slow = unit(&mut Chance::seeded(draw)) < self.spec.workload.slow_spells;
+        let slow = unit(&mut SeededRng::seeded(draw)) < self.spec.workload.slow_spells;
         let takes = takes * if straggles || slow { STRAGGLER } else { 1 };
         let takes = takes.div_f64(self.machines[machine].speed);
         let report = Report::Value(Payload::inline(Codec::Json, Bytes::from(token.0.to_string())));
@@ -174,7 +174,7 @@ impl SchedulerSim<'_> {
         &mut self,
         machine: usize,
         task: TaskId,
-        token: Token,
+        token: FencingToken,
         report: Report,
     ) {
         let host = &mut self.machines[machine];

@@ -25,20 +25,20 @@ pub use figures::{Figures, Stays};
 pub use head::{Meter, Phase, Unmeasured};
 pub use spec::{Churn, SchedulerSpec};
 
-use super::diary::{Diary, TaskRow};
-use super::loads::exponential;
-use super::total_queue::Verdict;
-use super::world::Row;
-use crate::config::Config;
-use crate::core::Moment;
-use crate::core::chance::Chance;
-use crate::core::ids::NodeId;
-use crate::error::Result;
-use crate::node::clock::START;
+use crate::diary::{Diary, TaskRow};
+use crate::loads::exponential;
+use crate::total_queue::Verdict;
+use crate::world::Row;
 use agenda::{Agenda, Happening};
 use client::Client;
 use figures::Tally;
 use head::Head;
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::error::Result;
+use hustings_core::ids::NodeId;
+use hustings_core::rng::SeededRng;
+use hustings_node::clock::START;
 use machines::Machine;
 use starving::Starving;
 use std::sync::Arc;
@@ -70,12 +70,12 @@ pub struct SchedulerRun {
 pub(super) struct SchedulerSim<'a> {
     spec: &'a SchedulerSpec,
     config: Arc<Config>,
-    now: Moment,
+    now: MonotonicTime,
     agenda: Agenda,
     /// Random delays of messages and entries.
-    wires: Chance,
+    wires: SeededRng,
     /// Random deaths of machines.
-    fates: Chance,
+    fates: SeededRng,
     head: Head,
     machines: Vec<Machine>,
     client: Client,
@@ -111,7 +111,7 @@ impl<'a> SchedulerSim<'a> {
     fn open(spec: &'a SchedulerSpec, meter: &'a mut dyn Meter) -> Self {
         let config = Arc::new(spec.config.clone());
         let places = spec.places();
-        let seeded = |salt: u64| Chance::seeded(spec.seed ^ (salt << 48));
+        let seeded = |salt: u64| SeededRng::seeded(spec.seed ^ (salt << 48));
         let machines = (0..spec.machines).map(|i| Machine::new(i, spec, places[i])).collect();
         let mut shop = SchedulerSim {
             now: START,
@@ -224,7 +224,7 @@ impl<'a> SchedulerSim<'a> {
 }
 
 /// A random duration between the two.
-fn draw(chance: &mut Chance, (least, most): (Duration, Duration)) -> Duration {
+fn draw(chance: &mut SeededRng, (least, most): (Duration, Duration)) -> Duration {
     let span = most.saturating_sub(least).as_micros() as usize;
     least + Duration::from_micros(chance.below(span + 1) as u64)
 }

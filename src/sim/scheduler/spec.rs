@@ -1,9 +1,9 @@
 //! The parameters of a simulation: machines, tasks, configuration and faults.
 
 use super::workload::Workload;
-use crate::config::Config;
-use crate::core::load::Position;
-use crate::error::{Error, Result};
+use hustings_core::config::Config;
+use hustings_core::error::{Error, Result};
+use hustings_core::load::Position;
 use std::time::Duration;
 
 pub const MAX_MACHINES: usize = 20_000;

@@ -1,7 +1,7 @@
 //! Measures how long machines are idle although there is work within their reach.
 
-use crate::core::Moment;
-use crate::core::load::Position;
+use hustings_core::MonotonicTime;
+use hustings_core::load::Position;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -18,10 +18,10 @@ pub struct Starving {
     /// True if tasks are queued at the leader.
     waiting: bool,
     free: Vec<bool>,
-    since: Vec<Option<Moment>>,
+    since: Vec<Option<MonotonicTime>>,
     /// The idle times that have ended.
     spells: Vec<Duration>,
-    from: Option<Moment>,
+    from: Option<MonotonicTime>,
 }
 
 impl Starving {
@@ -44,7 +44,7 @@ impl Starving {
     }
 
     /// Starts the measurement. Machines that are idle now count from now.
-    pub fn begin(&mut self, now: Moment) {
+    pub fn begin(&mut self, now: MonotonicTime) {
         self.from = Some(now);
         self.spells.clear();
         for since in self.since.iter_mut().flatten() {
@@ -53,13 +53,13 @@ impl Starving {
     }
 
     /// The leader has changed, and with it the machines within its reach.
-    pub fn see_reach(&mut self, now: Moment, reached: Vec<bool>) {
+    pub fn see_reach(&mut self, now: MonotonicTime, reached: Vec<bool>) {
         self.reached = reached;
         self.look_at_all(now);
     }
 
     /// Sets whether tasks are queued at the leader.
-    pub fn see_waiting(&mut self, now: Moment, waiting: bool) {
+    pub fn see_waiting(&mut self, now: MonotonicTime, waiting: bool) {
         if self.waiting != waiting {
             self.waiting = waiting;
             self.look_at_all(now);
@@ -67,7 +67,7 @@ impl Starving {
     }
 
     /// Sets whether tasks wait on a machine, and whether it has a free slot.
-    pub fn see_machine(&mut self, now: Moment, machine: usize, rich: bool, free: bool) {
+    pub fn see_machine(&mut self, now: MonotonicTime, machine: usize, rich: bool, free: bool) {
         self.free[machine] = free;
         if self.rich[machine] != rich {
             self.rich[machine] = rich;
@@ -88,11 +88,11 @@ impl Starving {
         self.look_at(now, machine);
     }
 
-    fn look_at_all(&mut self, now: Moment) {
+    fn look_at_all(&mut self, now: MonotonicTime) {
         (0..self.free.len()).for_each(|machine| self.look_at(now, machine));
     }
 
-    fn look_at(&mut self, now: Moment, machine: usize) {
+    fn look_at(&mut self, now: MonotonicTime, machine: usize) {
         let near = match self.neighbours {
             Some(_) => self.rich_near[machine],
             None => self.rich_at_all,
@@ -111,7 +111,7 @@ impl Starving {
     }
 
     /// All idle times, shortest first.
-    pub fn end(mut self, now: Moment) -> Vec<Duration> {
+    pub fn end(mut self, now: MonotonicTime) -> Vec<Duration> {
         let open = self.since.iter().flatten().map(|since| now.since(*since));
         let mut spells: Vec<Duration> =
             self.spells.drain(..).chain(open).filter(|s| !s.is_zero()).collect();
@@ -124,8 +124,8 @@ impl Starving {
 mod tests {
     use super::*;
 
-    fn at(ms: u64) -> Moment {
-        Moment(ms * 1_000)
+    fn at(ms: u64) -> MonotonicTime {
+        MonotonicTime(ms * 1_000)
     }
 
     fn row(count: usize) -> Vec<Position> {

@@ -2,8 +2,8 @@
 
 use super::workload::{Knowledge, Sizes, Workload};
 use super::*;
-use crate::config::Placement;
-use crate::core::load::Position;
+use hustings_core::config::Placement;
+use hustings_core::load::Position;
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)

@@ -1,8 +1,8 @@
 //! The tasks of a simulation: their durations, their arrival, and what the leader can know about them.
 
-use crate::core::chance::Chance;
-use crate::error::{Error, Result};
-use crate::sim::loads::{exponential, unit};
+use crate::loads::{exponential, unit};
+use hustings_core::error::{Error, Result};
+use hustings_core::rng::SeededRng;
 use std::time::Duration;
 
 /// Tasks in one run.
@@ -36,7 +36,7 @@ impl Sizes {
         ("bimodal", Sizes::Bimodal),
     ];
 
-    fn draw(self, chance: &mut Chance, mean: Duration) -> Duration {
+    fn draw(self, chance: &mut SeededRng, mean: Duration) -> Duration {
         let factor = match self {
             Sizes::Constant => 1.0,
             Sizes::Uniform => 0.5 + unit(chance),
@@ -156,7 +156,7 @@ impl Workload {
     /// Draws the tasks from `seed`, for slots with the total speed `capacity`. The training tasks come first; also
     /// returns their number.
     pub fn draw(&self, seed: u64, capacity: f64) -> (Vec<Job>, usize) {
-        let mut chance = Chance::seeded(seed ^ 0x0073_697a_6573);
+        let mut chance = SeededRng::seeded(seed ^ 0x0073_697a_6573);
         let named = self.knowledge != Knowledge::Nothing;
         let job = |takes: Duration| {
             let takes = takes.max(Duration::from_micros(1));

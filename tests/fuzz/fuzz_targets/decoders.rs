@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use hustings::node::rpc::decoders::DECODERS;
+use hustings_node::services::decoders::DECODERS;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -10,8 +10,8 @@ mod fake_disk;
 mod workload;
 
 use fake_disk::FakeDisk;
-use hustings::error::Error;
-use hustings::node::raft::Stores;
+use hustings_core::error::Error;
+use hustings_node::storage::Stores;
 use libfuzzer_sys::fuzz_target;
 use std::sync::OnceLock;
 use tokio::runtime::{Builder, Runtime};

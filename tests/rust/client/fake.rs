@@ -2,9 +2,9 @@
 //! killing one closes its sockets abruptly. All share one table of tasks, like a cluster.
 
 use bytes::Bytes;
-use hustings::node::clock::{Clock, START};
-use hustings::node::proto::client_service_server::{ClientService, ClientServiceServer};
-use hustings::node::proto::*;
+use hustings_node::clock::{Clock, START};
+use hustings_node::proto::client_service_server::{ClientService, ClientServiceServer};
+use hustings_node::proto::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -5,12 +5,12 @@ mod fake;
 
 use bytes::Bytes;
 use fake::Cluster;
-use hustings::core::ids::TaskId;
-use hustings::core::task::{Codec, Outcome, id_bytes};
-use hustings::core::tasks::command::FunctionSource;
-use hustings::error::Error;
-use hustings::node::client::*;
-use hustings::node::proto::Refusal;
+use hustings_core::error::Error;
+use hustings_core::ids::TaskId;
+use hustings_core::state::command::FunctionSource;
+use hustings_core::task::{Codec, Outcome, id_bytes};
+use hustings_node::client::*;
+use hustings_node::proto::Refusal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;

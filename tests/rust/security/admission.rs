@@ -1,13 +1,13 @@
 //! Tests the exact text of each refusal. `docs/security.md` lists them.
 
 use super::{Place, alone, authority, issue, issue_for, secret};
-use crate::integration::cluster::{PATIENCE, for_condition};
-use hustings::error::Error;
-use hustings::node::client::{Client, ClientOptions};
-use hustings::node::rpc::dialling::Dialler;
-use hustings::node::security::authority::{Authority, Subject};
-use hustings::node::security::{Role, Tls, files};
-use hustings::node::{Entry, Node, NodeOptions};
+use crate::cluster::{PATIENCE, for_condition};
+use hustings_core::error::Error;
+use hustings_node::client::{Client, ClientOptions};
+use hustings_node::net::dialling::Dialler;
+use hustings_node::tls::authority::{Authority, Subject};
+use hustings_node::tls::{Role, Tls, files};
+use hustings_node::{Entry, Node, NodeOptions};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 use std::fs;
@@ -46,9 +46,8 @@ async fn hears(address: &str, ca: &Path, shown: Option<&Path>) -> String {
     config.alpn_protocols = vec![b"h2".to_vec()];
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     let channel = Dialler::fixed(Arc::new(config)).lazily(&endpoint);
-    let mut client =
-        hustings::node::proto::client_service_client::ClientServiceClient::new(channel);
-    let status = client.status(hustings::node::proto::StatusRequest::default()).await.unwrap_err();
+    let mut client = hustings_node::proto::client_service_client::ClientServiceClient::new(channel);
+    let status = client.status(hustings_node::proto::StatusRequest::default()).await.unwrap_err();
     let mut cause: Option<&dyn std::error::Error> = std::error::Error::source(&status);
     let mut text = status.message().to_owned();
     while let Some(inner) = cause {
@@ -154,7 +153,7 @@ async fn a_node_is_trusted_at_the_addresses_of_its_certificate_and_only_as_a_nod
 async fn a_client_with_a_certificate_hears_that_a_node_speaks_no_tls() {
     let place = Place::new("plain");
     let ca = authority(&place);
-    let node = Node::bind(crate::integration::cluster::options("a", 0.5)).await.unwrap();
+    let node = Node::bind(crate::cluster::options("a", 0.5)).await.unwrap();
     node.enter(Entry { founders: vec![node.address().to_owned()], ..Entry::default() }).unwrap();
     let text = refusal(connect(node.address(), Some(issue(&ca, &place, Role::Client, "c"))).await);
     assert!(text.contains("the node does not speak TLS"), "{text}");

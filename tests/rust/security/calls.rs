@@ -1,13 +1,13 @@
 //! Tests every call with every role over real connections: allowed calls are served, all others are refused.
 
 use super::{Place, alone, authority, issue};
-use crate::integration::cluster::PATIENCE;
-use hustings::core::ids::NodeId;
-use hustings::node::proto::peer_service_client::PeerServiceClient;
-use hustings::node::proto::{Envelope, WorkRequestRequest};
-use hustings::node::rpc::access::{FORWARDED, TABLE, granted};
-use hustings::node::rpc::dialling::Dialler;
-use hustings::node::security::{Role, Tls};
+use crate::cluster::PATIENCE;
+use hustings_core::ids::NodeId;
+use hustings_node::net::access::{FORWARDED, TABLE, granted};
+use hustings_node::net::dialling::Dialler;
+use hustings_node::proto::peer_service_client::PeerServiceClient;
+use hustings_node::proto::{Envelope, WorkRequestRequest};
+use hustings_node::tls::{Role, Tls};
 use std::path::Path;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};

@@ -1,10 +1,10 @@
 //! Tests how listeners handle silent, slow and too many connections, and other protocols.
 
 use super::{Place, authority, issue};
-use crate::integration::cluster::PATIENCE;
+use crate::cluster::PATIENCE;
 use futures::StreamExt;
-use hustings::node::rpc::doorway::{Doorway, Secrecy};
-use hustings::node::security::{Role, Tls};
+use hustings_node::net::acceptor::{Acceptor, TlsSource};
+use hustings_node::tls::{Role, Tls};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::net::{TcpListener, TcpStream};
 const HASTY: Duration = Duration::from_millis(500);
 
 /// A listener that reads its connections until they end.
-async fn open(doorway: Doorway, tls: Option<Arc<Tls>>) -> SocketAddr {
+async fn open(doorway: Acceptor, tls: Option<Arc<Tls>>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as Secrecy);
+    let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource);
     let mut sockets = doorway.open(listener, secrecy);
     tokio::spawn(async move {
         while let Some(Ok(mut socket)) = sockets.next().await {
@@ -52,7 +52,7 @@ async fn whoever_says_nothing_or_too_little_is_sent_away() {
     let ca = authority(&place);
     let tls = Tls::open(&issue(&ca, &place, Role::Peer, "a")).unwrap();
     for tls in [None, Some(tls)] {
-        let address = open(Doorway { patience: HASTY, ..Doorway::NODE }, tls).await;
+        let address = open(Acceptor { patience: HASTY, ..Acceptor::NODE }, tls).await;
         let mut silent = TcpStream::connect(address).await.unwrap();
         assert!(is_closed(&mut silent).await);
         let mut slow = TcpStream::connect(address).await.unwrap();
@@ -63,7 +63,7 @@ async fn whoever_says_nothing_or_too_little_is_sent_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_has_begun_may_be_silent_afterwards() {
-    let address = open(Doorway { patience: HASTY, ..Doorway::NODE }, None).await;
+    let address = open(Acceptor { patience: HASTY, ..Acceptor::NODE }, None).await;
     let mut caller = TcpStream::connect(address).await.unwrap();
     caller.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     tokio::time::sleep(HASTY * 3).await;
@@ -82,13 +82,13 @@ async fn whoever_has_begun_may_be_silent_afterwards() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_connection_too_many_is_closed_and_a_place_comes_free_again() {
-    let address = open(Doorway { connections: 2, ..Doorway::NODE }, None).await;
+    let address = open(Acceptor { connections: 2, ..Acceptor::NODE }, None).await;
     let first = TcpStream::connect(address).await.unwrap();
     let _second = TcpStream::connect(address).await.unwrap();
     let mut third = TcpStream::connect(address).await.unwrap();
     assert!(is_closed(&mut third).await);
     drop(first);
-    crate::integration::cluster::for_condition("a free place", async || {
+    crate::cluster::for_condition("a free place", async || {
         let mut next = TcpStream::connect(address).await.unwrap();
         next.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         let mut bytes = [0; 5];
@@ -102,11 +102,11 @@ async fn words_of_another_protocol_end_the_connection() {
     let place = Place::new("words");
     let ca = authority(&place);
     let tls = Tls::open(&issue(&ca, &place, Role::Peer, "a")).unwrap();
-    let secret = open(Doorway::NODE, Some(tls)).await;
+    let secret = open(Acceptor::NODE, Some(tls)).await;
     let mut plain = TcpStream::connect(secret).await.unwrap();
     plain.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     assert!(is_closed(&mut plain).await);
-    let clear = open(Doorway::NODE, None).await;
+    let clear = open(Acceptor::NODE, None).await;
     let mut hello = TcpStream::connect(clear).await.unwrap();
     hello.write_all(&[0x16, 3, 1, 0, 0xf0, 1]).await.unwrap();
     assert!(is_closed(&mut hello).await);

@@ -2,12 +2,12 @@
 
 use super::calls::channel;
 use super::{Place, authority, issue, secret};
-use crate::integration::cluster::{Cluster, PATIENCE, for_condition, options, request};
-use hustings::core::tasks::command::FunctionSource;
-use hustings::error::Error;
-use hustings::node::client::{Client, ClientOptions};
-use hustings::node::security::Role;
-use hustings::node::{ClientDoor, NodeOptions};
+use crate::cluster::{Cluster, PATIENCE, for_condition, options, request};
+use hustings_core::error::Error;
+use hustings_core::state::command::FunctionSource;
+use hustings_node::client::{Client, ClientOptions};
+use hustings_node::tls::Role;
+use hustings_node::{ClientListener, NodeOptions};
 use std::collections::BTreeSet;
 use std::path::Path;
 use tonic::Code;
@@ -17,7 +17,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 fn apart(options: NodeOptions) -> NodeOptions {
-    let door = ClientDoor { listen: "127.0.0.1:0".to_owned(), advertise: None };
+    let door = ClientListener { listen: "127.0.0.1:0".to_owned(), advertise: None };
     NodeOptions { clients: Some(door), ..options }
 }
 
@@ -128,10 +128,10 @@ async fn a_clients_listener_keeps_the_rules_of_a_nodes() {
     let ca = authority(&place);
     let folder = issue(&ca, &place, Role::Peer, "a");
     let door = |listen: &str, advertise: Option<&str>| {
-        Some(ClientDoor { listen: listen.to_owned(), advertise: advertise.map(str::to_owned) })
+        Some(ClientListener { listen: listen.to_owned(), advertise: advertise.map(str::to_owned) })
     };
     let bind = async |options: NodeOptions| {
-        hustings::node::Node::bind(options).await.err().unwrap().to_string()
+        hustings_node::Node::bind(options).await.err().unwrap().to_string()
     };
     let beyond = NodeOptions { clients: door("0.0.0.0:0", None), ..options("a", 0.5) };
     assert!(bind(beyond).await.contains("TLS"));

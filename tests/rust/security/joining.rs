@@ -1,14 +1,14 @@
 //! Tests join tokens: each works once, for fifteen minutes, for one node name, and only with the cluster that it names.
 
 use super::{Place, alone, authority, issue, secret};
-use crate::integration::cluster::PATIENCE;
-use crate::integration::places::free_place;
-use hustings::error::Error;
-use hustings::node::rpc::enrolling::enrol;
-use hustings::node::security::authority::{Authority, Subject, hex};
-use hustings::node::security::tokens::{self, LIFE, REFUSED, Token};
-use hustings::node::security::{Role, Tls};
-use hustings::node::{Enrolment, Entry, Node, NodeOptions};
+use crate::cluster::PATIENCE;
+use crate::places::free_place;
+use hustings_core::error::Error;
+use hustings_node::net::enrolling::enrol;
+use hustings_node::tls::authority::{Authority, Subject, hex};
+use hustings_node::tls::tokens::{self, LIFE, REFUSED, Token};
+use hustings_node::tls::{Role, Tls};
+use hustings_node::{Enrolment, Entry, Node, NodeOptions};
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,8 +73,8 @@ async fn a_token_is_only_shown_to_the_cluster_it_names() {
     // The listener for tokens serves nothing else, and the node's own listener does not accept tokens.
     let script = issue(&ca, &place, Role::Client, "c");
     let own = super::calls::channel(&script, &desk);
-    let mut client = hustings::node::proto::client_service_client::ClientServiceClient::new(own);
-    let status = client.status(hustings::node::proto::StatusRequest::default()).await.unwrap_err();
+    let mut client = hustings_node::proto::client_service_client::ClientServiceClient::new(own);
+    let status = client.status(hustings_node::proto::StatusRequest::default()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::Unimplemented, "{status}");
     node.abort();
 }
@@ -84,15 +84,15 @@ async fn guesses_are_limited() {
     let place = Place::new("guesses");
     let ca = authority(&place);
     let (node, desk) = admitting(&place, &ca).await;
-    use hustings::node::proto::enrolment_service_client::EnrolmentServiceClient;
-    use hustings::node::rpc::dialling::Dialler;
+    use hustings_node::net::dialling::Dialler;
+    use hustings_node::proto::enrolment_service_client::EnrolmentServiceClient;
     let token = tokens::create(&ca, &subject("e"), LIFE).unwrap();
-    let config = hustings::node::security::enrolment::client_config(&token).unwrap();
+    let config = hustings_node::tls::enrolment::client_config(&token).unwrap();
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{desk}")).unwrap();
     let channel = Dialler::fixed(Arc::new(config)).lazily(&endpoint);
     let mut codes = Vec::new();
     for _ in 0..40 {
-        let request = hustings::node::proto::EnrolRequest::default();
+        let request = hustings_node::proto::EnrolRequest::default();
         let answer = EnrolmentServiceClient::new(channel.clone()).enrol(request).await;
         codes.push(answer.unwrap_err().code());
     }

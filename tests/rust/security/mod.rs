@@ -8,10 +8,10 @@ mod entrances;
 mod joining;
 mod renewal;
 
-use crate::integration::cluster::{PATIENCE, options};
-use hustings::node::security::Role;
-use hustings::node::security::authority::{Authority, Subject};
-use hustings::node::{Entry, Node, NodeOptions};
+use crate::cluster::{PATIENCE, options};
+use hustings_node::tls::Role;
+use hustings_node::tls::authority::{Authority, Subject};
+use hustings_node::{Entry, Node, NodeOptions};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

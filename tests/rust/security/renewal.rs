@@ -2,11 +2,11 @@
 //! ignored.
 
 use super::{Place, alone, authority, issue};
-use crate::integration::cluster::{Cluster, for_condition, options, request};
-use hustings::core::tasks::command::FunctionSource;
-use hustings::node::client::{Client, ClientOptions};
-use hustings::node::security::{Role, Tls};
-use hustings::node::{Node, NodeOptions};
+use crate::cluster::{Cluster, for_condition, options, request};
+use hustings_core::state::command::FunctionSource;
+use hustings_node::client::{Client, ClientOptions};
+use hustings_node::tls::{Role, Tls};
+use hustings_node::{Node, NodeOptions};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ async fn a_renewed_certificate_is_shown_without_a_restart_and_a_broken_one_never
     })
     .await;
     // Existing connections are not affected.
-    client.status(None, crate::integration::cluster::PATIENCE).await.unwrap();
+    client.status(None, crate::cluster::PATIENCE).await.unwrap();
     client.close().await;
     node.abort();
 }
@@ -80,7 +80,7 @@ async fn a_cluster_inside_tls_elects_works_and_survives_its_leader() {
     }
     for handle in handles {
         let waiting = handle.clone();
-        let patience = crate::integration::cluster::PATIENCE;
+        let patience = crate::cluster::PATIENCE;
         let settled = tokio::task::spawn_blocking(move || waiting.wait(patience)).await.unwrap();
         assert!(settled, "no outcome in time: {:?}", handle.phase());
     }

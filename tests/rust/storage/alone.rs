@@ -4,13 +4,13 @@
 use super::Scratch;
 use super::fake_disk::FakeDisk;
 use super::restarts::{accept, accepted_everywhere, anywhere, bind, on, start};
-use crate::integration::cluster::{Cluster, PATIENCE, for_condition};
-use crate::integration::places::free_place;
-use hustings::core::ids::ClusterId;
-use hustings::error::Error;
-use hustings::node::storage::alone::{examine, force};
-use hustings::node::storage::disk::Disk;
-use hustings::node::{Entry, Node};
+use crate::cluster::{Cluster, PATIENCE, for_condition};
+use crate::places::free_place;
+use hustings_core::error::Error;
+use hustings_core::ids::ClusterId;
+use hustings_node::storage::alone::{examine, force};
+use hustings_node::storage::disk::Disk;
+use hustings_node::{Entry, Node};
 use std::sync::Arc;
 
 /// Starts the node `name` on `disk` and waits until it is ready.

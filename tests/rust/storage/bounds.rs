@@ -3,11 +3,11 @@
 
 use super::fake_disk::FakeDisk;
 use super::restarts::{accepted_everywhere, bind, on};
-use crate::integration::cluster::{Cluster, PATIENCE, for_condition, request};
-use crate::integration::places::free_place;
-use hustings::core::tasks::command::FunctionSource;
-use hustings::node::client::{Client, Phase, TaskSpec};
-use hustings::node::{Entry, NodeOptions};
+use crate::cluster::{Cluster, PATIENCE, for_condition, request};
+use crate::places::free_place;
+use hustings_core::state::command::FunctionSource;
+use hustings_node::client::{Client, Phase, TaskSpec};
+use hustings_node::{Entry, NodeOptions};
 use std::sync::Arc;
 
 const LOG_BYTES: u64 = 64 << 10;

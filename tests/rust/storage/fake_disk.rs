@@ -1,9 +1,9 @@
 //! A disk in memory that loses unsynced data, tears and reorders writes, fills up and fails.
 
-use hustings::core::chance::Chance;
-use hustings::error::{Error, Result};
-use hustings::node::storage::disk::{Disk, DiskFile, Open, Pace};
-use hustings::sim::unsynced::{Content, Pending};
+use hustings_core::error::{Error, Result};
+use hustings_core::rng::SeededRng;
+use hustings_node::storage::disk::{Disk, DiskFile, Open, Pace};
+use hustings_sim::unsynced::{Content, Pending};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
@@ -112,7 +112,7 @@ impl FakeDisk {
     }
 
     /// The contents after a crash at this moment. `how` says what happens to unsynced data.
-    pub fn crash(&self, how: Crash, chance: &mut Chance) -> FakeDisk {
+    pub fn crash(&self, how: Crash, chance: &mut SeededRng) -> FakeDisk {
         let world = self.world();
         let mut left = World { next_file: world.next_file, ..World::default() };
         left.names = match how {

@@ -2,9 +2,9 @@
 
 use super::fake_disk::{Crash, FakeDisk, Fault};
 use super::workload::{Workload, entry, open, state};
-use hustings::core::chance::Chance;
-use hustings::error::Error;
-use hustings::node::raft::types::{TypeConfig, Vote};
+use hustings_core::error::Error;
+use hustings_core::rng::SeededRng;
+use hustings_node::storage::raft_types::{TypeConfig, Vote};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
@@ -37,7 +37,7 @@ async fn check(seed: u64, fault: Fault) {
     storage.close().await;
     assert_eq!(disk.written_after_failure(), 0, "{about}: closing wrote");
     for how in [Crash::Nothing, Crash::Everything, Crash::Some] {
-        let left = disk.crash(how, &mut Chance::seeded(seed));
+        let left = disk.crash(how, &mut SeededRng::seeded(seed));
         let (storage, mut stores) = open(&left).unwrap_or_else(|e| panic!("{about} {how:?}: {e}"));
         workload.check(&state(&mut stores.log).await, &about);
         storage.close().await;
@@ -99,7 +99,7 @@ async fn a_full_disk_ends_confirming_and_loses_nothing() {
         assert_eq!(disk.written_after_failure(), 0, "{extra}");
         storage.halt();
         // Space was freed, and the node was restarted.
-        let left = disk.crash(Crash::Everything, &mut Chance::seeded(extra));
+        let left = disk.crash(Crash::Everything, &mut SeededRng::seeded(extra));
         let (storage, mut stores) = open(&left).unwrap_or_else(|e| panic!("{extra}: {e}"));
         workload.check(&state(&mut stores.log).await, &format!("{extra} bytes of room, {full:?}"));
         storage.close().await;

@@ -6,14 +6,14 @@ use super::Scratch;
 use super::fake_disk::{Crash, FakeDisk, Fault};
 use super::restarts::{accept, accepted_everywhere, start};
 use super::workload::open;
-use hustings::core::boundary::Change;
-use hustings::core::chance::Chance;
-use hustings::core::ids::{FunctionHash, TaskId};
-use hustings::core::tasks::command::{Batch, Command};
-use hustings::core::tasks::state::ClusterState;
-use hustings::node::raft::Stores;
-use hustings::node::storage::alone::examine;
-use hustings::node::storage::disk::Disk;
+use hustings_core::ids::{FunctionHash, TaskId};
+use hustings_core::messages::Change;
+use hustings_core::rng::SeededRng;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{Batch, Command};
+use hustings_node::storage::Stores;
+use hustings_node::storage::alone::examine;
+use hustings_node::storage::disk::Disk;
 use openraft::{EntryPayload, RaftLogReader};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -128,7 +128,7 @@ async fn a_conversion_that_the_power_interrupts_anywhere_begins_again() {
     for (seed, name) in SAVED.into_iter().enumerate() {
         let (disks, expected) = saved(name);
         let original = &disks[0];
-        let mut chance = Chance::seeded(seed as u64);
+        let mut chance = SeededRng::seeded(seed as u64);
         let mut cuts = 0;
         for at in 1.. {
             let disk = original.copy();

@@ -12,7 +12,7 @@ mod rot;
 mod suite;
 mod workload;
 
-use hustings::node::storage::folder::Folder;
+use hustings_node::storage::folder::Folder;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,7 @@
 
 use super::fake_disk::{Crash, FakeDisk, Fault};
 use super::workload::{Workload, open, state};
-use hustings::core::chance::Chance;
+use hustings_core::rng::SeededRng;
 
 const CHANGES: usize = 24;
 
@@ -25,7 +25,7 @@ async fn run(seed: u64, at: u64) -> (FakeDisk, Option<Workload>, bool) {
 async fn what_was_confirmed_survives_a_power_cut_at_every_operation() {
     let (mut cuts, mut opened) = (0, 0);
     for seed in 1..=8 {
-        let mut chance = Chance::seeded(seed);
+        let mut chance = SeededRng::seeded(seed);
         for at in 1.. {
             let (disk, workload, struck) = run(seed, at).await;
             for how in [Crash::Nothing, Crash::Everything, Crash::Some] {

@@ -3,8 +3,8 @@
 use super::Scratch;
 use super::fake_disk::FakeDisk;
 use super::workload::{Workload, open};
-use hustings::error::Error;
-use hustings::node::storage::Storage;
+use hustings_core::error::Error;
+use hustings_node::storage::Storage;
 use std::os::unix::fs::PermissionsExt;
 
 /// A data directory that was used and closed.

@@ -3,15 +3,15 @@
 
 use super::Scratch;
 use super::fake_disk::{FakeDisk, Fault};
-use crate::integration::cluster::{Cluster, PATIENCE, for_condition, options, registered, request};
-use crate::integration::places::free_place;
+use crate::cluster::{Cluster, PATIENCE, for_condition, options, registered, request};
+use crate::places::free_place;
 use futures::FutureExt;
-use hustings::core::tasks::command::FunctionSource;
-use hustings::error::Error;
-use hustings::node::client::{Client, Phase};
-use hustings::node::storage::Storage;
-use hustings::node::storage::disk::{Disk, UNFINISHED};
-use hustings::node::{Entry, Node, NodeOptions};
+use hustings_core::error::Error;
+use hustings_core::state::command::FunctionSource;
+use hustings_node::client::{Client, Phase};
+use hustings_node::storage::Storage;
+use hustings_node::storage::disk::{Disk, UNFINISHED};
+use hustings_node::{Entry, Node, NodeOptions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -279,7 +279,7 @@ async fn closing_amid_a_snapshot_and_a_blob_leaves_no_unfinished_file_and_no_loc
     let (storage, stores) = Storage::open(disk.clone()).unwrap();
     let _snapshot = stores.snapshots.receive().await.unwrap();
     assert_eq!(unfinished(), 1);
-    let blob = hustings::node::blobs::name(b"content");
+    let blob = hustings_node::content::naming::name(b"content");
     // The write goes on in another thread.
     storage.write_blob(blob.id, "content".into()).now_or_never();
     storage.close().await;

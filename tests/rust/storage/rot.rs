@@ -4,9 +4,9 @@
 use super::fake_disk::{Crash, FakeDisk};
 use super::workload::{State, Workload, open, state};
 use futures::FutureExt;
-use hustings::core::chance::Chance;
-use hustings::error::Error;
-use hustings::node::raft::Stores;
+use hustings_core::error::Error;
+use hustings_core::rng::SeededRng;
+use hustings_node::storage::Stores;
 use std::panic::AssertUnwindSafe;
 
 /// The data with which a node would continue.
@@ -35,7 +35,7 @@ async fn found(disk: &FakeDisk) -> Result<Found, Error> {
 async fn disk(closed: bool) -> FakeDisk {
     let disk = FakeDisk::default();
     let (storage, stores) = open(&disk).unwrap();
-    storage.belong(hustings::core::ids::ClusterId(77)).unwrap();
+    storage.belong(hustings_core::ids::ClusterId(77)).unwrap();
     let mut workload = Workload::on(stores, 2).await;
     workload.run(24).await;
     assert_eq!(workload.confirmed, workload.states.len() - 1, "the last change is a confirmed one");
@@ -45,7 +45,7 @@ async fn disk(closed: bool) -> FakeDisk {
             disk.copy()
         }
         // Only the process was killed, so the operating system keeps unsynced data.
-        false => disk.crash(Crash::Everything, &mut Chance::seeded(1)),
+        false => disk.crash(Crash::Everything, &mut SeededRng::seeded(1)),
     };
     storage.halt();
     left

@@ -1,11 +1,11 @@
 //! Runs openraft's own test suite for log storage on a real folder.
 
 use super::Scratch;
-use hustings::node::raft::Stores;
-use hustings::node::raft::log_store::LogStore;
-use hustings::node::raft::state_machine::StateMachine;
-use hustings::node::raft::types::TypeConfig;
-use hustings::node::storage::Storage;
+use hustings_node::raft::state_machine::StateMachine;
+use hustings_node::storage::Storage;
+use hustings_node::storage::Stores;
+use hustings_node::storage::log_store::LogStore;
+use hustings_node::storage::raft_types::TypeConfig;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use std::sync::Arc;

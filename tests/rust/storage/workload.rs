@@ -1,16 +1,16 @@
 //! Makes random changes to a log, with a model of the expected states and of what was confirmed.
 
 use super::fake_disk::FakeDisk;
-use hustings::core::chance::Chance;
-use hustings::core::ids::TaskId;
-use hustings::core::tasks::command::{Batch, Command};
-use hustings::core::tasks::state::ClusterState;
-use hustings::error::Result;
-use hustings::node::raft::Stores;
-use hustings::node::raft::log_store::LogStore;
-use hustings::node::raft::snapshots::Snapshots;
-use hustings::node::raft::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
-use hustings::node::storage::Storage;
+use hustings_core::error::Result;
+use hustings_core::ids::TaskId;
+use hustings_core::rng::SeededRng;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{Batch, Command};
+use hustings_node::storage::Storage;
+use hustings_node::storage::Stores;
+use hustings_node::storage::log_store::LogStore;
+use hustings_node::storage::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
+use hustings_node::storage::snapshots::Snapshots;
 use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -57,7 +57,7 @@ type Receiver = <Flushed as openraft_rt::Oneshot>::Receiver<std::io::Result<()>>
 pub struct Workload {
     log: LogStore,
     snapshots: Snapshots,
-    chance: Chance,
+    chance: SeededRng,
     term: u64,
     /// The state after each change. The first is the state before any.
     pub states: Vec<State>,
@@ -76,7 +76,7 @@ impl Workload {
         Workload {
             log,
             snapshots,
-            chance: Chance::seeded(seed),
+            chance: SeededRng::seeded(seed),
             term: 1,
             states,
             confirmed: 0,

@@ -35,43 +35,40 @@ fn core_names_nothing_of_the_world() {
         "use std::{fmt, net};",
         "fn now() -> std::time::Instant { later() }",
         "fn roll() -> u8 { rand::random() }",
-        "use crate::node::clock;",
         "async fn wait() {}",
         "use std::collections::HashMap;",
     ] {
-        refused("src/core/tasks/state.rs", line, "in src/core/: ");
+        refused("src/core/state/command.rs", line, "in src/core/: ");
     }
-    accepted("src/core/tasks/state.rs", "use std::collections::BTreeMap;\nfn operand() {}");
-    accepted("src/core/tasks/state.rs", "// tokio is not used\nconst NAME: &str = \"openraft\";");
-    accepted("src/node/task_loop/mod.rs", "use tokio::sync::mpsc;\nuse std::collections::HashMap;");
+    accepted("src/core/state/command.rs", "use std::collections::BTreeMap;\nfn operand() {}");
+    accepted("src/core/state/command.rs", "// tokio is not used\nconst NAME: &str = \"openraft\";");
+    accepted("src/node/driver/mod.rs", "use tokio::sync::mpsc;\nuse std::collections::HashMap;");
 }
 
 #[test]
 fn siblings_in_core_are_strangers() {
-    refused("src/core/election/score.rs", "use crate::core::tasks::state;", "siblings");
-    refused("src/core/worker.rs", "use super::scheduling::leases;", "siblings");
-    refused("src/core/worker.rs", "use crate::core::{ids, scheduling};", "siblings");
-    refused("src/core/scheduling/leases.rs", "use super::super::worker::Worker;", "siblings");
-    accepted("src/core/election/score.rs", "use crate::core::load::Load;");
+    refused("src/core/election/score.rs", "use crate::state::ClusterState;", "siblings");
+    refused("src/core/worker/mod.rs", "use crate::scheduler::leases;", "siblings");
+    refused("src/core/worker/mod.rs", "use crate::{ids, scheduler};", "siblings");
+    refused("src/core/scheduler/leases.rs", "use crate::worker::Worker;", "siblings");
+    accepted("src/core/election/score.rs", "use crate::load::Load;");
 }
 
 #[test]
-fn imports_point_downward() {
-    refused("src/node/mod.rs", "use crate::python::errors;", "downward");
-    refused("src/node/runners/thread.rs", "use pyo3::prelude::*;", "downward");
-    refused("src/sim/network.rs", "use tonic::Status;", "simulated");
-    refused("src/python/node.rs", "use openraft::Raft;", "converts");
-    accepted("src/python/node.rs", "use pyo3::prelude::*;\nuse crate::node::Node;");
+fn simulations_have_no_threads_and_bindings_make_no_calls() {
+    refused("src/sim/network.rs", "use std::thread;", "simulated");
+    refused("src/python/node.rs", "use hustings_node::proto;", "converts");
+    accepted("src/python/node.rs", "use pyo3::prelude::*;\nuse hustings_node::Node;");
 }
 
 #[test]
 fn services_stay_at_the_border_and_messages_do_not() {
-    refused("src/node/task_loop/mod.rs", "use tonic::Status;", "rpc/ and client/ only");
-    refused("src/node/task_loop/mod.rs", "use super::proto::Envelope;", "rpc/ and client/ only");
-    accepted("src/node/rpc/wire.rs", "use prost::Message;\nuse crate::node::proto;");
+    refused("src/node/driver/mod.rs", "use tonic::Status;", "gRPC stays");
+    refused("src/node/driver/mod.rs", "use crate::proto::Envelope;", "gRPC stays");
+    accepted("src/node/net/wire.rs", "use prost::Message;\nuse crate::proto;");
     accepted("src/node/client/stream.rs", "use tonic::Status;");
-    accepted("src/core/tasks/command.rs", "use crate::proto::{self as pb, Message};");
-    accepted("src/node/storage/record.rs", "use crate::proto::LogEntry;");
+    accepted("src/core/state/command.rs", "use crate::proto::{self as pb, Message};");
+    accepted("src/node/storage/record.rs", "use hustings_core::proto::LogEntry;");
 }
 
 #[test]
@@ -79,10 +76,10 @@ fn every_select_is_biased() {
     let biased = "fn f() { tokio::select! { biased; _ = a => {} } }";
     let random = "fn f() { tokio::select! { _ = a => {} } }";
     let late = "fn f() { select! { _ = a => {} biased; } }";
-    accepted("src/node/task_loop/mod.rs", biased);
-    refused("src/node/task_loop/mod.rs", random, "without `biased;`");
-    refused("src/node/task_loop/mod.rs", late, "without `biased;`");
-    accepted("src/node/task_loop/mod.rs", "fn f() { select! { /* why */ biased; _ = a => {} } }");
+    accepted("src/node/driver/mod.rs", biased);
+    refused("src/node/driver/mod.rs", random, "without `biased;`");
+    refused("src/node/driver/mod.rs", late, "without `biased;`");
+    accepted("src/node/driver/mod.rs", "fn f() { select! { /* why */ biased; _ = a => {} } }");
 }
 
 #[test]
@@ -90,7 +87,7 @@ fn watch_of_tokio_is_refused_however_it_is_imported() {
     refused("src/node/a.rs", "use tokio::sync::watch;", "wakes waiters");
     refused("src/node/a.rs", "use tokio::sync::{mpsc, watch};", "wakes waiters");
     refused("src/node/a.rs", "fn f() { let x = tokio::sync::watch::channel(1); }", "wakes waiters");
-    accepted("src/node/a.rs", "use super::raft::watch;\nuse tokio::sync::{mpsc, oneshot};");
+    accepted("src/node/a.rs", "use crate::platform::watch;\nuse tokio::sync::{mpsc, oneshot};");
 }
 
 #[test]
@@ -109,7 +106,7 @@ fn lines_have_a_bound() {
     refused("src/a.rs", &comment(121), "121 columns");
     refused("src/a.rs", &format!("const A: u8 = {};", "1".repeat(90)), "105 columns");
     accepted("src/lib.rs", &format!("// {}▶", "─".repeat(140)));
-    accepted("src/config.rs", &format!("    knob!({}),", "x".repeat(140)));
+    accepted("src/core/config/settings.rs", &format!("    setting!({}),", "x".repeat(140)));
 }
 
 #[test]

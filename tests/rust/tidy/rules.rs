@@ -29,27 +29,24 @@ struct Wall {
     reason: &'static str,
 }
 
-const CORE_SIBLINGS: &str =
-    "siblings in core do not know each other; core/mod.rs carries values between them";
+const CORE_SIBLINGS: &str = "siblings in core do not know each other; the engine connects them";
 
+/// `Cargo.toml` keeps the crates apart. These rules cover what it cannot.
 const WALLS: &[Wall] = &[
     Wall {
         room: "src/core/",
-        except: &[],
+        except: &["src/core/proto.rs"],
         names: &[
             "tokio",
             "tonic",
             "prost",
             "openraft",
-            "pyo3",
-            "sysinfo",
             "rand::rng",
             "rand::random",
             "thread_rng",
             "OsRng",
             "SysRng",
             "from_os_rng",
-            "libc",
             "std::fs",
             "std::thread",
             "std::net",
@@ -58,9 +55,6 @@ const WALLS: &[Wall] = &[
             "Instant",
             "SystemTime",
             "async",
-            "crate::node",
-            "crate::sim",
-            "crate::python",
         ],
         reason: "core decides: no files, sockets, threads, clock or randomness of its own",
     },
@@ -73,62 +67,54 @@ const WALLS: &[Wall] = &[
     Wall {
         room: "src/core/election/",
         except: &[],
-        names: &[
-            "core::scheduling",
-            "core::worker",
-            "super::scheduling",
-            "super::worker",
-            "tasks::state",
-        ],
+        names: &["crate::scheduler", "crate::worker", "ClusterState"],
         reason: CORE_SIBLINGS,
     },
     Wall {
-        room: "src/core/tasks/",
+        room: "src/core/state/",
         except: &[],
-        names: &[
-            "core::election",
-            "core::scheduling",
-            "core::worker",
-            "super::election",
-            "super::scheduling",
-            "super::worker",
-        ],
+        names: &["crate::election", "crate::scheduler", "crate::worker"],
         reason: CORE_SIBLINGS,
     },
     Wall {
-        room: "src/core/scheduling/",
+        room: "src/core/scheduler/",
         except: &[],
-        names: &["core::election", "core::worker", "super::election", "super::worker"],
+        names: &["crate::election", "crate::worker"],
         reason: CORE_SIBLINGS,
     },
     Wall {
-        room: "src/core/worker",
+        room: "src/core/worker/",
         except: &[],
-        names: &["core::election", "core::scheduling", "super::election", "super::scheduling"],
+        names: &["crate::election", "crate::scheduler"],
         reason: CORE_SIBLINGS,
     },
     Wall {
         room: "src/node/",
-        except: &[],
-        names: &["pyo3", "crate::python", "crate::sim"],
-        reason: "imports point downward: python -> sim -> node -> core",
-    },
-    Wall {
-        room: "src/node/",
-        except: &["src/node/rpc/", "src/node/client/", "src/node/client.rs", "src/node/proto.rs"],
-        names: &["prost", "node::proto", "super::proto", "tonic"],
-        reason: "gRPC lives in rpc/ and client/ only; messages are plain data, as crate::proto",
+        except: &[
+            "src/node/client/",
+            "src/node/driver/intake.rs",
+            "src/node/driver/sessions.rs",
+            "src/node/driver/upstream.rs",
+            "src/node/driver/worker_links.rs",
+            "src/node/membership/admission.rs",
+            "src/node/membership/envelope.rs",
+            "src/node/net/",
+            "src/node/proto.rs",
+            "src/node/services/",
+        ],
+        names: &["prost", "crate::proto", "tonic"],
+        reason: "gRPC stays in the files that serve or make calls; others use hustings_core::proto",
     },
     Wall {
         room: "src/sim/",
         except: &[],
-        names: &["pyo3", "crate::python", "tonic", "prost", "std::thread", "spawn_blocking"],
-        reason: "simulated code has no Python, no gRPC and no threads",
+        names: &["std::thread", "spawn_blocking"],
+        reason: "simulated code has no threads",
     },
     Wall {
         room: "src/python/",
         except: &[],
-        names: &["openraft", "tonic", "prost", "node::proto"],
+        names: &["hustings_node::proto"],
         reason: "python converts and forwards",
     },
 ];
@@ -209,7 +195,7 @@ fn channels(path: &str, code: &Code) -> Vec<Breach> {
         }
     }
     for at in mentions(&code.text, "tokio::sync::watch") {
-        let problem = "tokio's watch wakes waiters in random order; use raft::watch";
+        let problem = "tokio's watch wakes waiters in random order; use platform::watch";
         found.push(breach(path, line(at), problem));
     }
     found
@@ -244,8 +230,9 @@ fn columns(path: &str, text: &str) -> Vec<Breach> {
         let prose = ["//", "#"].iter().any(|mark| start.starts_with(mark));
         let literal = start.starts_with('"') || line.ends_with('\\');
         let limit = if prose || literal { PROSE_COLUMNS } else { COLUMNS };
-        // Rows of the table of knobs and lines of diagrams cannot be wrapped.
-        let whole = start.starts_with("knob!(") || (prose && line.contains(['─', '▶', '◀', '│']));
+        // Rows of the table of settings and lines of diagrams cannot be wrapped.
+        let whole =
+            start.starts_with("setting!(") || (prose && line.contains(['─', '▶', '◀', '│']));
         if width > limit && !whole {
             found.push(breach(path, n + 1, format!("{width} columns (at most {limit})")));
         }

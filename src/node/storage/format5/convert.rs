@@ -1,9 +1,9 @@
 //! Converts the data of format 5 to the messages of format 6.
 
 use super::frozen as old;
-use crate::proto as pb;
-use crate::proto::snapshot_record::Record;
 use bytes::{Buf, BufMut, Bytes};
+use hustings_core::proto as pb;
+use hustings_core::proto::snapshot_record::Record;
 use std::collections::BTreeMap;
 
 /// Size of an id with its fingerprint in a block of format 5, in bytes.
@@ -63,7 +63,7 @@ impl From<old::SnapshotMeta> for pb::SnapshotMeta {
 
 impl From<old::Entry> for pb::LogEntry {
     fn from(entry: old::Entry) -> Self {
-        use crate::proto::Message;
+        use hustings_core::proto::Message;
         use pb::log_entry::Payload as P;
         let (level, payload) = match entry.payload {
             old::EntryPayload::Blank => (0, P::Blank(true)),

@@ -15,13 +15,14 @@ use super::disk::{Disk, Open, read_all};
 use super::engine::{self, Engine, Failure, LOG, Order, Recovered};
 use super::record::{Flaw, unseal};
 use super::seal::{SEAL, Seal};
-use super::shelf::{self, SNAPSHOT, SnapshotFile};
+use super::snapshot_store::{self, SNAPSHOT, SnapshotFile};
 use super::{Identity, failed};
-use crate::core::tasks::state::ClusterState;
-use crate::error::{Error, Result};
-use crate::node::raft::messages::entry;
-use crate::node::raft::types::{Entry, LogId, SnapshotMeta, position};
-use crate::proto::{self as pb, Message};
+use crate::storage::raft_messages::entry;
+use crate::storage::raft_messages::{FromProto, log_id_in, vote_in};
+use crate::storage::raft_types::{Entry, SnapshotMeta, position};
+use hustings_core::error::{Error, Result};
+use hustings_core::proto::{self as pb, Message};
+use hustings_core::state::ClusterState;
 use openraft::EntryPayload;
 use redb::backends::InMemoryBackend;
 use redb::{ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
@@ -61,9 +62,9 @@ pub fn convert(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     let (log, snapshot) = read(disk, identity.store)?;
     if let Some((meta, name, old)) = snapshot {
         let written = read_state(&old).and_then(|state| {
-            shelf::write(disk, identity.store, &meta, |out| write_records(state, out))
+            snapshot_store::write(disk, identity.store, &meta, |out| write_records(state, out))
         });
-        written.map_err(|error| shelf::unreadable(disk, &name, &error))?;
+        written.map_err(|error| snapshot_store::unreadable(disk, &name, &error))?;
         check_state(disk, identity.store)?;
     }
     Engine::create(disk, identity.store, &log)
@@ -100,9 +101,9 @@ fn read_log(disk: &dyn Disk, store: u128) -> Result<Recovered, Failure> {
     }
     let number = fact::<u64>(&facts, "number")?.unwrap_or_default();
     engine::check_newest(&Seal::open(disk, OLD_SEAL, store)?, number)?;
-    let id = |id: frozen::LogId| LogId::from(pb::LogId::from(id));
+    let id = |id: frozen::LogId| log_id_in(pb::LogId::from(id));
     let mut recovered = Recovered {
-        vote: fact::<frozen::Vote>(&facts, "vote")?.map(|vote| pb::Vote::from(vote).into()),
+        vote: fact::<frozen::Vote>(&facts, "vote")?.map(|vote| vote_in(pb::Vote::from(vote))),
         committed: fact(&facts, "committed")?.map(id),
         purged: fact(&facts, "purged")?.map(id),
         entries: Vec::new(),
@@ -148,7 +149,7 @@ fn newest(disk: &dyn Disk, store: u128) -> Result<Option<Found>> {
     let mut found: Option<Found> = None;
     for name in names.into_iter().filter(|name| name.starts_with(OLD_SNAPSHOT)) {
         let read = read_snapshot(disk, &name, store);
-        let (meta, file) = read.map_err(|error| shelf::unreadable(disk, &name, &error))?;
+        let (meta, file) = read.map_err(|error| snapshot_store::unreadable(disk, &name, &error))?;
         if found.as_ref().is_none_or(|(known, ..)| known.last_log_id < meta.last_log_id) {
             found = Some((meta, name, file));
         }
@@ -162,29 +163,29 @@ fn read_snapshot(
     store: u128,
 ) -> io::Result<(SnapshotMeta, SnapshotFile)> {
     let file = disk.open(name, Open::Existing)?;
-    let (size, footer) = shelf::read_footer(file.as_ref())?;
+    let (size, footer) = snapshot_store::read_footer(file.as_ref())?;
     let footer = postcard::from_bytes::<frozen::Footer>(&footer).ok();
     let read = footer.and_then(|frozen::Footer { store, meta, size, checksum }| {
-        Some((store, SnapshotMeta::try_from(pb::SnapshotMeta::from(meta)).ok()?, size, checksum))
+        Some((store, SnapshotMeta::from_proto(pb::SnapshotMeta::from(meta)).ok()?, size, checksum))
     });
     let Some((owner, meta, length, checksum)) = read else {
-        return shelf::wrong("its footer cannot be read");
+        return snapshot_store::wrong("its footer cannot be read");
     };
     let (term, index) = position(meta.last_log_id.as_ref());
     if owner != store || name != format!("{OLD_SNAPSHOT}{term}-{index}") {
-        return shelf::wrong("it belongs to another data directory or has another's name");
+        return snapshot_store::wrong("it belongs to another data directory or has another's name");
     }
     if length != size {
-        return shelf::wrong("its length is wrong");
+        return snapshot_store::wrong("its length is wrong");
     }
     Ok((meta, SnapshotFile::checked(file, size, checksum)?))
 }
 
 fn read_state(file: &SnapshotFile) -> io::Result<frozen::ClusterState> {
     let mut item = vec![0; LONGEST_ITEM];
-    let reader = BufReader::with_capacity(shelf::PIECE, file.reader());
+    let reader = BufReader::with_capacity(snapshot_store::PIECE, file.reader());
     let read = postcard::from_io((reader, item.as_mut_slice()));
-    read.map(|(state, _)| state).or_else(|error| shelf::wrong(&error.to_string()))
+    read.map(|(state, _)| state).or_else(|error| snapshot_store::wrong(&error.to_string()))
 }
 
 fn write_records(state: frozen::ClusterState, out: &mut dyn Write) -> io::Result<()> {
@@ -194,11 +195,11 @@ fn write_records(state: frozen::ClusterState, out: &mut dyn Write) -> io::Result
 
 /// Checks that the new snapshot can be read.
 fn check_state(disk: &dyn Disk, store: u128) -> Result<()> {
-    let Some((meta, file)) = shelf::newest(disk, store)? else { return Ok(()) };
-    let mut reader = BufReader::with_capacity(shelf::PIECE, file.reader());
+    let Some((meta, file)) = snapshot_store::newest(disk, store)? else { return Ok(()) };
+    let mut reader = BufReader::with_capacity(snapshot_store::PIECE, file.reader());
     let read = ClusterState::decode(&mut reader);
     read.map(|_| ()).map_err(|problem| Error::Storage {
-        path: disk.path(&shelf::name_of(&meta)),
+        path: disk.path(&snapshot_store::name_of(&meta)),
         problem: format!("converted from format {FORMAT}, it cannot be read: {problem}"),
     })
 }

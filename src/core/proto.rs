@@ -1,0 +1,11 @@
+//! The messages generated from `proto/hustings/v1`: the plain data that nodes exchange and store.
+
+#![allow(clippy::all, clippy::unwrap_used)]
+
+include!(concat!(env!("OUT_DIR"), "/hustings.v1.rs"));
+
+/// Encodes and decodes any of them.
+pub use prost::Message;
+
+/// All of `proto/` as a `FileDescriptorSet`, for reflection.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hustings.v1.descriptors"));

@@ -1,0 +1,342 @@
+//! What the leader does after an entry is committed. The log has already decided; this code only follows.
+
+use super::{Place, Scheduler};
+use crate::MonotonicTime;
+use crate::ids::{FencingToken, NodeId, TaskId};
+use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason};
+use crate::record::{Record, RecordKind};
+use crate::scheduler::workers::WorkerState;
+use crate::state::ClusterState;
+use crate::state::active::{ActiveTask, Holder, spec_bytes};
+use crate::state::command::{AssignCause, Command, Member, ReleaseCause, TaskSpec};
+use crate::values::ValueChange;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Scheduler {
+    pub(super) fn on_change(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        change: Change,
+        out: &mut Vec<Effect>,
+    ) {
+        match change {
+            Change::Submitted { spec } => self.on_accepted(now, state, &spec, out),
+            Change::Joined { session, task, asked, existing, bytes } => {
+                self.release_in_flight(session, bytes);
+                if existing != task {
+                    self.withdraw(task);
+                }
+                self.on_joined(state, session, asked, existing, out);
+            }
+            Change::Refused { session, task, asked, bytes, refusal } => {
+                self.release_in_flight(session, bytes);
+                if !state.knows(task) {
+                    self.withdraw(task);
+                }
+                out.push(Effect::Reject { session, task: asked, refusal });
+            }
+            Change::Assigned { spec, to, from, token, attempt, cause } => {
+                self.on_assigned(now, state, spec, to, from, token, attempt, cause, out);
+            }
+            Change::Requeued { spec, from, token, attempt, delay, reason } => {
+                self.on_requeued(now, state, &spec, from, token, delay, reason);
+                out.push(Effect::Record(requeue_record(&spec, from, attempt, reason)));
+            }
+            Change::Unblocked { task } => {
+                self.leave_queue(task);
+                if let Some(live) = state.live().get(&task) {
+                    self.track_deadlines(now, live);
+                    self.enqueue_when_ready(now, task, live);
+                }
+            }
+            Change::Finished { finished, session, from, token, loser } => {
+                self.on_finished(&finished, session, from, token, out);
+                out.extend(failure_record(state, &finished).map(Effect::Record));
+                self.end_loser(finished.task, loser, out);
+            }
+            Change::Narrowed { spec, from, token, attempt, reason } => {
+                self.on_narrowed(now, state, &spec, from, token, reason);
+                out.push(Effect::Record(requeue_record(&spec, from, attempt, reason)));
+            }
+            Change::LateCompletion { task, node, token: _ } => {
+                self.settle.entry(node).or_default().push(task);
+                let record = Record::new(RecordKind::LateCompletion).subject(node).task(task, 0);
+                out.push(Effect::Record(record));
+            }
+            Change::Repeated { task, node } => self.settle.entry(node).or_default().push(task),
+            Change::AssignmentVoid { task, to } => {
+                self.unburden(to, task);
+                self.copies.void(task, to);
+                self.requeue_proposed(state, task, to);
+                self.release_abandoned(state, task, out);
+            }
+            Change::Value(ValueChange::Stored { stamp, .. }) => self.end_upload(stamp),
+            Change::Value(ValueChange::Listing(_) | ValueChange::Replaced) => {}
+            Change::PlaceFreed { key } => self.limited.touch(&key),
+            Change::LimitChanged { before, after, changes } => {
+                self.limited.touch(&after.key);
+                // Two scripts that disagree would fill the history.
+                if changes.is_power_of_two() {
+                    let detail = format!("{}: {after}; before: {before}", after.key);
+                    let record = Record::new(RecordKind::LimitChanged).value(changes.into());
+                    out.push(Effect::Record(record.detail(detail)));
+                }
+            }
+            Change::Registered { function } => {
+                self.registering.remove(&function.hash);
+            }
+            Change::Forgotten { functions } => {
+                self.idle.forgetting.retain(|function| !functions.contains(function));
+            }
+            Change::Admitted { member } => {
+                self.regrouped = true;
+                self.on_admitted(now, member, out);
+            }
+            Change::Removed { member } => {
+                self.regrouped = true;
+                self.on_removed(member.id, out);
+            }
+        }
+    }
+
+    fn on_removed(&mut self, node: NodeId, out: &mut Vec<Effect>) {
+        // Take back assignments that entered the log after the node was given up and before it was removed.
+        if let Some(mut worker) = self.workers.remove(&node) {
+            self.steals.forget_revocations(&mut worker);
+            self.idle_workers.forget(node);
+            self.load_failures.forget_node(node);
+            for (task, token) in worker.holds.tokens() {
+                self.take_from_stranger(task, token, out);
+            }
+        }
+        self.moved |= self.reach.relays();
+        out.push(Effect::CloseSession { node });
+    }
+
+    fn on_accepted(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        spec: &TaskSpec,
+        out: &mut Vec<Effect>,
+    ) {
+        let (session, task) = (spec.session, spec.id);
+        self.release_in_flight(session, spec_bytes(spec));
+        self.leave_queue(task);
+        if let Some(live) = state.live().get(&task) {
+            self.track_deadlines(now, live);
+            // If the task has a node, the change that says so follows.
+            if live.holder.is_none() {
+                self.enqueue_when_ready(now, task, live);
+            }
+        }
+        out.push(match spec.asked_as() {
+            asked if asked == task => Effect::Accept { session, tasks: vec![task] },
+            asked => Effect::Join { session, task: asked, existing: task },
+        });
+    }
+
+    fn on_admitted(&mut self, now: MonotonicTime, member: Member, out: &mut Vec<Effect>) {
+        let known = self.workers.get(&member.id).filter(|worker| worker.open);
+        if let Some(known) = known
+            && known.member == (Member { position: known.member.position, ..member.clone() })
+        {
+            return self.on_moved(member, out);
+        }
+        let record = Record::new(RecordKind::MemberJoined).subject(member.id).detail(&member.name);
+        out.push(Effect::Record(record));
+        let mut worker = WorkerState::new(member.clone(), now);
+        if let Some(mut known) = self.workers.remove(&member.id) {
+            self.steals.forget_revocations(&mut known);
+            (worker.holds, worker.speed) = (known.holds, known.speed);
+        }
+        self.seat(worker);
+        out.push(Effect::OpenSession { member });
+    }
+
+    /// Updates the position of a member, if it has changed. Everything else about it is the same.
+    fn on_moved(&mut self, member: Member, out: &mut Vec<Effect>) {
+        let Some(worker) = self.workers.get_mut(&member.id) else { return };
+        if worker.member.position == member.position {
+            return;
+        }
+        let (node, position) = (member.id, member.position);
+        worker.member = member;
+        let record = Record::new(RecordKind::MemberMoved)
+            .subject(node)
+            .detail(format!("({}, {})", position.x, position.y));
+        out.push(Effect::Record(record));
+        self.moved = true;
+    }
+
+    #[allow(clippy::too_many_arguments, reason = "one per field of the change")]
+    fn on_assigned(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        spec: Arc<TaskSpec>,
+        to: NodeId,
+        from: Option<NodeId>,
+        token: FencingToken,
+        attempt: u32,
+        cause: AssignCause,
+        out: &mut Vec<Effect>,
+    ) {
+        let task = spec.id;
+        self.durations.note_committed(now, task);
+        self.leave_queue(task);
+        if let Some(from) = from {
+            self.take_from(from, task, None);
+        }
+        if let (AssignCause::Stolen, Some(victim)) = (cause, from) {
+            self.steals.note_logged(now, task);
+            let victim = self.name_of(victim);
+            let record =
+                Record::new(RecordKind::Stolen).subject(to).task(task, attempt).detail(victim);
+            out.push(Effect::Record(record));
+        }
+        if cause == AssignCause::Copied {
+            self.copies.note(task, to);
+            let holder = state.live().get(&task).and_then(|live| live.holder);
+            let beside = holder.map_or_else(String::new, |holder| self.name_of(holder.node));
+            let record =
+                Record::new(RecordKind::Copied).subject(to).task(task, attempt).detail(beside);
+            out.push(Effect::Record(record));
+        }
+        self.idle_workers.forget(to);
+        let charge = self.cost_of(&spec);
+        let Some(worker) = self.workers.get_mut(&to) else { return };
+        worker.holds.hold(now, task, token, charge);
+        if self.cancellations.is_proposed(task) {
+            // The node never hears of this attempt, not even after its next inventory.
+            worker.holds.leave(task);
+            return;
+        }
+        if worker.holds.slots() <= worker.slots() {
+            // A slot is free for the task on that node.
+            worker.holds.begin(now, task);
+        }
+        let (is_open, live) = (worker.open, state.live().get(&task).map(|live| &**live));
+        if let Some(live) = live.filter(|live| live.token() == token) {
+            self.watch_attempt(now, live);
+        }
+        // If the session is not open, the node's inventory will lack the task, and it is sent then.
+        if is_open {
+            let end_by_ms = self.end_by(live);
+            let assignment = Assignment { spec, token, attempt, end_by_ms };
+            self.dispatch.entry(to).or_default().push(assignment);
+        }
+    }
+
+    /// An attempt ended without an outcome. If the node reported it, the report is settled.
+    fn take_ended(
+        &mut self,
+        from: NodeId,
+        task: TaskId,
+        token: FencingToken,
+        reason: RequeueReason,
+    ) {
+        self.take_from(from, task, Some(token));
+        if !matches!(reason, RequeueReason::HandedBack | RequeueReason::NodeLost) {
+            self.settle.entry(from).or_default().push(task);
+        }
+    }
+
+    /// One of two attempts ended without an outcome. The other one may get a new copy.
+    fn on_narrowed(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        spec: &TaskSpec,
+        from: NodeId,
+        token: FencingToken,
+        reason: RequeueReason,
+    ) {
+        self.take_ended(from, spec.id, token, reason);
+        self.copies.forget(spec.id);
+        if let Some(live) = state.live().get(&spec.id) {
+            self.watch_attempt(now, live);
+        }
+    }
+
+    /// Takes back the attempt that finished second, or kills it.
+    fn end_loser(&mut self, task: TaskId, loser: Option<Holder>, out: &mut Vec<Effect>) {
+        self.copies.forget(task);
+        if let Some(Holder { node, token, .. }) = loser {
+            self.take_from(node, task, Some(token));
+            out.push(Effect::Revoke { node, tasks: vec![task] });
+            out.push(Effect::Kill { node, tasks: vec![task] });
+        }
+    }
+
+    /// Queues a task again if its node gave it back and no thief gets it.
+    fn release_abandoned(&self, state: &ClusterState, task: TaskId, out: &mut Vec<Effect>) {
+        let Some(holder) = state.live().get(&task).and_then(|live| live.holder) else { return };
+        let held = self.workers.get(&holder.node).and_then(|worker| worker.holds.get(task));
+        if held.is_some_and(|held| held.leaving && held.token == holder.token) {
+            let (replaces, cause) = (holder.token, ReleaseCause::HandedBack);
+            out.push(Effect::Propose(vec![Command::Release { task, replaces, cause }]));
+        }
+    }
+
+    /// The deadline by the wall clock, for user code; 0: none.
+    pub(super) fn end_by(&self, live: Option<&ActiveTask>) -> u64 {
+        let by = live.and_then(ActiveTask::end_by_ms);
+        by.map_or(0, |by| self.log_clock.on_the_wall(by))
+    }
+
+    #[allow(clippy::too_many_arguments, reason = "one per field of the change")]
+    fn on_requeued(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        spec: &TaskSpec,
+        from: NodeId,
+        token: FencingToken,
+        delay: Duration,
+        reason: RequeueReason,
+    ) {
+        self.take_ended(from, spec.id, token, reason);
+        self.leave_queue(spec.id);
+        self.copies.forget(spec.id);
+        let Some(live) = state.live().get(&spec.id) else { return };
+        self.track_deadlines(now, live);
+        if delay.is_zero() {
+            self.enqueue(spec.id, live);
+        } else {
+            let due = now.after(delay);
+            self.delayed.insert((due, spec.id));
+            self.places.insert(spec.id, Place::Delayed(due));
+        }
+    }
+}
+
+fn failure_record(state: &ClusterState, finished: &Finished) -> Option<Record> {
+    let error = finished.outcome.error()?;
+    let function = state.retention().get(finished.task).map_or("", |done| &*done.function);
+    let failed = state.failures().get(finished.task);
+    let key = failed.and_then(|failed| failed.spec.dedup_key.as_ref());
+    let key = key.map_or_else(String::new, |dedup_key| format!(" key={}", dedup_key.key));
+    let node = state.members().get(&finished.node);
+    let place = node.map_or_else(String::new, |member| format!(" on {}", member.name));
+    let record = Record::new(RecordKind::TaskFailed)
+        .subject(finished.node)
+        .task(finished.task, finished.attempts)
+        .detail(format!("{function}{key}{place}: {error}"));
+    Some(record)
+}
+
+fn requeue_record(spec: &TaskSpec, from: NodeId, attempt: u32, reason: RequeueReason) -> Record {
+    let (kind, detail) = match reason {
+        RequeueReason::Failed => (RecordKind::Retried, "raised"),
+        RequeueReason::TimedOut => (RecordKind::Retried, "timed out"),
+        RequeueReason::Crashed => (RecordKind::Retried, "its runner died"),
+        RequeueReason::HandedBack => (RecordKind::Reassigned, "handed back"),
+        RequeueReason::Stopped => (RecordKind::Reassigned, "its node stopped"),
+        RequeueReason::NodeLost => (RecordKind::Reassigned, "its node died"),
+        RequeueReason::NotLoaded => (RecordKind::Reassigned, "its function could not be loaded"),
+    };
+    Record::new(kind).subject(from).task(spec.id, attempt).detail(detail)
+}

@@ -1,0 +1,150 @@
+//! Watches the time limits of tasks. The leader proposes to end a task, and the log decides.
+//!
+//! The clock of the log continues when the leader changes. Each leader advances it by its own monotonic clock. Wall
+//! clocks may be wrong; they only give the start value, and the time for which all nodes were down.
+
+use super::{Place, Scheduler};
+use crate::MonotonicTime;
+use crate::ids::TaskId;
+use crate::messages::Effect;
+use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
+use crate::state::command::{Command, ExpireCause};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// When to check again a task that is on its way to a node or was asked back from it.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// Converts between this node's monotonic clock, the clock of the log and the wall clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LogClock {
+    /// The last known time of the log, and when this node saw it.
+    seen: (u64, MonotonicTime),
+    /// While this node leads: `log_ms` and `wall_ms` are the values of both clocks at this moment.
+    since: MonotonicTime,
+    log_ms: u64,
+    wall_ms: u64,
+}
+
+impl LogClock {
+    /// A follower notes the time of the log.
+    pub(super) fn see(&mut self, now: MonotonicTime, clock_ms: u64) {
+        if clock_ms > self.seen.0 {
+            self.seen = (clock_ms, now);
+        }
+    }
+
+    /// This node starts to lead. `followed`: it heard a leader before, so it knows how much time has passed.
+    pub(super) fn begin(
+        &mut self,
+        now: MonotonicTime,
+        clock_ms: u64,
+        wall_ms: u64,
+        followed: bool,
+    ) {
+        self.see(now, clock_ms);
+        let waited = now.since(self.seen.1).as_millis() as u64;
+        self.log_ms = match followed && clock_ms > 0 {
+            true => clock_ms.saturating_add(waited),
+            false => clock_ms.max(wall_ms),
+        };
+        (self.since, self.wall_ms) = (now, wall_ms);
+    }
+
+    pub(super) fn log_ms(&self, now: MonotonicTime) -> u64 {
+        self.log_ms.saturating_add(now.since(self.since).as_millis() as u64)
+    }
+
+    pub(super) fn wall_ms(&self, now: MonotonicTime) -> u64 {
+        self.wall_ms.saturating_add(now.since(self.since).as_millis() as u64)
+    }
+
+    /// When the clock of the log reaches `at_ms`; `now` if it already has.
+    pub(super) fn moment(&self, now: MonotonicTime, at_ms: u64) -> MonotonicTime {
+        now.after(Duration::from_millis(at_ms.saturating_sub(self.log_ms(now))))
+    }
+
+    /// Converts a time of the log to the wall clock, for people and user code.
+    pub(super) fn on_the_wall(&self, at_ms: u64) -> u64 {
+        at_ms.saturating_add(self.wall_ms).saturating_sub(self.log_ms)
+    }
+}
+
+/// Tasks with a time limit, by the time of the next check.
+#[derive(Debug, Default)]
+pub(super) struct Deadlines {
+    order: BTreeSet<(MonotonicTime, TaskId)>,
+    watched: BTreeMap<TaskId, MonotonicTime>,
+}
+
+impl Deadlines {
+    pub(super) fn next(&self) -> Option<MonotonicTime> {
+        self.order.first().map(|(due, _)| *due)
+    }
+
+    pub(super) fn watch(&mut self, task: TaskId, due: MonotonicTime) {
+        self.forget(task);
+        self.order.insert((due, task));
+        self.watched.insert(task, due);
+    }
+
+    pub(super) fn forget(&mut self, task: TaskId) {
+        if let Some(due) = self.watched.remove(&task) {
+            self.order.remove(&(due, task));
+        }
+    }
+
+    pub(super) fn pop(&mut self, now: MonotonicTime) -> Option<TaskId> {
+        let &(_, task) = self.order.first().filter(|(due, _)| *due <= now)?;
+        self.forget(task);
+        Some(task)
+    }
+}
+
+impl Scheduler {
+    /// Schedules a check for the first time limit of a task.
+    pub(super) fn track_deadlines(&mut self, now: MonotonicTime, live: &ActiveTask) {
+        let by = [live.start_by_ms(), live.end_by_ms()].into_iter().flatten().min();
+        if let Some(by_ms) = by {
+            self.deadlines.watch(live.spec.id, self.log_clock.moment(now, by_ms));
+        }
+    }
+
+    pub(super) fn check_deadlines(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        out: &mut Vec<Effect>,
+    ) {
+        let mut commands = Vec::new();
+        while let Some(task) = self.deadlines.pop(now) {
+            let Some(live) = state.live().get(&task) else { continue };
+            let over = |by: Option<u64>| by.is_some_and(|by| by <= self.log_clock.log_ms(now));
+            let (ends, starts) = (over(live.end_by_ms()), over(live.start_by_ms()));
+            if ends {
+                commands.push(Command::Expire { task, cause: ExpireCause::Deadline });
+            } else if starts && live.holder.is_none() && !self.is_on_its_way(task) {
+                self.leave_queue(task);
+                commands.push(Command::Expire { task, cause: ExpireCause::NeverStarted });
+            } else if starts && !self.is_running(task, live) {
+                self.ask_back(state, task);
+                self.deadlines.watch(task, now.after(LOOK_AGAIN));
+            } else if let Some(by_ms) = live.end_by_ms() {
+                self.deadlines.watch(task, self.log_clock.moment(now, by_ms));
+            }
+        }
+        if !commands.is_empty() {
+            out.push(Effect::Propose(commands));
+        }
+    }
+
+    fn is_on_its_way(&self, task: TaskId) -> bool {
+        matches!(self.places.get(&task), Some(Place::Proposed(..)))
+    }
+
+    fn is_running(&self, task: TaskId, live: &ActiveTask) -> bool {
+        let worker = live.holder.and_then(|holder| self.workers.get(&holder.node));
+        worker.is_some_and(|worker| worker.status.running.contains(&task))
+    }
+}

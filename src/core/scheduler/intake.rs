@@ -1,0 +1,362 @@
+//! Requests of clients to the leader (submit, follow) and the answers to them.
+
+use super::Scheduler;
+use crate::MonotonicTime;
+use crate::config::did_you_mean;
+use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use crate::messages::{Effect, Event, Finished, Progress, Refusal};
+use crate::registry::OwnOptions;
+use crate::scheduler::workers::WorkerState;
+use crate::state::ClusterState;
+use crate::state::active::spec_bytes;
+use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
+use crate::state::values::distinct_bytes;
+use crate::values;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// When a client may submit again after the queue was full.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+impl Scheduler {
+    /// Refuses submissions on a node that does not lead. The client then asks the leader.
+    pub(super) fn refuse_all(&mut self, event: Event, out: &mut Vec<Effect>) {
+        if let Event::Submitted { session, tasks, .. } = event {
+            for spec in tasks {
+                let refusal = Refusal::NotLeader;
+                out.push(Effect::Reject { session, task: spec.id, refusal });
+            }
+        }
+    }
+
+    pub(super) fn on_submitted(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        session: SessionId,
+        functions: &[Arc<Function>],
+        tasks: Vec<Arc<TaskSpec>>,
+        out: &mut Vec<Effect>,
+    ) {
+        let brought = self.brought(state, functions);
+        let bytes = brought.values().map(|function| function.source.size() as u64).sum();
+        let (mut wanted, mut commands) = (BTreeSet::new(), Vec::new());
+        for spec in tasks {
+            let task = spec.id;
+            match self.admit(now, state, (&brought, bytes), spec) {
+                Ok(spec) => {
+                    wanted.insert(spec.function.hash);
+                    commands.push(self.submit(state, spec));
+                }
+                Err(refusal) => out.push(Effect::Reject { session, task, refusal }),
+            }
+        }
+        // Keep only functions that an accepted task uses.
+        let kept = brought.into_iter().filter(|(hash, _)| wanted.contains(hash));
+        let mut all: Vec<Command> = kept.map(|(_, function)| self.register(function)).collect();
+        all.append(&mut commands);
+        if !all.is_empty() {
+            out.push(Effect::Propose(all));
+        }
+    }
+
+    /// New functions that the client sent with its tasks. Empty if this cluster does not accept functions from clients.
+    pub(super) fn brought(
+        &self,
+        state: &ClusterState,
+        functions: &[Arc<Function>],
+    ) -> BTreeMap<FunctionHash, Arc<Function>> {
+        let is_new = |function: &&Arc<Function>| !self.holds(state, function.hash);
+        let fresh = functions.iter().filter(|_| self.takes_code).filter(is_new);
+        fresh.map(|function| (function.hash, function.clone())).collect()
+    }
+
+    /// True if the log contains the function, or soon will.
+    fn holds(&self, state: &ClusterState, hash: FunctionHash) -> bool {
+        let stays = state.functions().contains_key(&hash) && !self.idle.forgetting.contains(&hash);
+        stays || self.registering.contains(&hash)
+    }
+
+    pub(super) fn register(&mut self, function: Arc<Function>) -> Command {
+        self.registering.insert(function.hash);
+        Command::Register(function)
+    }
+
+    /// Checks a task against the limits and resolves its function.
+    fn admit(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        (brought, function_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
+        spec: Arc<TaskSpec>,
+    ) -> Result<Arc<TaskSpec>, Refusal> {
+        let limits = &self.limits;
+        let oldest_ms =
+            self.log_clock.wall_ms(now).saturating_sub(limits.id_memory.as_millis() as u64);
+        let may_renew = spec.given_id.as_ref().is_some_and(|given| given.renew);
+        let is_old = spec.id.time_ms().is_some_and(|made| made < oldest_ms);
+        if is_old && !may_renew && !state.knows(spec.id) {
+            return Err(Refusal::IdExpired);
+        }
+        let spec = if spec.own_options { self.with_own_options(&spec) } else { spec };
+        let spec = match spec.checksummed_result && state.level() < values::LEVEL {
+            true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
+            false => spec,
+        };
+        if spec.has_blobs() {
+            let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
+            if bytes > limit {
+                return Err(Refusal::ValuesTooLarge { bytes, limit });
+            }
+        }
+        if spec.level() > state.level() {
+            let (needs, level) = (spec.level(), state.level());
+            // A new cluster rises to its feature level in a moment.
+            if state.next_level(&self.voters).is_some_and(|next| next >= needs) {
+                return Err(Refusal::Gathering);
+            }
+            let what = spec.newest_option().unwrap_or_default();
+            return Err(Refusal::BelowLevel { what, needs, level });
+        }
+        let tasks = state.live().len() as u64 + self.in_flight;
+        let function_bytes = state.function_bytes() + function_bytes;
+        let bytes = state.live_bytes() + self.in_flight_bytes + function_bytes;
+        if tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes {
+            let detail = format!(
+                "{tasks} tasks, {bytes} bytes; limits.queued_tasks={}, limits.queued_bytes={}",
+                limits.queued_tasks, limits.queued_bytes
+            );
+            return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
+        }
+        let hash = self.bind(now, state, brought, &spec.function)?;
+        if hash == spec.function.hash {
+            return Ok(spec);
+        }
+        let function = FunctionRef { name: spec.function.name.clone(), hash };
+        Ok(Arc::new(TaskSpec { function, ..(*spec).clone() }))
+    }
+
+    fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
+        let registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
+        let name = &spec.function.name;
+        let mut own = registries.map(|registry| registry.own_options(name));
+        let own = own.find(|own| *own != OwnOptions::default()).unwrap_or_default();
+        Arc::new(own.complete(spec))
+    }
+
+    /// Resolves the function of a task. Returns the hash of a function that a client sent, or 0 for the function that
+    /// nodes registered under the name.
+    pub(super) fn bind(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        brought: &BTreeMap<FunctionHash, Arc<Function>>,
+        function: &FunctionRef,
+    ) -> Result<FunctionHash, Refusal> {
+        let (FunctionRef { name, hash }, by_name) = (function, FunctionHash(0));
+        let known_as = |worker: &WorkerState| {
+            worker.registry.as_ref().and_then(|r| r.functions().get(name).copied())
+        };
+        let mut registered = self.workers.values().filter_map(known_as);
+        let meaning = state.meaning(name);
+        let bound = if *hash == by_name {
+            let registered = meaning == Some(by_name) || registered.next().is_some();
+            let own = || brought.values().find(|f| f.name == *name).map(|f| f.hash);
+            match registered {
+                true => Some(by_name),
+                false => own().or(meaning).filter(|_| self.takes_code),
+            }
+        } else if self.takes_code {
+            (self.holds(state, *hash) || brought.contains_key(hash)).then_some(*hash)
+        } else {
+            // A client need not send a function that a node has registered with the same hash.
+            registered.any(|known| known == *hash).then_some(by_name)
+        };
+        bound.ok_or_else(|| self.unknown_function(now, state, function))
+    }
+
+    /// The refusal for an unknown function. In a new cluster it is temporary, because each voter sends its registered
+    /// functions only once its session is open.
+    fn unknown_function(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        function: &FunctionRef,
+    ) -> Refusal {
+        let FunctionRef { name, hash } = function;
+        let here = |voter| {
+            self.workers.get(voter).is_some_and(|worker| worker.open) || state.is_expelled(*voter)
+        };
+        if now < self.gathers_until && !self.voters.iter().all(here) {
+            return Refusal::Gathering;
+        }
+        let registered = state.meaning(name) == Some(FunctionHash(0));
+        let hint = match registered && *hash != FunctionHash(0) && !self.takes_code {
+            true => "; nodes registered another one under that name, and run no code that clients \
+                     send (--allow-pickle)"
+                .to_owned(),
+            false => {
+                did_you_mean(name, state.function_names().filter(|known| *known != name.as_str()))
+            }
+        };
+        Refusal::UnknownFunction { name: name.to_owned(), hint }
+    }
+
+    fn submit(&mut self, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
+        self.in_flight += 1;
+        self.in_flight_bytes += spec_bytes(&spec);
+        // Queued tasks go first: a new task gets a node at once only if no queued one could use it. A known task has
+        // its place already, and a delayed task needs none yet.
+        let placed = state.knows(spec.id) || self.places.contains_key(&spec.id);
+        let wanted = !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty();
+        let to = if wanted { self.place_at_once(state, &spec) } else { None };
+        Command::Submit { spec, to }
+    }
+
+    /// A submission joined an existing task. The client receives its outcome like the first submitter.
+    pub(super) fn on_joined(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        task: TaskId,
+        existing: TaskId,
+        out: &mut Vec<Effect>,
+    ) {
+        // The same entry or a later one may have dropped the outcome.
+        let held = state.live().contains_key(&existing) || state.outcome(existing).is_some();
+        out.push(match held {
+            false => Effect::Reject { session, task, refusal: Refusal::OutcomeDropped },
+            true if existing == task => Effect::Accept { session, tasks: vec![task] },
+            true => Effect::Join { session, task, existing },
+        });
+        if held {
+            self.follow_or_deny(state, session, vec![existing], out);
+        }
+    }
+
+    fn follow(&mut self, session: SessionId, task: TaskId) {
+        let sessions = self.followers.entry(task).or_default();
+        if !sessions.contains(&session) {
+            sessions.push(session);
+        }
+    }
+
+    pub(super) fn on_followed(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        tasks: Vec<TaskId>,
+        out: &mut Vec<Effect>,
+    ) {
+        let unknown = self.follow_known(state, session, tasks, out);
+        if !unknown.is_empty() {
+            out.push(Effect::ConfirmRead { session, tasks: unknown });
+        }
+    }
+
+    /// Like `on_followed`, after a quorum has confirmed that this leader is current. Tasks unknown here are unknown to
+    /// the cluster.
+    pub(super) fn follow_or_deny(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        tasks: Vec<TaskId>,
+        out: &mut Vec<Effect>,
+    ) {
+        let unknown = self.follow_known(state, session, tasks, out);
+        if !unknown.is_empty() {
+            out.push(Effect::DenyKnowledge { session, tasks: unknown });
+        }
+    }
+
+    /// Delivers outcomes and follows unfinished tasks. Returns the unknown ones.
+    fn follow_known(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        tasks: Vec<TaskId>,
+        out: &mut Vec<Effect>,
+    ) -> Vec<TaskId> {
+        let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
+        for task in tasks {
+            if let Some(finished) = state.outcome(task) {
+                self.values.on_delivery(session, finished);
+                outcomes.push(finished.clone());
+            } else if state.live().contains_key(&task) || self.places.contains_key(&task) {
+                self.follow(session, task);
+            } else {
+                unknown.push(task);
+            }
+        }
+        if !outcomes.is_empty() {
+            out.push(Effect::Deliver { session, outcomes });
+        }
+        unknown
+    }
+
+    pub(super) fn on_finished(
+        &mut self,
+        finished: &Arc<Finished>,
+        session: SessionId,
+        from: Option<NodeId>,
+        token: FencingToken,
+        out: &mut Vec<Effect>,
+    ) {
+        use crate::state::command::Outcome;
+        let task = finished.task;
+        self.leave_queue(task);
+        self.deadlines.forget(task);
+        self.steals.end(task, None);
+        self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);
+        if let Some(node) = from {
+            self.take_from(node, task, Some(token));
+            let cut_short = matches!(
+                finished.outcome,
+                Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_)
+            );
+            if cut_short {
+                out.push(Effect::Revoke { node, tasks: vec![task] });
+                out.push(Effect::Kill { node, tasks: vec![task] });
+            } else {
+                self.settle.entry(node).or_default().push(task);
+            }
+        }
+        let followers = self.followers.remove(&task).unwrap_or_default();
+        let submitter = (!followers.contains(&session)).then_some(session);
+        for session in followers.into_iter().chain(submitter) {
+            self.values.on_delivery(session, finished);
+            out.push(Effect::Deliver { session, outcomes: vec![finished.clone()] });
+        }
+    }
+
+    /// Tells clients the progress of the live attempts of their tasks.
+    pub(super) fn pass_on_progress(
+        &self,
+        state: &ClusterState,
+        progress: Vec<(TaskId, FencingToken, Progress)>,
+        out: &mut Vec<Effect>,
+    ) {
+        for (task, token, progress) in progress {
+            let Some(live) =
+                state.live().get(&task).filter(|live| live.attempt_of(token).is_some())
+            else {
+                continue;
+            };
+            let followers = self.followers.get(&task).map_or(&[][..], Vec::as_slice);
+            let others = followers.iter().filter(|session| **session != live.spec.session);
+            for session in others.chain([&live.spec.session]).copied() {
+                let progress = progress.clone();
+                out.push(Effect::TellProgress { session, task, progress });
+            }
+        }
+    }
+
+    pub(super) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
+        self.values.on_session_closed(now, session);
+        self.followers.retain(|_, sessions| {
+            sessions.retain(|s| *s != session);
+            !sessions.is_empty()
+        });
+    }
+}

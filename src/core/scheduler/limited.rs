@@ -1,0 +1,288 @@
+//! Waiting tasks that have a limit, in a queue for each key. Tasks of a full key cost nothing until a place is free:
+//! only keys with a free place have their first tasks among the `heads`, which the leader looks at.
+//!
+//! There the keys take turns, however many tasks each has, by start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM
+//! 1996).
+
+use super::deadlines::LogClock;
+use super::holdings::TaskCost;
+use super::queue::{
+    Key, Like, PRIORITIES, Queue, Spot, Waiting, like, oldest_of, priority_of, rank_of,
+};
+use crate::MonotonicTime;
+use crate::ids::TaskId;
+use crate::state::ClusterState;
+use crate::state::limits::Gate;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Groups of a key that have their first task among the heads. The others wait until one of these is empty.
+const GROUPS: usize = 64;
+
+/// Position of a task: its group, and its key there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Lot {
+    group: u32,
+    key: Key,
+}
+
+#[derive(Debug, Default)]
+pub struct Limited {
+    lanes: BTreeMap<u32, Lane>,
+    by_key: BTreeMap<Arc<str>, u32>,
+    groups: BTreeMap<u32, Group>,
+    by_like: BTreeMap<(u32, Like), u32>,
+    /// The first tasks of the keys that have a free place.
+    pub(super) heads: Queue,
+    /// True if the last task that got a node had no limit.
+    pub(super) is_next: bool,
+    /// Lanes whose places may have changed.
+    touched: BTreeSet<u32>,
+    /// Lanes that wait for their next start.
+    due: BTreeSet<(MonotonicTime, u32)>,
+    /// Turn of the last task that got a node.
+    turn: u64,
+    depths: [usize; PRIORITIES],
+    arrivals: u64,
+    last_id: u32,
+}
+
+/// The tasks of one key.
+#[derive(Debug)]
+struct Lane {
+    key: Arc<str>,
+    groups: BTreeSet<u32>,
+    /// Assignments that are proposed but not committed.
+    coming: u32,
+    /// The next turn of this key.
+    turn: u64,
+    /// True if its first tasks are among the heads.
+    is_open: bool,
+    due: Option<MonotonicTime>,
+}
+
+/// Tasks of one key that can run on the same nodes. So a task that finds no node holds up only those like it.
+#[derive(Debug)]
+struct Group {
+    lane: u32,
+    charge: TaskCost,
+    tasks: BTreeMap<Key, Waiting>,
+    /// The task among the heads.
+    head: Option<(Key, Spot)>,
+}
+
+impl Limited {
+    /// Number of tasks by priority, from 0 to 9.
+    pub fn depths(&self) -> [usize; PRIORITIES] {
+        self.depths
+    }
+
+    /// Arrival of the oldest task, by the clock of the log.
+    pub(super) fn oldest_ms(&self) -> Option<u64> {
+        self.groups.values().filter_map(|group| oldest_of(&group.tasks)).min()
+    }
+
+    /// Number of keys whose tasks wait: for a node, and for a place or a turn of their limit.
+    pub fn keys(&self) -> [usize; 2] {
+        let waiting = || self.lanes.values().filter(|lane| !lane.groups.is_empty());
+        let open = waiting().filter(|lane| lane.is_open).count();
+        [open, waiting().count() - open]
+    }
+
+    /// When the next key may start another task.
+    pub(super) fn next(&self) -> Option<MonotonicTime> {
+        self.due.first().map(|(due, _)| *due)
+    }
+
+    pub(super) fn push(
+        &mut self,
+        task: TaskId,
+        (priority, depth): (u8, u32),
+        since_ms: u64,
+        charge: TaskCost,
+        key: &Arc<str>,
+    ) -> Lot {
+        let lane = self.lane_of(key);
+        let by = (lane, like(&charge));
+        let group = match self.by_like.get(&by) {
+            Some(group) => *group,
+            None => {
+                let group = self.new_id();
+                self.by_like.insert(by, group);
+                let tasks = BTreeMap::new();
+                self.groups.insert(group, Group { lane, charge, tasks, head: None });
+                group
+            }
+        };
+        self.arrivals += 1;
+        let key = (rank_of(priority, depth), self.arrivals);
+        if let Some(group) = self.groups.get_mut(&group) {
+            group.tasks.insert(key, Waiting { task, since_ms });
+        }
+        if let Some(lane) = self.lanes.get_mut(&lane) {
+            lane.groups.insert(group);
+        }
+        self.depths[priority_of(key.0)] += 1;
+        self.touched.insert(lane);
+        Lot { group, key }
+    }
+
+    pub(super) fn remove(&mut self, Lot { group: at, key }: Lot) {
+        let Some(group) = self.groups.get_mut(&at) else { return };
+        if group.tasks.remove(&key).is_none() {
+            return;
+        }
+        self.depths[priority_of(key.0)] -= 1;
+        if let Some((_, spot)) = group.head.take_if(|(head, _)| *head == key) {
+            self.heads.remove(spot);
+        }
+        let (lane, is_empty) = (group.lane, group.tasks.is_empty());
+        if let Some(group) = is_empty.then(|| self.groups.remove(&at)).flatten() {
+            self.by_like.remove(&(lane, like(&group.charge)));
+            if let Some(lane) = self.lanes.get_mut(&lane) {
+                lane.groups.remove(&at);
+            }
+        }
+        self.touched.insert(lane);
+        self.forget_unused(lane);
+    }
+
+    /// Removes a task that got a node. Returns its lane, for [`Limited::give_back`].
+    pub(super) fn take(&mut self, lot: Lot) -> Option<u32> {
+        let id = self.groups.get(&lot.group)?.lane;
+        let lane = self.lanes.get_mut(&id)?;
+        lane.coming += 1;
+        self.turn = self.turn.max(lane.turn);
+        lane.turn = self.turn + 1;
+        self.remove(lot);
+        // The others of this key get a later turn.
+        self.withdraw(id);
+        Some(id)
+    }
+
+    /// The assignment of a task that was taken from this lane is committed, or never will be.
+    pub(super) fn give_back(&mut self, id: u32) {
+        if let Some(lane) = self.lanes.get_mut(&id) {
+            lane.coming = lane.coming.saturating_sub(1);
+            self.touched.insert(id);
+            self.forget_unused(id);
+        }
+    }
+
+    /// The log has changed the limit of a key, or has a place for it.
+    pub(super) fn touch(&mut self, key: &str) {
+        self.touched.extend(self.by_key.get(key));
+    }
+
+    /// Updates the heads of all keys whose places have changed.
+    pub(super) fn follow(&mut self, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
+        while let Some(&(due, lane)) = self.due.first().filter(|(due, _)| *due <= now) {
+            self.due.remove(&(due, lane));
+            self.touched.insert(lane);
+        }
+        while let Some(lane) = self.touched.pop_first() {
+            self.settle(lane, now, clock, state);
+        }
+    }
+
+    fn settle(&mut self, id: u32, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
+        let Some(lane) = self.lanes.get_mut(&id) else { return };
+        let known = state.limited_keys().get(&lane.key);
+        let gate = known.map_or(Gate::Open, |known| known.gate(clock.log_ms(now), lane.coming));
+        let due = match gate {
+            Gate::Until(at_ms) => Some(clock.moment(now, at_ms)),
+            Gate::Open | Gate::Full => None,
+        };
+        if let Some(due) = std::mem::replace(&mut lane.due, due) {
+            self.due.remove(&(due, id));
+        }
+        self.due.extend(due.map(|due| (due, id)));
+        if gate != Gate::Open {
+            return self.withdraw(id);
+        }
+        if !std::mem::replace(&mut lane.is_open, true) {
+            lane.turn = lane.turn.max(self.turn);
+        }
+        for group in lane.groups.iter().take(GROUPS) {
+            let Some(group) = self.groups.get_mut(group) else { continue };
+            let Some((key, first)) = group.tasks.first_key_value() else { continue };
+            match group.head {
+                Some((head, _)) if head == *key => continue,
+                Some((_, spot)) => self.heads.remove(spot),
+                None => {}
+            }
+            let (rank, charge) = (key.0 + lane.turn, group.charge.clone());
+            let spot = self.heads.push_ranked(first.task, rank, first.since_ms, charge, 0);
+            group.head = Some((*key, spot));
+        }
+    }
+
+    /// Removes the tasks of a key from the heads.
+    fn withdraw(&mut self, id: u32) {
+        let Some(lane) = self.lanes.get_mut(&id) else { return };
+        if !std::mem::replace(&mut lane.is_open, false) {
+            return;
+        }
+        for group in lane.groups.iter().take(GROUPS) {
+            let head = self.groups.get_mut(group).and_then(|group| group.head.take());
+            if let Some((_, spot)) = head {
+                self.heads.remove(spot);
+            }
+        }
+    }
+
+    /// True if a second attempt of a running task takes no place from another task of its key.
+    pub(super) fn may_copy(&self, state: &ClusterState, key: &str, log_ms: u64) -> bool {
+        let known = state.limited_keys().get(key);
+        !self.by_key.contains_key(key)
+            && known.is_none_or(|known| known.gate(log_ms, 0) == Gate::Open)
+    }
+
+    /// Assignments of the key that are proposed but not committed.
+    pub(super) fn coming(&self, key: &str) -> u32 {
+        let lane = self.by_key.get(key).and_then(|lane| self.lanes.get(lane));
+        lane.map_or(0, |lane| lane.coming)
+    }
+
+    /// Number of tasks of the same key before this one, counted up to `most`.
+    pub(super) fn ahead(&self, lot: Lot, most: usize) -> usize {
+        let lane = self.groups.get(&lot.group).and_then(|group| self.lanes.get(&group.lane));
+        let groups = lane.into_iter().flat_map(|lane| &lane.groups);
+        let groups = groups.filter_map(|group| self.groups.get(group));
+        groups.flat_map(|group| group.tasks.range(..lot.key)).take(most).count()
+    }
+
+    fn lane_of(&mut self, key: &Arc<str>) -> u32 {
+        if let Some(lane) = self.by_key.get(key) {
+            return *lane;
+        }
+        let id = self.new_id();
+        let (key, groups) = (key.clone(), BTreeSet::new());
+        self.by_key.insert(key.clone(), id);
+        let lane = Lane { key, groups, coming: 0, turn: 0, is_open: false, due: None };
+        self.lanes.insert(id, lane);
+        id
+    }
+
+    fn forget_unused(&mut self, id: u32) {
+        let is_unused = |lane: &&Lane| lane.groups.is_empty() && lane.coming == 0;
+        if self.lanes.get(&id).filter(is_unused).is_none() {
+            return;
+        }
+        if let Some(lane) = self.lanes.remove(&id) {
+            self.by_key.remove(&lane.key);
+            if let Some(due) = lane.due {
+                self.due.remove(&(due, id));
+            }
+        }
+    }
+
+    fn new_id(&mut self) -> u32 {
+        self.last_id = self.last_id.wrapping_add(1);
+        self.last_id
+    }
+}
+
+#[cfg(test)]
+#[path = "limited_tests.rs"]
+mod tests;

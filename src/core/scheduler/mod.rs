@@ -1,0 +1,566 @@
+//! The scheduling decisions of the leader: which node runs which task, and who may steal. Rebuilt from the log after
+//! each election.
+
+mod cancellation;
+mod changes;
+mod deadlines;
+pub mod durations;
+pub mod explanation;
+mod functions;
+pub mod holdings;
+mod idle_workers;
+mod intake;
+mod leases;
+pub mod limited;
+pub mod load_failures;
+pub mod pending_steals;
+pub mod placement;
+mod placing;
+pub mod pools;
+pub mod queue;
+pub mod reach;
+pub mod schedules;
+mod sessions;
+mod sorted_vec_map;
+mod speculation;
+pub mod stealing;
+mod survey;
+mod values;
+pub mod workers;
+
+use crate::MonotonicTime;
+use crate::config::Config;
+use crate::config::Limits;
+use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
+use crate::messages::{Assignment, Effect, Event, Refusal};
+use crate::record::{Record, RecordKind};
+use crate::registry::Code;
+use crate::rng::SeededRng;
+use crate::scheduler::cancellation::Cancellations;
+use crate::scheduler::deadlines::{Deadlines, LogClock};
+use crate::scheduler::durations::{Durations, Kind};
+use crate::scheduler::functions::Idle;
+use crate::scheduler::idle_workers::IdleWorkers;
+use crate::scheduler::leases::Leases;
+use crate::scheduler::limited::{Limited, Lot};
+use crate::scheduler::load_failures::LoadFailures;
+use crate::scheduler::pending_steals::PendingSteals;
+use crate::scheduler::pools::Pools;
+use crate::scheduler::queue::{PRIORITIES, Queue, Spot};
+use crate::scheduler::reach::Reach;
+use crate::scheduler::schedules::Schedules;
+use crate::scheduler::speculation::Copies;
+use crate::scheduler::values::ValueTracker;
+use crate::scheduler::workers::{WorkerState, Workers};
+use crate::state::ClusterState;
+use crate::state::active::spec_bytes;
+use crate::state::command::Member;
+use crate::state::command::{AssignCause, Command, ReleaseCause, Rules};
+
+use crate::values::capacity::Capacity;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the leader waits before it repeats a failed proposal.
+const RETRY_PROPOSAL: Duration = Duration::from_millis(20);
+/// Interval of records about the load of each node.
+const LOAD_RECORDS: Duration = Duration::from_millis(250);
+/// With more nodes than this, the interval grows.
+const LOAD_RECORDED: usize = 64;
+
+/// The scheduling half of a node. Idle while the node does not lead.
+#[derive(Debug)]
+pub struct Scheduler {
+    me: NodeId,
+    config: Arc<Config>,
+    /// The configured limits, fitted to the smallest voter.
+    limits: Limits,
+    /// The rules that this leader found in the log or proposed last.
+    adopted: Option<Rules>,
+    values: ValueTracker,
+    /// Whether clients may send functions.
+    takes_code: bool,
+    term: Term,
+    leading: bool,
+    /// Changes up to this entry are included already.
+    rebuilt_at: LogIndex,
+    chance: SeededRng,
+    workers: Workers,
+    reach: Reach,
+    /// Distances must be computed again, because a node joined, moved or left.
+    moved: bool,
+    leases: Leases,
+    durations: Durations,
+    pools: Pools,
+    steals: PendingSteals,
+    idle_workers: IdleWorkers,
+    copies: Copies,
+    load_failures: LoadFailures,
+    /// For each kind, the requirements of its last task on a registry.
+    codes: BTreeMap<Kind, Arc<Code>>,
+    queue: Queue,
+    limited: Limited,
+    places: BTreeMap<TaskId, Place>,
+    delayed: BTreeSet<(MonotonicTime, TaskId)>,
+    log_clock: LogClock,
+    deadlines: Deadlines,
+    cancellations: Cancellations,
+    /// Client sessions, besides the submitter, that also want the outcome of a task.
+    followers: BTreeMap<TaskId, Vec<SessionId>>,
+    in_flight: u64,
+    in_flight_bytes: u64,
+    /// Functions of clients that are proposed but not committed.
+    registering: BTreeSet<FunctionHash>,
+    idle: Idle,
+    voters: BTreeSet<NodeId>,
+    /// Members or voters changed, so the feature level may rise.
+    regrouped: bool,
+    /// Until then an unknown function may still be registered by a voter that has not joined yet.
+    gathers_until: MonotonicTime,
+    /// Commands that did not enter the log and must. They are proposed again while this node leads.
+    retry: Vec<Command>,
+    retry_at: Option<MonotonicTime>,
+    /// Set after a failed assignment. No other is proposed before this time.
+    place_at: Option<MonotonicTime>,
+    next_load_record: MonotonicTime,
+    dispatch: BTreeMap<NodeId, Vec<Assignment>>,
+    asked_back: BTreeMap<NodeId, Vec<TaskId>>,
+    settle: BTreeMap<NodeId, Vec<TaskId>>,
+    schedules: Schedules,
+}
+
+/// The place of a queued task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    /// In `queue`.
+    Queued(Spot),
+    /// In `delayed`, until this time.
+    Delayed(MonotonicTime),
+    /// In `limited`.
+    Limited(Lot),
+    /// In a proposal for this node. `Some`: the place of its limit that it will take.
+    Proposed(NodeId, Option<u32>),
+}
+
+impl Scheduler {
+    /// Idle until `LeadershipGained`.
+    pub fn new(me: NodeId, config: Arc<Config>, seed: u64) -> Self {
+        Scheduler {
+            me,
+            reach: Reach::new(&config),
+            limits: config.limits.clone(),
+            adopted: None,
+            values: ValueTracker::default(),
+            config,
+            takes_code: true,
+            term: 0,
+            leading: false,
+            rebuilt_at: 0,
+            chance: SeededRng::seeded(seed),
+            workers: Workers::default(),
+            moved: true,
+            leases: Leases::default(),
+            durations: Durations::default(),
+            pools: Pools::default(),
+            steals: PendingSteals::default(),
+            idle_workers: IdleWorkers::default(),
+            copies: Copies::default(),
+            load_failures: LoadFailures::default(),
+            codes: BTreeMap::new(),
+            queue: Queue::default(),
+            limited: Limited::default(),
+            places: BTreeMap::new(),
+            delayed: BTreeSet::new(),
+            log_clock: LogClock::default(),
+            deadlines: Deadlines::default(),
+            cancellations: Cancellations::default(),
+            followers: BTreeMap::new(),
+            in_flight: 0,
+            in_flight_bytes: 0,
+            registering: BTreeSet::new(),
+            idle: Idle::default(),
+            voters: BTreeSet::new(),
+            regrouped: true,
+            gathers_until: MonotonicTime(0),
+            retry: Vec::new(),
+            retry_at: None,
+            place_at: None,
+            next_load_record: MonotonicTime(0),
+            dispatch: BTreeMap::new(),
+            asked_back: BTreeMap::new(),
+            settle: BTreeMap::new(),
+            schedules: Schedules::default(),
+        }
+    }
+
+    /// Sets whether clients may send functions.
+    pub fn taking_code(self, takes_code: bool) -> Self {
+        Scheduler { takes_code, ..self }
+    }
+
+    /// A leader without any knowledge of tasks or nodes.
+    fn afresh(&self) -> Self {
+        let fresh = Scheduler::new(self.me, self.config.clone(), 0).taking_code(self.takes_code);
+        Scheduler { chance: self.chance.clone(), log_clock: self.log_clock, ..fresh }
+    }
+
+    pub fn leads(&self) -> bool {
+        self.leading
+    }
+
+    /// 0 if this node has never led.
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// The clock of the log, in milliseconds since 1970. This leader's entries carry it.
+    pub fn log_ms(&self, now: MonotonicTime) -> u64 {
+        self.log_clock.log_ms(now)
+    }
+
+    /// Converts a time of the log to the wall clock, for people.
+    pub fn on_the_wall(&self, at_ms: u64) -> u64 {
+        self.log_clock.on_the_wall(at_ms)
+    }
+
+    pub fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
+    /// Number of tasks without a node by priority, from 0 to 9.
+    pub fn waiting(&self) -> [usize; PRIORITIES] {
+        let (plain, limited) = (self.queue.depths(), self.limited.depths());
+        std::array::from_fn(|priority| plain[priority] + limited[priority])
+    }
+
+    /// Waiting tasks that have a limit.
+    pub fn limited(&self) -> &Limited {
+        &self.limited
+    }
+
+    /// Arrival of the oldest of them, by the clock of the log.
+    pub fn oldest_ms(&self) -> Option<u64> {
+        self.queue.oldest_ms().into_iter().chain(self.limited.oldest_ms()).min()
+    }
+
+    /// Number of tasks that were never tried because their `delay` has not passed.
+    pub fn postponed(&self, state: &ClusterState) -> usize {
+        let untried = |task: &TaskId| state.live().get(task).is_some_and(|live| live.attempt == 0);
+        self.delayed.iter().filter(|(_, task)| untried(task)).count()
+    }
+
+    /// Handles one event. Call [`Scheduler::flush`] once after all events of a step.
+    pub fn on_event(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        event: Event,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Event::LeadershipGained { term, wall_ms, followed, voters } = event {
+            self.log_clock.begin(now, state.clock_ms(), wall_ms, followed);
+            self.on_gained(now, term, state, out);
+            self.voters = voters;
+            self.adopt_rules(state, None, out);
+            self.gathers_until = now.after(self.config.limits.worker_lease);
+            return;
+        }
+        self.log_clock.see(now, state.clock_ms());
+        if !self.leading {
+            return self.refuse_all(event, out);
+        }
+        match event {
+            Event::LeadershipLost => self.on_lost(out),
+            Event::VotersChanged { voters } => (self.voters, self.regrouped) = (voters, true),
+            Event::Applied { index, changes } => {
+                if index > self.rebuilt_at {
+                    for change in changes {
+                        self.on_change(now, state, change, out);
+                    }
+                }
+            }
+            Event::ProposalFailed { commands } => {
+                self.on_proposal_failed(now, state, commands, out)
+            }
+            Event::Submitted { session, functions, tasks } => {
+                self.on_submitted(now, state, session, &functions, tasks, out);
+            }
+            Event::Followed { session, tasks } => self.on_followed(state, session, tasks, out),
+            Event::ReadConfirmed { session, tasks } => {
+                self.follow_or_deny(state, session, tasks, out);
+            }
+            Event::Acknowledged { session, tasks } => {
+                out.push(Effect::Propose(vec![Command::Acknowledge { session, tasks }]));
+            }
+            Event::Downloaded { session, tasks } => self.values.on_downloaded(now, session, &tasks),
+            Event::SessionClosed { session } => self.on_session_closed(now, session),
+            Event::CancelAsked { request, tasks, kill } => {
+                self.on_cancel(now, state, request, tasks, kill, out);
+            }
+            Event::JoinAsked { member } => self.on_join(state, member, out),
+            Event::RegistryArrived { node, registry } => {
+                self.on_registry(state, node, registry, out);
+            }
+            Event::RemovalAsked { node } => self.on_removal_asked(now, node, out),
+            Event::MoveAsked { node, position } => self.on_move_asked(state, node, position, out),
+            Event::InventoryArrived { node, incarnation, held } => {
+                self.on_inventory(now, state, (node, incarnation), &held, out)
+            }
+            Event::StatusArrived { node, status } => self.hear(now, state, node, status, out),
+            Event::Reported { node, reports } => self.on_reported(now, state, node, reports, out),
+            Event::Released { node, tasks } => self.on_released(now, state, node, tasks, out),
+            Event::Kept { node, tasks } => self.on_kept(now, state, node, &tasks),
+            Event::SessionBroken { node, refused } => self.on_broken(now, node, refused, out),
+            Event::WorkAsked { thief, free_slots, cpu_available } => {
+                self.on_work_asked(now, state, thief, free_slots, cpu_available);
+            }
+            // `flush` checks the timers. The other events belong to the worker half.
+            _ => {}
+        }
+    }
+
+    /// Assigns queued tasks and sends the collected messages. Called once per step.
+    pub fn flush(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Vec<Effect>) {
+        if !self.leading {
+            return;
+        }
+        self.check_timers(now, state, out);
+        if std::mem::take(&mut self.regrouped) {
+            self.adopt_rules(state, state.next_level(&self.voters), out);
+        }
+        self.decide_cancellations(now, state, out);
+        self.place_waiting(now, state, out);
+        self.serve_bids(now, state);
+        self.copy_stragglers(now, state, out);
+        while let Some((node, assignments)) = self.dispatch.pop_first() {
+            out.push(Effect::Assign { node, assignments });
+        }
+        // After the assignments, because a task may be assigned and asked back in the same step.
+        while let Some((node, tasks)) = self.asked_back.pop_first() {
+            out.push(Effect::Revoke { node, tasks });
+        }
+        while let Some((node, tasks)) = self.settle.pop_first() {
+            out.push(Effect::Settle { node, tasks });
+        }
+    }
+
+    /// When the leader needs the next `TimerFired`.
+    pub fn next_deadline(&self) -> Option<MonotonicTime> {
+        if !self.leading {
+            return None;
+        }
+        let timers = [
+            self.next_due(),
+            self.next_lease(),
+            // Copies wait for queued tasks, whose time is among the others.
+            self.copies.next().filter(|_| self.place_at.is_none()),
+            self.idle_workers.next(),
+            self.load_failures.next(),
+            self.cancellations.next(),
+        ];
+        Some(timers.iter().flatten().fold(self.next_load_record, |first, at| first.min(*at)))
+    }
+
+    /// The next time at which a task becomes ready or reaches a time limit, or a schedule is due.
+    pub fn next_due(&self) -> Option<MonotonicTime> {
+        let delayed = self.delayed.first().map(|(due, _)| *due);
+        let (schedules, limited) = (self.schedules.next, self.limited.next());
+        let timers =
+            [delayed, self.deadlines.next(), self.retry_at, self.place_at, schedules, limited];
+        timers.iter().flatten().min().copied()
+    }
+
+    fn on_gained(
+        &mut self,
+        now: MonotonicTime,
+        term: Term,
+        state: &ClusterState,
+        out: &mut Vec<Effect>,
+    ) {
+        *self = Scheduler { term, ..self.afresh() };
+        self.leading = true;
+        self.rebuilt_at = state.applied();
+        self.next_load_record = now;
+        self.schedules = Schedules::taken_over(state);
+        for member in state.members().values() {
+            self.seat(WorkerState::new(member.clone(), now));
+            out.push(Effect::OpenSession { member: member.clone() });
+        }
+        for (task, live) in state.live().iter() {
+            self.track_deadlines(now, live);
+            if live.holder.is_none() {
+                self.enqueue_when_ready(now, *task, live);
+            }
+            for holder in live.holder.into_iter().chain(live.copy) {
+                let charge = self.cost_of(&live.spec);
+                match self.workers.get_mut(&holder.node) {
+                    Some(worker) => worker.holds.hold(now, *task, holder.token, charge),
+                    None => self.take_from_stranger(*task, holder.token, out),
+                }
+            }
+            match live.copy {
+                Some(copy) => self.copies.note(*task, copy.node),
+                None if live.holder.is_some() => self.watch_attempt(now, live),
+                None => {}
+            }
+        }
+        self.adopted = state.rules().copied();
+    }
+
+    /// The limits that hold in the cluster while this node leads.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    fn has_all_voters(&self, state: &ClusterState) -> bool {
+        self.voters.iter().all(|voter| state.members().contains_key(voter))
+    }
+
+    /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
+    fn adopt_rules(&mut self, state: &ClusterState, raise: Option<u32>, out: &mut Vec<Effect>) {
+        let votes = |member: &&Member| member.voter || self.voters.contains(&member.id);
+        let present = state.members().values().filter(votes).map(|member| member.capacity);
+        // A voter that is away may be the smallest one.
+        let logged = state.rules().filter(|_| !self.has_all_voters(state));
+        let capacity = present.chain(logged.map(|rules| rules.capacity));
+        let capacity = capacity.fold(Capacity::default(), Capacity::min);
+        self.limits = capacity.fit(&self.config.limits);
+        let rules = self.rules(raise.unwrap_or(state.level()), capacity);
+        // Unchanged limits are not written again, because the first tasks would wait for that entry.
+        if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
+            let raise = raise.map(|level| Command::Raise { level });
+            out.push(Effect::Propose(raise.into_iter().chain([Command::Adopt(rules)]).collect()));
+        }
+    }
+
+    /// Queues a task again that the log still assigns to a node that is no longer a member.
+    fn take_from_stranger(&mut self, task: TaskId, token: FencingToken, out: &mut Vec<Effect>) {
+        let cause = ReleaseCause::NodeLost { started: false };
+        out.push(Effect::Propose(vec![Command::Release { task, replaces: token, cause }]));
+    }
+
+    /// The limits for this feature level.
+    fn rules(&self, level: u32, capacity: Capacity) -> Rules {
+        let (limits, lists_uploads) = (&self.limits, level >= crate::values::LEVEL);
+        let keeps = level >= 2;
+        let since_2 = |bound| if keeps { bound } else { 0 };
+        Rules {
+            crash_budget: limits.crash_budget,
+            outcomes: limits.outcomes,
+            outcome_bytes: limits.outcome_bytes,
+            outcome_ttl_ms: limits.outcome_ttl.as_millis() as u64,
+            id_memory_ms: limits.id_memory.as_millis() as u64,
+            remembered_ids: limits.remembered_ids,
+            failures: since_2(limits.failures),
+            failure_bytes: since_2(limits.failure_bytes),
+            failure_ttl_ms: since_2(limits.failure_ttl.as_millis() as u64),
+            argument_bytes: since_2(limits.argument_bytes),
+            queued_bytes: since_2(limits.queued_bytes),
+            blobs_bytes: if lists_uploads { limits.blobs_bytes } else { 0 },
+            capacity: if lists_uploads { capacity } else { Capacity::default() },
+        }
+    }
+
+    fn on_lost(&mut self, out: &mut Vec<Effect>) {
+        for node in self.workers.keys() {
+            out.push(Effect::CloseSession { node });
+        }
+        *self = self.afresh();
+    }
+
+    fn check_timers(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Vec<Effect>) {
+        while let Some(&(due, task)) = self.delayed.first().filter(|(due, _)| *due <= now) {
+            self.delayed.remove(&(due, task));
+            self.places.remove(&task);
+            if let Some(live) = state.live().get(&task) {
+                self.enqueue(task, live);
+            }
+        }
+        self.place_at = self.place_at.filter(|at| *at > now);
+        if self.load_failures.try_again(now) {
+            self.unpark(false);
+        }
+        if self.retry_at.is_some_and(|at| at <= now) {
+            self.retry_at = None;
+            out.push(Effect::Propose(std::mem::take(&mut self.retry)));
+        }
+        self.forget_functions(now, state, out);
+        self.check_values(now, state, out);
+        self.check_leases(now, out);
+        self.check_deadlines(now, state, out);
+        self.check_schedules(now, state, out);
+        if self.next_load_record <= now {
+            // In a large cluster the interval grows, so that the number of records stays the same.
+            let crowd = (self.workers.len() / LOAD_RECORDED).max(1) as u32;
+            self.next_load_record = now.after(LOAD_RECORDS * crowd);
+            for worker in self.workers.values() {
+                let record = Record::new(RecordKind::Loaded)
+                    .term(self.term)
+                    .subject(worker.member.id)
+                    .score(worker.status.score)
+                    .value(worker.assigned_count() as f64)
+                    .detail(&worker.member.name);
+                out.push(Effect::Record(record));
+            }
+        }
+    }
+
+    fn on_proposal_failed(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        commands: Vec<Command>,
+        out: &mut Vec<Effect>,
+    ) {
+        for command in commands {
+            match command {
+                Command::Submit { spec, to } => {
+                    self.release_in_flight(spec.session, spec_bytes(&spec));
+                    if to.is_some() {
+                        self.withdraw(spec.id);
+                    }
+                    let (session, task) = (spec.session, spec.id);
+                    out.push(Effect::Reject { session, task, refusal: Refusal::Unknown });
+                }
+                Command::Assign { task, to, cause: AssignCause::Placed, .. } => {
+                    self.unburden(to, task);
+                    self.requeue_proposed(state, task, to);
+                    // An immediate retry would fail again and keep the CPU busy.
+                    self.place_at = Some(now.after(RETRY_PROPOSAL));
+                }
+                Command::Assign { task, to, cause: AssignCause::Copied, .. } => {
+                    self.unburden(to, task);
+                    self.copies.void(task, to);
+                    if let Some(live) = state.live().get(&task) {
+                        self.watch_attempt(now, live);
+                    }
+                }
+                // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
+                Command::Value(_) => {}
+                other => self.retry.push(other),
+            }
+        }
+        if !self.retry.is_empty() && self.retry_at.is_none() {
+            self.retry_at = Some(now.after(RETRY_PROPOSAL));
+        }
+    }
+
+    /// A submission is no longer in flight: it is in the log, or will never be. Runs of schedules are not counted.
+    fn release_in_flight(&mut self, session: SessionId, bytes: u64) {
+        if session == SessionId::default() {
+            return;
+        }
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        self.workers
+            .get(&node)
+            .map_or_else(|| node.to_string(), |worker| worker.member.name.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests;

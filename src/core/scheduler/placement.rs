@@ -1,0 +1,248 @@
+//! Chooses the node for a queued task: five policies behind one trait. Their cost does not depend on the number of
+//! nodes.
+//!
+//! `window` and `lpt` assign late: a task stays with the leader until a node has a place for it. `random` and `p2c`
+//! push tasks to the nodes at once, and idle nodes steal from the queues there. Policies only see nodes that meet the
+//! needs of the task.
+
+use super::durations::Durations;
+use super::holdings::TaskCost;
+use super::load_failures::{Failing, Mark};
+use super::pools::{Pool, Pools, draw};
+use crate::config::Placement;
+use crate::ids::NodeId;
+use crate::rng::SeededRng;
+use crate::scheduler::workers::{WorkerState, Workers};
+
+/// Random nodes that a push policy tries before it takes the node that is first in order.
+const DRAWS: usize = 8;
+/// Nodes that are examined in each pool for a task with needs, or if some nodes are far.
+const LOOKS: usize = 64;
+/// A node may hold this much work in advance while the leader's queue is long, so that it can report many ends at once.
+const WIDE_WINDOW_US: u64 = 30_000;
+/// The queue is long if it has this many times as many tasks for each slot as the node.
+const LONG_QUEUE: u64 = 4;
+
+/// The nodes that a policy can choose from for one task.
+pub struct Candidates<'a> {
+    workers: &'a Workers,
+    durations: &'a Durations,
+    charge: &'a TaskCost,
+    /// Nodes that meet the needs of the task.
+    pools: Vec<&'a Pool>,
+    /// Nodes that could not load the function.
+    failing: Option<&'a Failing>,
+    node_queue: u64,
+    /// Some nodes are far, so the first in order may have no place while a later one has.
+    is_spread: bool,
+    /// Tasks in the leader's queue for each slot of the cluster.
+    queued_per_slot: u64,
+}
+
+/// A placement policy. It only sees nodes that are eligible, in reach, and meet the needs of the task.
+pub trait Policy {
+    /// The node that runs the task; `None`: the task stays in the queue.
+    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId>;
+
+    /// True if `worker`, which meets the needs of the task, could be chosen now.
+    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool;
+
+    /// True if tasks that are expected to take longest go first.
+    fn longest_first(&self) -> bool {
+        false
+    }
+}
+
+struct Window;
+struct Random;
+struct TwoChoices;
+struct Longest;
+struct LongestPushed;
+
+/// The policy for the configured name. `unreached`: some node is out of the leader's reach.
+pub fn policy(placement: Placement, unreached: bool) -> &'static dyn Policy {
+    match placement {
+        // Nodes out of the leader's reach only get work by stealing. A window would leave nothing to steal.
+        Placement::Auto if unreached => &LongestPushed,
+        Placement::Auto | Placement::Lpt => &Longest,
+        Placement::Window => &Window,
+        Placement::Random => &Random,
+        Placement::P2c => &TwoChoices,
+    }
+}
+
+impl Policy for Window {
+    fn choose(&self, from: &Candidates<'_>, _: &mut SeededRng) -> Option<NodeId> {
+        from.with_a_place()
+    }
+
+    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        from.fits(worker) && from.has_place(worker)
+    }
+}
+
+impl Policy for Longest {
+    fn choose(&self, from: &Candidates<'_>, _: &mut SeededRng) -> Option<NodeId> {
+        from.with_a_place()
+    }
+
+    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        from.fits(worker) && from.has_place(worker)
+    }
+
+    fn longest_first(&self) -> bool {
+        true
+    }
+}
+
+impl Policy for Random {
+    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId> {
+        from.drawn(chance)
+    }
+
+    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        from.fits(worker) && from.has_room(worker)
+    }
+}
+
+impl Policy for TwoChoices {
+    /// The power of two choices (Mitzenmacher, IEEE TPDS 12(10), 2001).
+    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId> {
+        let (one, other) = (from.drawn(chance)?, from.drawn(chance)?);
+        let sooner = from.finish_us(other) < from.finish_us(one);
+        Some(if sooner { other } else { one })
+    }
+
+    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        from.fits(worker) && from.has_room(worker)
+    }
+}
+
+impl Policy for LongestPushed {
+    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId> {
+        TwoChoices.choose(from, chance)
+    }
+
+    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        from.fits(worker) && from.has_room(worker)
+    }
+
+    fn longest_first(&self) -> bool {
+        true
+    }
+}
+
+impl<'a> Candidates<'a> {
+    pub fn new(
+        workers: &'a Workers,
+        pools: &'a Pools,
+        durations: &'a Durations,
+        charge: &'a TaskCost,
+        node_queue: u64,
+        queued: usize,
+    ) -> Self {
+        let queued_per_slot = queued as u64 / pools.slots().max(1);
+        let (is_spread, pools) = (pools.has_far(), pools.meeting(charge));
+        Candidates {
+            workers,
+            durations,
+            charge,
+            pools,
+            failing: None,
+            node_queue,
+            is_spread,
+            queued_per_slot,
+        }
+    }
+
+    /// Excludes nodes that could not load the function.
+    pub fn but(self, failing: Option<&'a Failing>) -> Self {
+        Candidates { failing, ..self }
+    }
+
+    /// True if some nodes of the pools may not fit.
+    fn is_picky(&self) -> bool {
+        self.charge.needs.is_some() || self.failing.is_some()
+    }
+
+    /// True if no node could run the task even when idle.
+    pub fn is_empty(&self) -> bool {
+        self.pools.is_empty()
+    }
+
+    /// The first node in order that has a place for this task.
+    fn with_a_place(&self) -> Option<NodeId> {
+        let looks = if self.is_picky() || self.is_spread { LOOKS } else { 1 };
+        let first = |pool: &&Pool| {
+            let mut fitting = pool.by_want().take(looks).filter_map(|node| self.workers.get(&node));
+            fitting.find(|worker| self.fits(worker) && self.has_place(worker))
+        };
+        let found = self.pools.iter().filter_map(first);
+        found.min_by_key(|worker| (worker.wait_us(self.durations), worker.member.id)).map(id)
+    }
+
+    /// Nodes with enough idle slots, in order. Only a bounded number is examined.
+    pub fn idle(&self) -> impl Iterator<Item = &WorkerState> + '_ {
+        let first = self.pools.iter().flat_map(|pool| pool.by_want().take(LOOKS));
+        let states = first.filter_map(|node| self.workers.get(&node));
+        let takes = self.charge.slots();
+        states.filter(move |worker| {
+            worker.holds.slots() + takes <= worker.slots() && self.fits(worker)
+        })
+    }
+
+    /// A random node whose queue is not full.
+    fn drawn(&self, chance: &mut SeededRng) -> Option<NodeId> {
+        for _ in 0..DRAWS {
+            let node = draw(&self.pools, chance)?;
+            if !self.is_picky() || self.workers.get(&node).is_some_and(|worker| self.fits(worker)) {
+                return Some(node);
+            }
+        }
+        let room = |worker: &&WorkerState| self.fits(worker) && self.has_room(worker);
+        let all = self.pools.iter().flat_map(|pool| pool.by_want().take(LOOKS));
+        all.filter_map(|node| self.workers.get(&node)).find(room).map(id)
+    }
+
+    /// When the node would finish the task, in microseconds from now.
+    fn finish_us(&self, node: NodeId) -> u64 {
+        let Some(worker) = self.workers.get(&node) else { return u64::MAX };
+        let own = worker.time_us(self.durations.expected_us(self.charge.kind));
+        worker.wait_us(self.durations).saturating_add(own)
+    }
+
+    /// True if the required resources are free on the node, and it is not known to fail to load the function.
+    fn fits(&self, worker: &WorkerState) -> bool {
+        let needs = self.charge.needs.as_ref();
+        let failing = self.failing.and_then(|failing| failing.get(&worker.member.id));
+        needs.is_none_or(|needs| needs.fits(&worker.member, worker.holds.taken()))
+            && !failing.is_some_and(Mark::holds)
+    }
+
+    fn has_room(&self, worker: &WorkerState) -> bool {
+        (worker.assigned_count() as u64) < self.node_queue
+    }
+
+    /// True if no task waits on the node yet, or if its work in advance is below the bound for its distance. The
+    /// length of the new task does not count: otherwise short tasks would pass a long one for ever.
+    fn has_place(&self, worker: &WorkerState) -> bool {
+        let (busy, slots) = (worker.holds.slots(), worker.slots());
+        if busy <= slots {
+            return self.has_room(worker);
+        }
+        // The next task comes after an entry, which takes a while on a slow disk.
+        let mut window_us = worker.window_us() + self.durations.entry_us();
+        if self.queued_per_slot * slots >= LONG_QUEUE * busy {
+            window_us = window_us.max(WIDE_WINDOW_US);
+        }
+        self.has_room(worker) && worker.backlog_us(self.durations) < window_us
+    }
+}
+
+fn id(worker: &WorkerState) -> NodeId {
+    worker.member.id
+}
+
+#[cfg(test)]
+#[path = "placement_tests.rs"]
+mod tests;

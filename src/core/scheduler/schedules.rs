@@ -1,0 +1,501 @@
+//! Runs schedules. The leader proposes each run when it is due, and the log decides.
+//!
+//! `every` uses the clock of the log. `cron` uses the wall clock, which is read before each run and at least once a
+//! minute. If the wall clock is set back, nothing runs twice. If it is set forward, the skipped runs count as missed.
+
+use super::Scheduler;
+use crate::MonotonicTime;
+use crate::ids::{FunctionHash, TaskId};
+use crate::messages::{Effect, Refusal};
+use crate::record::{Record, RecordKind};
+use crate::registry::Registry;
+use crate::state::ClusterState;
+use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
+use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Pace, Schedule, Scheduled};
+use chrono::{DateTime, Utc};
+use chrono_tz::Tz;
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest time between two checks of the schedules and readings of the wall clock.
+const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// When to check a schedule again that no node declares, or for which the queue has no space.
+const HELD_UP: Duration = Duration::from_secs(1);
+/// A run that is later than this counts as missed.
+const GRACE_MS: u64 = 60_000;
+
+/// A parsed [`Pace`].
+#[derive(Debug)]
+pub enum Plan {
+    /// Interval in milliseconds.
+    Every(u64),
+    Cron(Box<Cron>, Tz),
+}
+
+impl Plan {
+    /// Returns an error text if the pace is invalid.
+    pub fn new(pace: &Pace) -> Result<Self, String> {
+        let (pattern, timezone) = match pace {
+            Pace::Every(ms) => return Ok(Plan::Every((*ms).max(1))),
+            Pace::Cron { pattern, timezone } => (pattern, timezone),
+        };
+        let zone = if timezone.is_empty() { "UTC" } else { timezone };
+        let zone: Tz = zone.parse().map_err(|_| {
+            format!("tz: {timezone:?} is no name of the IANA database, such as \"Europe/Paris\"")
+        })?;
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .year(Year::Disallowed)
+            .fixed_time_rule(FixedTimeRule::NoWildcard)
+            .build();
+        let cron = parser.parse(pattern).map_err(|error| {
+            format!(
+                "cron: {pattern:?}: {error} Give minute, hour, day of the month, month and day of the week, such as \
+                 \"0 3 * * mon-fri\""
+            )
+        })?;
+        Ok(Plan::Cron(Box::new(cron), zone))
+    }
+
+    /// The first time after `after_ms`, in the sequence that contains `due_ms`; `None`: never.
+    pub fn next(&self, due_ms: u64, after_ms: u64) -> Option<u64> {
+        match self {
+            Plan::Every(every) => {
+                let passed = after_ms.saturating_sub(due_ms) / every;
+                Some(if after_ms < due_ms { due_ms } else { due_ms + (passed + 1) * every })
+            }
+            Plan::Cron(cron, zone) => {
+                let after = DateTime::<Utc>::from_timestamp_millis(after_ms as i64)?;
+                let next = cron.find_next_occurrence(&after.with_timezone(zone), false).ok()?;
+                Some(next.timestamp_millis() as u64)
+            }
+        }
+    }
+
+    /// The last time up to `now_ms`, but not before `due_ms`.
+    fn latest(&self, due_ms: u64, now_ms: u64) -> u64 {
+        match self {
+            Plan::Every(every) => due_ms + now_ms.saturating_sub(due_ms) / every * every,
+            Plan::Cron(cron, zone) => DateTime::<Utc>::from_timestamp_millis(now_ms as i64)
+                .and_then(|now| cron.find_previous_occurrence(&now.with_timezone(zone), true).ok())
+                .map_or(due_ms, |latest| (latest.timestamp_millis() as u64).max(due_ms)),
+        }
+    }
+}
+
+/// The leader's data about schedules that is not in the log.
+#[derive(Debug, Default)]
+pub(super) struct Schedules {
+    plans: BTreeMap<String, (Arc<Schedule>, Plan)>,
+    /// `due_ms` of the runs that are proposed but not committed.
+    proposed: BTreeMap<String, u64>,
+    /// When to check again.
+    pub(super) next: Option<MonotonicTime>,
+    /// What the history says of each schedule.
+    told: BTreeMap<String, Told>,
+    /// The last value of `ClusterState::schedule_changes`, and whether a node has declared schedules since.
+    seen: u64,
+    pub(super) declared: bool,
+    /// Whether some schedule uses the wall clock, and its last reading.
+    has_cron: bool,
+    wall: Option<(MonotonicTime, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Told {
+    paused: bool,
+    skipped: u64,
+}
+
+impl Schedules {
+    /// What a new leader finds is no news.
+    pub(super) fn taken_over(state: &ClusterState) -> Self {
+        let told = state.schedules().iter().map(|(name, s)| (name.clone(), Told::of(s)));
+        Schedules { told: told.collect(), ..Schedules::default() }
+    }
+}
+
+impl Told {
+    fn of(scheduled: &Scheduled) -> Self {
+        Told { paused: scheduled.paused, skipped: scheduled.skipped }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum ScheduleChange {
+    /// Add or change a schedule.
+    Put(Schedule, Vec<Arc<Function>>),
+    Remove(String),
+    /// True: pause; false: resume.
+    Pause(String, bool),
+    /// Run the schedule now, under this task id.
+    Run(String, TaskId),
+}
+
+#[derive(Clone, Debug)]
+pub struct ScheduleRow {
+    pub scheduled: Scheduled,
+    /// Milliseconds since 1970.
+    pub next_ms: u64,
+    /// The schedule waits, because no connected node declares it.
+    pub undeclared: bool,
+    /// Milliseconds since 1970; 0: never.
+    pub last_ms: u64,
+}
+
+impl Scheduler {
+    /// True if [`Scheduler::see_wall`] must be called.
+    pub fn wants_wall(&self, now: MonotonicTime) -> bool {
+        let is_due = self.schedules.next.is_some_and(|next| next <= now);
+        self.leading && self.schedules.has_cron && is_due
+    }
+
+    /// Notes a reading of the wall clock, in milliseconds since 1970.
+    pub fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64) {
+        self.schedules.wall = Some((now, wall_ms));
+    }
+
+    fn wall_now(&self, now: MonotonicTime) -> u64 {
+        match self.schedules.wall {
+            Some((read, wall_ms)) => wall_ms + now.since(read).as_millis() as u64,
+            None => self.log_clock.wall_ms(now),
+        }
+    }
+
+    /// The current time of the clock that the schedule uses.
+    fn clock_of(&self, now: MonotonicTime, pace: &Pace) -> u64 {
+        match pace {
+            Pace::Every(_) => self.log_clock.log_ms(now),
+            Pace::Cron { .. } => self.wall_now(now),
+        }
+    }
+
+    /// Proposes the runs that are due.
+    pub(super) fn check_schedules(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        out: &mut Vec<Effect>,
+    ) {
+        // Schedules need feature level 2.
+        let is_said = self.schedules.declared && state.level() >= 2;
+        if is_said {
+            self.schedules.declared = false;
+            self.compare_declared(now, state, out);
+        }
+        let is_new = self.schedules.seen != state.schedule_changes();
+        if is_new {
+            self.record_changes(state, out);
+        }
+        if state.schedules().is_empty() {
+            self.schedules.next = None;
+            return;
+        }
+        let is_due = self.schedules.next.is_none_or(|next| next <= now);
+        if !is_due && !is_new && !is_said {
+            return;
+        }
+        if is_new {
+            self.schedules.seen = state.schedule_changes();
+            self.schedules.plans.retain(|name, _| state.schedules().contains_key(name));
+            self.schedules.proposed.retain(|name, _| state.schedules().contains_key(name));
+        }
+        self.schedules.has_cron = false;
+        let (mut next, mut commands) = (now.after(LOOK_AGAIN), Vec::new());
+        for (name, scheduled) in state.schedules().iter().filter(|(_, s)| !s.paused) {
+            let pace = &scheduled.schedule.pace;
+            self.schedules.has_cron |= matches!(pace, Pace::Cron { .. });
+            let clock_ms = self.clock_of(now, pace);
+            if scheduled.due_ms > clock_ms {
+                let left = Duration::from_millis(scheduled.due_ms - clock_ms);
+                next = next.min(now.after(left));
+            } else if self.schedules.proposed.get(name) == Some(&scheduled.due_ms) {
+                // A run is proposed already, and the log will decide.
+            } else if !self.is_declared(scheduled) || !self.has_room(state) {
+                next = next.min(now.after(HELD_UP));
+            } else if let Some(fire) = self.turn(name, scheduled, clock_ms) {
+                self.schedules.proposed.insert(name.clone(), scheduled.due_ms);
+                commands.push(Command::FireSchedule(fire));
+            }
+        }
+        self.schedules.next = Some(next);
+        if !commands.is_empty() {
+            out.push(Effect::Propose(commands));
+        }
+    }
+
+    /// Adds to the history which schedules changed, and which left out runs.
+    fn record_changes(&mut self, state: &ClusterState, out: &mut Vec<Effect>) {
+        let mut record = |kind, value: u64, detail: String| {
+            let record = Record::new(kind).term(self.term).value(value as f64).detail(detail);
+            out.push(Effect::Record(record));
+        };
+        let told = &mut self.schedules.told;
+        for (name, scheduled) in state.schedules() {
+            let now = Told::of(scheduled);
+            let Some(last) = told.get_mut(name) else {
+                told.insert(name.clone(), now);
+                record(RecordKind::ScheduleChanged, 0, format!("{name}: added"));
+                continue;
+            };
+            let before = std::mem::replace(last, now);
+            if before.paused != now.paused {
+                let how = if now.paused { "paused" } else { "resumed" };
+                record(RecordKind::ScheduleChanged, 0, format!("{name}: {how}"));
+            }
+            if before.skipped < now.skipped {
+                let count = now.skipped - before.skipped;
+                record(RecordKind::ScheduleSkipped, count, name.clone());
+            }
+        }
+        told.retain(|name, _| {
+            let stays = state.schedules().contains_key(name);
+            if !stays {
+                record(RecordKind::ScheduleChanged, 0, format!("{name}: removed"));
+            }
+            stays
+        });
+    }
+
+    /// Decides whether a due schedule runs or is skipped, and when it is due next.
+    fn turn(&mut self, name: &str, scheduled: &Scheduled, now_ms: u64) -> Option<Fire> {
+        let (schedule, due_ms) = (&scheduled.schedule, scheduled.due_ms);
+        let known = self.schedules.plans.get(name).is_some_and(|(of, _)| of.pace == schedule.pace);
+        if !known {
+            let plan = Plan::new(&schedule.pace).ok()?;
+            self.schedules.plans.insert(name.to_owned(), (schedule.clone(), plan));
+        }
+        let (_, plan) = self.schedules.plans.get(name)?;
+        let latest_ms = plan.latest(due_ms, now_ms);
+        let (after_ms, run) = match schedule.catch_up {
+            CatchUp::All => (due_ms, true),
+            CatchUp::Once => (latest_ms, true),
+            CatchUp::Never => (latest_ms, now_ms - latest_ms.min(now_ms) <= GRACE_MS),
+        };
+        // A pattern that never occurs again gets a time in the far future.
+        let next_ms = plan.next(due_ms, after_ms).unwrap_or(u64::MAX);
+        Some(Fire { name: name.to_owned(), due_ms, next_ms, run, by_hand: None })
+    }
+
+    /// True if a client created the schedule, or a connected node declares it.
+    fn is_declared(&self, scheduled: &Scheduled) -> bool {
+        let schedule = &scheduled.schedule;
+        let says = |registry: &Arc<Registry>| {
+            registry.schedules().iter().any(|declared| declared.name == schedule.name)
+        };
+        schedule.declared_ms == 0
+            || self.workers.values().any(|w| w.open && w.registry.as_ref().is_some_and(says))
+    }
+
+    fn has_room(&self, state: &ClusterState) -> bool {
+        let limits = &self.config.limits;
+        state.live().len() as u64 + self.in_flight < limits.queued_tasks
+            && state.live_bytes() + self.in_flight_bytes < limits.queued_bytes
+    }
+
+    /// Compares the schedules that nodes declare with the log. Writes the newest declaration of each, and removes those
+    /// that newer code no longer declares.
+    fn compare_declared(&self, now: MonotonicTime, state: &ClusterState, out: &mut Vec<Effect>) {
+        let mut newest: BTreeMap<&str, &Arc<Schedule>> = BTreeMap::new();
+        let registries = || self.workers.values().filter_map(|w| w.registry.as_deref());
+        for schedule in registries().flat_map(Registry::schedules) {
+            let known = newest.entry(&schedule.name).or_insert(schedule);
+            if known.declared_ms < schedule.declared_ms {
+                *known = schedule;
+            }
+        }
+        let mut commands = Vec::new();
+        for (name, schedule) in &newest {
+            let known = state.schedules().get(*name).map(|known| known.schedule.declared_ms);
+            if known.is_none_or(|known_ms| known_ms < schedule.declared_ms)
+                && let Some(due_ms) = self.first_due(now, &schedule.pace)
+            {
+                commands.push(Command::PutSchedule { schedule: (*schedule).clone(), due_ms });
+            }
+        }
+        for (name, Scheduled { schedule, .. }) in state.schedules() {
+            let has_function = |registry: &&Registry| {
+                registry.functions().contains_key(&schedule.task.function.name)
+            };
+            let known_ms = registries().filter(has_function).map(Registry::declared_ms).max();
+            let is_over = (1..known_ms.unwrap_or(0)).contains(&schedule.declared_ms);
+            if is_over && !newest.contains_key(name.as_str()) {
+                commands.push(Command::DropSchedule { name: name.clone() });
+            }
+        }
+        if !commands.is_empty() {
+            out.push(Effect::Propose(commands));
+        }
+    }
+
+    /// The first run of a schedule that is created now.
+    fn first_due(&self, now: MonotonicTime, pace: &Pace) -> Option<u64> {
+        let clock_ms = self.clock_of(now, pace);
+        let plan = Plan::new(pace).ok()?;
+        match plan {
+            Plan::Every(every) => Some(clock_ms + every),
+            Plan::Cron(..) => plan.next(clock_ms, clock_ms),
+        }
+    }
+
+    /// The commands for a change that a client asked for, or an error text.
+    pub fn change_schedule(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        change: ScheduleChange,
+    ) -> Result<Vec<Command>, String> {
+        if state.level() < 2 {
+            return Err("schedules need feature level 2: all nodes must run this release".into());
+        }
+        let find = |name: &str| {
+            state.schedules().get(name).ok_or_else(|| {
+                let known = state.schedules().keys().map(String::as_str);
+                format!("no schedule {name:?}{}", crate::config::did_you_mean(name, known))
+            })
+        };
+        match change {
+            ScheduleChange::Put(schedule, functions) => {
+                schedule.check()?;
+                Plan::new(&schedule.pace)?;
+                if schedule.task.has_blobs() && !state.lists_uploads() {
+                    return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
+                                must run this release"
+                        .into());
+                }
+                if schedule.task.blobs().any(|blob| state.lacks(blob)) {
+                    return Err("its large arguments are not stored; make the call again".into());
+                }
+                let known = state.schedules().get(&schedule.name);
+                if known.is_some_and(|known| known.schedule.declared_ms > 0) {
+                    let name = &schedule.name;
+                    return Err(format!(
+                        "schedule {name:?} is declared by the nodes' own code; change it there, or give name="
+                    ));
+                }
+                if known.is_none() && state.schedules().len() >= MAX_SCHEDULES {
+                    return Err(format!("there are {MAX_SCHEDULES} schedules; remove some first"));
+                }
+                let due_ms = self.first_due(now, &schedule.pace);
+                let due_ms = due_ms.ok_or("cron: that time never comes")?;
+                let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
+                let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
+                let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
+                let schedule = Arc::new(Schedule { task, ..schedule });
+                commands.push(Command::PutSchedule { schedule, due_ms });
+                Ok(commands)
+            }
+            ScheduleChange::Remove(name) => {
+                find(&name)?;
+                Ok(vec![Command::DropSchedule { name }])
+            }
+            ScheduleChange::Pause(name, paused) => {
+                let pace = &find(&name)?.schedule.pace;
+                let due_ms = self.first_due(now, pace).unwrap_or(u64::MAX);
+                Ok(vec![Command::PauseSchedule { name, paused, due_ms }])
+            }
+            ScheduleChange::Run(name, task) => {
+                find(&name)?;
+                let by_hand = Some(task);
+                let fire = Fire { name, due_ms: 0, next_ms: 0, run: true, by_hand };
+                Ok(vec![Command::FireSchedule(fire)])
+            }
+        }
+    }
+
+    /// Registers the function of a schedule, and returns how its runs refer to it.
+    fn bring(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        functions: &[Arc<Function>],
+        task: &TaskSpec,
+    ) -> Result<(Vec<Command>, FunctionHash), String> {
+        let brought = self.brought(state, functions);
+        let hash =
+            self.bind(now, state, &brought, &task.function).map_err(|refusal| match refusal {
+                Refusal::UnknownFunction { name, hint } => {
+                    format!("no node knows a function {name:?}{hint}")
+                }
+                other => format!("function {:?}: {other:?}", task.function.name),
+            })?;
+        let kept = brought.into_iter().filter(|(known, _)| *known == hash);
+        Ok((kept.map(|(_, function)| self.register(function)).collect(), hash))
+    }
+
+    pub fn schedule_rows(&self, state: &ClusterState) -> Vec<ScheduleRow> {
+        let row = |scheduled: &Scheduled| {
+            let due_ms = scheduled.due_ms;
+            let next_ms = match scheduled.schedule.pace {
+                Pace::Every(_) => self.log_clock.on_the_wall(due_ms),
+                Pace::Cron { .. } => due_ms,
+            };
+            let last = (scheduled.last_ms > 0).then_some(scheduled.last_ms);
+            ScheduleRow {
+                next_ms,
+                undeclared: !self.is_declared(scheduled),
+                last_ms: last.map_or(0, |ms| self.log_clock.on_the_wall(ms)),
+                scheduled: scheduled.clone(),
+            }
+        };
+        state.schedules().values().map(row).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+
+    fn plan(pattern: &str, timezone: &str) -> Plan {
+        let (pattern, timezone) = (pattern.to_owned(), timezone.to_owned());
+        Plan::new(&Pace::Cron { pattern, timezone }).unwrap()
+    }
+
+    fn at(text: &str) -> u64 {
+        DateTime::parse_from_rfc3339(text).unwrap().timestamp_millis() as u64
+    }
+
+    #[test]
+    fn a_pattern_goes_by_the_wall_clock_of_its_zone() {
+        let plan = plan("0 3 * * mon-fri", "Europe/Paris");
+        let friday = at("2027-01-08T03:00:00+01:00");
+        assert_eq!(plan.next(0, friday), Some(at("2027-01-11T03:00:00+01:00")));
+        assert_eq!(plan.latest(friday, friday + 50 * HOUR), friday);
+    }
+
+    #[test]
+    fn a_fixed_time_comes_once_on_days_when_clocks_change() {
+        // In 2027 Paris skips 02:30 on March 28th and has it twice on October 31st.
+        let plan = plan("30 2 * * *", "Europe/Paris");
+        let spring = plan.next(0, at("2027-03-27T12:00:00+01:00")).unwrap();
+        assert_eq!(spring, at("2027-03-28T03:00:00+02:00"));
+        assert_eq!(plan.next(0, spring), Some(at("2027-03-29T02:30:00+02:00")));
+        let autumn = plan.next(0, at("2027-10-30T12:00:00+02:00")).unwrap();
+        assert_eq!(autumn, at("2027-10-31T02:30:00+02:00"));
+        assert_eq!(plan.next(0, autumn), Some(at("2027-11-01T02:30:00+01:00")));
+    }
+
+    #[test]
+    fn every_keeps_its_step_whatever_was_missed() {
+        let plan = Plan::Every(100);
+        assert_eq!(plan.next(1_000, 1_000), Some(1_100));
+        assert_eq!((plan.latest(1_000, 1_350), plan.next(1_000, 1_300)), (1_300, Some(1_400)));
+    }
+
+    #[test]
+    fn what_makes_no_sense_is_refused_in_words() {
+        let bad = |pattern: &str, timezone: &str| {
+            let (pattern, timezone) = (pattern.to_owned(), timezone.to_owned());
+            Plan::new(&Pace::Cron { pattern, timezone }).unwrap_err()
+        };
+        assert!(bad("0 3 * *", "").contains("Give minute, hour"), "{}", bad("0 3 * *", ""));
+        assert!(bad("0 0 3 * * *", "").contains("Give minute, hour"));
+        assert!(bad("0 3 * * *", "Paris").contains("Europe/Paris"));
+        assert_eq!(plan("0 0 31 2 *", "").next(0, 0), None);
+    }
+}

@@ -1,0 +1,111 @@
+//! Tests what happens to attempts when their node restarts, its lease is checked, or a proposal fails.
+
+use super::*;
+
+#[test]
+fn a_node_that_was_started_again_begins_no_attempt_under_an_old_token() {
+    let mut bench = Bench::new(1);
+    let node = NodeId(1);
+    bench.submit(spec(1));
+    let old = bench.state.live()[&TaskId(1)].token();
+    assert_ne!(old, FencingToken(0));
+    bench.effects.clear();
+    // The leader reconnects to the node before its new incarnation has joined.
+    bench.tell(Event::SessionBroken { node, refused: false });
+    bench.tell(Event::InventoryArrived { node, incarnation: 1, held: vec![] });
+    let sent = |effect: &Effect| matches!(effect, Effect::Assign { .. });
+    assert!(!bench.effects.iter().any(sent), "{:?}", bench.effects);
+    let again = Member { incarnation: 1, ..bench.state.members()[&node].clone() };
+    bench.tell(Event::JoinAsked { member: again });
+    bench.tell(Event::InventoryArrived { node, incarnation: 1, held: vec![] });
+    bench.tell(Event::TimerFired);
+    let live = &bench.state.live()[&TaskId(1)];
+    assert!(live.token() > old && live.attempt == 2, "{live:?}");
+    assert!(bench.effects.iter().any(sent));
+}
+
+#[test]
+fn a_lease_is_looked_at_once_in_a_while_and_still_ends_on_time() {
+    let mut bench = Bench::new(3);
+    let lease_ms = Config::default().limits.worker_lease.as_millis() as u64;
+    let lost = |bench: &Bench| bench.leader.workers().values().filter(|p| p.lost).count();
+    bench.now = bench.now.after(Duration::from_millis(lease_ms - 1));
+    bench.leader.on_status(bench.now, &bench.state, NodeId(2), NodeStatus::default());
+    bench.tell(Event::TimerFired);
+    assert_eq!((lost(&bench), bench.leader.workers().len()), (0, 3));
+    bench.now = bench.now.after(Duration::from_millis(1));
+    bench.tell(Event::TimerFired);
+    assert_eq!(bench.leader.workers().len(), 2, "the third was not heard of");
+    bench.now = bench.now.after(Duration::from_millis(lease_ms - 2));
+    bench.tell(Event::TimerFired);
+    assert_eq!(bench.leader.workers().len(), 2);
+    bench.now = bench.now.after(Duration::from_millis(1));
+    bench.tell(Event::TimerFired);
+    assert_eq!(bench.leader.workers().len(), 1, "nor the second any more");
+}
+
+#[test]
+fn an_assignment_that_did_not_enter_the_log_is_not_proposed_again_at_once() {
+    let (node, task) = (NodeId(1), TaskId(1));
+    let mut bench = Bench::new(0);
+    bench.submit(spec(1));
+    bench.join(node);
+    let replaces = bench.state.live()[&task].token();
+    let cause = ReleaseCause::HandedBack;
+    bench.commit(vec![Command::Release { task, replaces, cause }]);
+    let (to, cause) = (node, AssignCause::Placed);
+    let failed = Command::Assign { task, to, cause, replaces: FencingToken(0) };
+    bench.tell(Event::ProposalFailed { commands: vec![failed] });
+    bench.submit(spec(2));
+    assert_eq!(bench.holder(2), None);
+    let due = bench.leader.next_deadline().expect("it leads");
+    assert!(due > bench.now && due <= bench.now.after(Duration::from_millis(20)));
+    bench.pass(20);
+    assert_eq!(bench.holder(2), Some(node));
+}
+
+/// Reports that `task` ended on node 1. Returns what the leader proposes before anything is committed.
+fn proposed_at_the_end(bench: &mut Bench, task: TaskId, then: Option<Event>) -> Vec<Command> {
+    let token = bench.state.live()[&task].token();
+    let (report, output, took) = (value(), Bytes::new(), Duration::from_millis(1));
+    let reports = vec![Ended { task, token, report, output, took }];
+    let mut effects = Vec::new();
+    for event in [Some(Event::Reported { node: NodeId(1), reports }), then].into_iter().flatten() {
+        bench.leader.on_event(bench.now, &bench.state, event, &mut effects);
+    }
+    bench.leader.flush(bench.now, &bench.state, &mut effects);
+    let commands = effects.into_iter().filter_map(|effect| match effect {
+        Effect::Propose(commands) => Some(commands),
+        _ => None,
+    });
+    commands.flatten().collect()
+}
+
+#[test]
+fn the_next_task_takes_the_place_of_an_ended_one_in_the_same_entry() {
+    let mut bench = Bench::new(1);
+    (1..=4).for_each(|id| bench.submit(spec(id)));
+    assert_eq!((bench.holder(2), bench.holder(3)), (Some(NodeId(1)), None), "one runs, one waits");
+    let commands = proposed_at_the_end(&mut bench, TaskId(1), None);
+    let assigned = |command: &Command| match command {
+        Command::Assign { task, to, .. } => Some((*task, *to)),
+        _ => None,
+    };
+    let assigned: Vec<_> = commands.iter().filter_map(assigned).collect();
+    assert_eq!(assigned, [(TaskId(3), NodeId(1))], "{commands:?}");
+    assert!(matches!(commands[0], Command::Complete { task: TaskId(1), .. }), "{commands:?}");
+    bench.commit(commands);
+    assert_eq!((bench.holder(3), bench.holder(4)), (Some(NodeId(1)), None));
+    assert!(bench.outcome(1).is_some());
+}
+
+#[test]
+fn a_lost_node_loses_also_what_ended_there_before_the_log_says_so() {
+    let mut bench = Bench::new(1);
+    bench.submit(spec(1));
+    let broken = Event::SessionBroken { node: NodeId(1), refused: true };
+    let commands = proposed_at_the_end(&mut bench, TaskId(1), Some(broken));
+    // If the first command does not enter the log, the second one queues the task again.
+    assert!(matches!(commands[0], Command::Complete { task: TaskId(1), .. }), "{commands:?}");
+    assert!(matches!(commands[1], Command::Release { task: TaskId(1), .. }), "{commands:?}");
+}

@@ -1,0 +1,269 @@
+//! The leader's part in large values: it admits uploads, tracks downloads, and keeps a full store from stalling tasks.
+
+use super::Scheduler;
+use super::workers::WorkerState;
+use crate::MonotonicTime;
+use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
+use crate::messages::{Effect, Finished};
+use crate::state::ClusterState;
+use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
+use crate::state::values::distinct_bytes;
+use crate::values::table::Use;
+use crate::values::uploads::{Denial, HEADROOM, Purpose, Uploads, admits_result};
+use crate::values::{LEVEL, Lease, Stamp, ValueCommand};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Time between checks for results that are delivered.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// Time between sweeps, and between checks for a deadlock.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// A result whose download no client will confirm is protected from eviction for this long. Its client may be
+/// reconnecting, or be of a release that does not confirm.
+const UNCONFIRMED: Duration = Duration::from_secs(5);
+/// Tasks in one command.
+const DELIVERED_PER_COMMAND: usize = 4_096;
+
+/// The leader's state about values that is not in the log.
+#[derive(Debug, Default)]
+pub(super) struct ValueTracker {
+    pub(super) uploads: Uploads,
+    /// Connected clients that confirm their downloads, with the results that they have not confirmed yet.
+    downloads: BTreeMap<SessionId, BTreeSet<TaskId>>,
+    /// Undelivered results, with the time from which they count as delivered unless a client downloads them.
+    releases: BTreeMap<TaskId, MonotonicTime>,
+    /// Functions whose tasks are not started, because too many of their results wait for room.
+    throttled: BTreeSet<FunctionRef>,
+    /// The task that the last check would have abandoned, and the bytes that could not be freed.
+    deadlock: Option<(TaskId, u64)>,
+    /// An upload was refused since the last check.
+    pub(super) was_full: bool,
+    next_check: MonotonicTime,
+    next_sweep: MonotonicTime,
+}
+
+impl ValueTracker {
+    /// An outcome was sent to a client.
+    pub(super) fn on_delivery(&mut self, session: SessionId, finished: &Finished) {
+        if matches!(&finished.outcome, Outcome::Value(value) if value.blob.is_some())
+            && let Some(tasks) = self.downloads.get_mut(&session)
+        {
+            tasks.insert(finished.task);
+        }
+    }
+
+    /// A client that confirms its downloads has finished those of `tasks`.
+    pub(super) fn on_downloaded(
+        &mut self,
+        now: MonotonicTime,
+        session: SessionId,
+        tasks: &[TaskId],
+    ) {
+        let open = self.downloads.entry(session).or_default();
+        for task in tasks.iter().filter(|task| open.remove(task)) {
+            self.releases.insert(*task, now);
+        }
+    }
+
+    pub(super) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
+        let open = self.downloads.remove(&session).unwrap_or_default();
+        self.releases.extend(open.into_iter().map(|task| (task, now.after(UNCONFIRMED))));
+    }
+
+    /// True if the task must stay queued until waiting results have found room. A task with large inputs may start,
+    /// since its end frees them.
+    pub(super) fn holds_back(&self, spec: &TaskSpec) -> bool {
+        self.throttled.contains(&spec.function) && !spec.has_large_inputs()
+    }
+
+    /// The undelivered results that no client needs protected any more.
+    fn take_delivered(&mut self, now: MonotonicTime, state: &ClusterState) -> Vec<TaskId> {
+        let undelivered = state.retention().undelivered();
+        self.releases.retain(|task, _| undelivered.contains(task));
+        let downloading: BTreeSet<&TaskId> = self.downloads.values().flatten().collect();
+        let is_due = |task: &&TaskId| {
+            let at = self.releases.entry(**task).or_insert(now.after(UNCONFIRMED));
+            let is_due = *at <= now && !downloading.contains(task);
+            if is_due {
+                // The command is proposed again if it does not enter the log.
+                *at = now.after(UNCONFIRMED);
+            }
+            is_due
+        };
+        undelivered.iter().filter(is_due).copied().collect()
+    }
+}
+
+impl Scheduler {
+    /// Admits an upload and returns its stamp. `nonce` is a random number.
+    pub fn begin_upload(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        upload: (BlobRef, Purpose),
+        nonce: u64,
+    ) -> Result<Stamp, Denial> {
+        let will_rise = state.level() >= LEVEL
+            || state.next_level(&self.voters).is_some_and(|level| level >= LEVEL)
+            || (now < self.gathers_until && !self.has_all_voters(state));
+        if will_rise && !state.lists_uploads() {
+            // The value would not be listed, and its task would be refused a moment later.
+            return Err(Denial::Busy);
+        }
+        let stamp = Stamp { index: state.applied(), nonce };
+        let frees = match upload.1 {
+            Purpose::Result(Some(task)) => state.freed_by(task),
+            Purpose::Result(None) | Purpose::Argument => 0,
+        };
+        let store = (state.blobs(), state.lists_uploads(), frees);
+        let begun = self.values.uploads.begin(store, &self.limits, upload, stamp);
+        if begun.is_err() {
+            self.values.next_check = now;
+            self.values.was_full |= matches!(begun, Err(Denial::Full(_)));
+        }
+        begun.map(|()| stamp)
+    }
+
+    /// The command that lists an uploaded value; `None` if the upload must be repeated.
+    pub fn finish_upload(
+        &mut self,
+        stamp: Stamp,
+        lease: Lease,
+        holders: &BTreeSet<NodeId>,
+    ) -> Option<ValueCommand> {
+        self.values.uploads.finish(stamp, lease, holders, &self.voters)
+    }
+
+    pub fn end_upload(&mut self, stamp: Stamp) {
+        self.values.uploads.end(stamp);
+    }
+
+    /// Proposes what has become due. Nothing here is urgent, so it needs no timer of its own.
+    pub(super) fn check_values(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        out: &mut Vec<Effect>,
+    ) {
+        if now < self.values.next_check {
+            return;
+        }
+        self.values.next_check = now.after(CHECK_EVERY);
+        self.throttle(state);
+        if !state.lists_uploads() {
+            return;
+        }
+        let delivered = self.values.take_delivered(now, state);
+        let delivered = delivered.chunks(DELIVERED_PER_COMMAND).map(<[TaskId]>::to_vec);
+        let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
+        if now >= self.values.next_sweep {
+            self.values.next_sweep = now.after(SWEEP_EVERY);
+            let is_asked = self.workers.values().any(|worker| worker.status.values.needs_sweep);
+            if is_asked || state.is_overdue(self.log_ms(now)) {
+                let floor = self.values.uploads.floor(state.applied());
+                commands.push(ValueCommand::Sweep { floor });
+            }
+            commands.extend(self.break_deadlock(state, out));
+        }
+        if !commands.is_empty() {
+            out.push(Effect::Propose(commands.into_iter().map(Command::Value).collect()));
+        }
+    }
+
+    /// Results that wait on their nodes for room, with their sizes.
+    fn waiting_results(&self) -> impl Iterator<Item = (TaskId, u64)> {
+        let living = self.workers.values().filter(|worker| !worker.lost);
+        living.flat_map(|worker| worker.status.values.waiting.iter().copied())
+    }
+
+    /// A waiting result takes no slot. So that they do not fill the memory of the nodes, their functions are not
+    /// started again while too many wait.
+    pub(super) fn throttle(&mut self, state: &ClusterState) {
+        let bytes: u64 = self.waiting_results().map(|(_, size)| size).sum();
+        let is_many = bytes > self.limits.blobs_bytes / HEADROOM;
+        let tasks = self.waiting_results().filter(|_| is_many);
+        let live = tasks.filter_map(|(task, _)| state.live().get(&task));
+        let throttled: BTreeSet<FunctionRef> =
+            live.map(|live| live.spec.function.clone()).collect();
+        if throttled != self.values.throttled {
+            self.values.throttled = throttled;
+            self.unpark(false);
+        }
+    }
+
+    /// Fails the task with the most values if no waiting result can ever get room, because the tasks that hold the
+    /// store wait for those results themselves.
+    fn break_deadlock(
+        &mut self,
+        state: &ClusterState,
+        out: &mut Vec<Effect>,
+    ) -> Option<ValueCommand> {
+        let found = self.find_deadlock(state);
+        // The statuses of the nodes may be outdated, so the same deadlock must be found twice.
+        let before = std::mem::replace(&mut self.values.deadlock, found);
+        let (task, bytes) = found.filter(|_| before == found)?;
+        let live = state.live().get(&task)?;
+        for holder in live.holder.iter().chain(&live.copy) {
+            out.push(Effect::Kill { node: holder.node, tasks: vec![task] });
+        }
+        let (own, limit) = (distinct_bytes(live.blobs()), self.limits.blobs_bytes);
+        let reason = format!(
+            "the store of large values is full: tasks that wait for each other's results hold \
+             {bytes} bytes, this one {own} of them, and the limit is {limit} \
+             (limits.blobs_bytes); raise it, or keep fewer results waiting"
+        );
+        Some(ValueCommand::Abandon { task, reason })
+    }
+
+    fn find_deadlock(&self, state: &ClusterState) -> Option<(TaskId, u64)> {
+        let limit = self.limits.blobs_bytes;
+        let admits_none = |taken: u64| {
+            let admits = |(task, size)| {
+                admits_result(taken.saturating_sub(state.freed_by(task)), size, limit)
+            };
+            !self.waiting_results().any(admits)
+        };
+        if self.waiting_results().next().is_none()
+            || !admits_none(state.blobs().bytes_for(Use::Work))
+        {
+            return None;
+        }
+        let mut next: Vec<TaskId> = self.waiting_results().map(|(task, _)| task).collect();
+        if !self.values.throttled.is_empty() {
+            let queued = state.live().values().filter(|live| live.holder.is_none());
+            next.extend(queued.filter(|l| self.values.holds_back(&l.spec)).map(|l| l.spec.id));
+        }
+        let mut stuck = BTreeSet::new();
+        while let Some(task) = next.pop() {
+            if stuck.insert(task) {
+                next.extend(state.dependents(task));
+            }
+        }
+        let stuck = || stuck.iter().filter_map(|task| state.live().get(task));
+        let held = stuck().flat_map(|live| live.blobs()).chain(state.standing_blobs());
+        let bytes = distinct_bytes(held.filter(|blob| state.blobs().has(*blob)));
+        let largest = stuck().max_by_key(|live| distinct_bytes(live.blobs()))?;
+        admits_none(bytes).then_some((largest.spec.id, bytes))
+    }
+
+    /// Returns a function that tells how many bytes of the task's values a node has on its machine. Voters have all
+    /// values, and a node that computed a result has that one.
+    pub(super) fn local_bytes<'a>(
+        &'a self,
+        state: &ClusterState,
+        spec: &TaskSpec,
+    ) -> impl Fn(&WorkerState) -> u64 + use<'a> {
+        let host_of = |node: &NodeId| self.workers.get(node).map(|worker| worker.member.host());
+        let mut bytes: BTreeMap<&str, u64> = BTreeMap::new();
+        for input in &spec.inputs {
+            let size = input.value.as_ref().and_then(|value| value.blob).map(|blob| blob.size);
+            let host = state.outcome(input.task).and_then(|finished| host_of(&finished.node));
+            if let (Some(size), Some(host)) = (size, host) {
+                *bytes.entry(host).or_default() += size;
+            }
+        }
+        let all = spec.blobs().map(|blob| blob.size).sum();
+        bytes.extend(self.voters.iter().filter_map(host_of).map(|host| (host, all)));
+        move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,246 @@
+//! The leader's view of each node: its session, its tasks, its speed, and when it was last heard.
+
+use super::durations::{Durations, Speed};
+use super::holdings::Holdings;
+use super::sorted_vec_map::SortedVecMap;
+use crate::MonotonicTime;
+use crate::ids::{FencingToken, NodeId, TaskId};
+use crate::messages::NodeStatus;
+use crate::registry::{Code, Registry};
+use crate::state::command::Member;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A node may hold this much work in advance, and what it does in a round trip to the leader, so that short tasks run
+/// without a pause.
+const WINDOW_US: u64 = 5_000;
+/// Assumed time to start a runner process with its imports.
+const START_US: u64 = 100_000;
+
+#[derive(Clone, Debug)]
+pub struct WorkerState {
+    pub member: Member,
+    /// The functions that the node can run; `None`: not known yet, and assumed to be all.
+    pub registry: Option<Arc<Registry>>,
+    /// True once the inventory has arrived. Only then the node may get work.
+    pub open: bool,
+    /// When the node last sent anything.
+    pub heard: MonotonicTime,
+    pub status: NodeStatus,
+    /// Assigned and proposed attempts.
+    pub holds: Holdings,
+    /// Tasks that were asked back and not answered yet. `Some`: the thief that will get the task.
+    pub revoking: BTreeMap<TaskId, Option<NodeId>>,
+    /// Speed relative to other nodes.
+    pub speed: Speed,
+    /// Number of steps to the leader, each within its reach; `None`: out of reach.
+    pub hops: Option<u32>,
+    /// The node was given up, and its removal is proposed.
+    pub lost: bool,
+    /// The node is in the list of changed nodes.
+    touched: bool,
+}
+
+impl WorkerState {
+    /// A new member without a session.
+    pub fn new(member: Member, now: MonotonicTime) -> Self {
+        WorkerState {
+            member,
+            registry: None,
+            open: false,
+            heard: now,
+            status: NodeStatus::default(),
+            holds: Holdings::default(),
+            revoking: BTreeMap::new(),
+            speed: Speed::default(),
+            hops: None,
+            lost: false,
+            touched: false,
+        }
+    }
+
+    /// True if the session is open.
+    pub fn answers(&self) -> bool {
+        self.open && !self.lost
+    }
+
+    /// True if the node can run this code.
+    pub fn runs(&self, code: &Code) -> bool {
+        self.registry.as_ref().is_none_or(|registry| registry.runs(code))
+    }
+
+    /// True if the node may get new work.
+    pub fn eligible(&self) -> bool {
+        self.answers() && !self.status.draining
+    }
+
+    /// The work that the node may hold in advance.
+    pub fn window_us(&self) -> u64 {
+        WINDOW_US + self.status.round_trip.as_micros() as u64
+    }
+
+    /// True if the node's distance decides how much work it may hold in advance.
+    pub fn is_far(&self) -> bool {
+        self.window_us() > 2 * WINDOW_US
+    }
+
+    /// Number of assigned and proposed tasks.
+    pub fn assigned_count(&self) -> usize {
+        self.holds.count()
+    }
+
+    pub fn slots(&self) -> u64 {
+        u64::from(self.member.slots.max(1))
+    }
+
+    /// How long one slot is busy with the current tasks, in microseconds.
+    pub fn backlog_us(&self, durations: &Durations) -> u64 {
+        self.time_us(self.holds.work_us(durations) / self.slots())
+    }
+
+    /// How long another task would wait: for the current tasks, and for a new process if none is ready.
+    pub fn wait_us(&self, durations: &Durations) -> u64 {
+        let has_slot = self.holds.slots() < self.slots();
+        let is_cold = has_slot && self.holds.count() >= self.status.runners as usize;
+        self.backlog_us(durations).saturating_add(if is_cold { START_US } else { 0 })
+    }
+
+    /// Like [`WorkerState::backlog_us`], but counts the time since the last status.
+    pub fn backlog_by(&self, now: MonotonicTime, durations: &Durations) -> u64 {
+        let work_us = self.holds.work_by(now, durations, self.speed.ratio());
+        self.time_us(work_us / self.slots())
+    }
+
+    /// The node reported the end of an attempt. Returns the task that has probably started next. If tasks need
+    /// resources, this cannot be known.
+    pub fn note_end(
+        &mut self,
+        now: MonotonicTime,
+        task: TaskId,
+        token: FencingToken,
+    ) -> Option<TaskId> {
+        self.holds.end(task, token);
+        self.status.running.retain(|running| *running != task);
+        if self.holds.taken().is_empty() { self.holds.begin_next(now) } else { None }
+    }
+
+    /// Time on this node for work that takes `work_us` at usual speed.
+    pub fn time_us(&self, work_us: u64) -> u64 {
+        (work_us as f64 / self.speed.ratio()) as u64
+    }
+
+    /// Number of attempts that are neither running nor asked back, as far as the leader knows.
+    pub fn queued(&self) -> usize {
+        let others = self.running() + self.revoking.len() + self.holds.leaving();
+        self.holds.len().saturating_sub(others)
+    }
+
+    /// Number of running attempts. The last status may be outdated, so all slots are assumed to be in use, unless tasks
+    /// need resources.
+    fn running(&self) -> usize {
+        let known = self.status.running.len();
+        if !self.holds.taken().is_empty() {
+            return known;
+        }
+        let all = self.holds.count() as u64 * self.slots();
+        let fill = all.checked_div(self.holds.slots()).unwrap_or(0) as usize;
+        known.max(fill.min(self.holds.len()))
+    }
+
+    /// The log no longer assigns the task to this node.
+    pub fn let_go(&mut self, task: TaskId) {
+        self.holds.let_go(task);
+        self.status.running.retain(|running| *running != task);
+    }
+}
+
+/// All members. Remembers which ones have changed, so that derived data can be updated.
+#[derive(Debug, Default)]
+pub struct Workers {
+    states: SortedVecMap<NodeId, Box<WorkerState>>,
+    touched: Vec<NodeId>,
+}
+
+impl Workers {
+    pub fn get(&self, node: &NodeId) -> Option<&WorkerState> {
+        self.states.get(*node).map(|worker| &**worker)
+    }
+
+    pub fn get_mut(&mut self, node: &NodeId) -> Option<&mut WorkerState> {
+        let worker = self.states.get_mut(*node)?;
+        if !std::mem::replace(&mut worker.touched, true) {
+            self.touched.push(*node);
+        }
+        Some(worker)
+    }
+
+    pub fn insert(&mut self, worker: WorkerState) {
+        let node = worker.member.id;
+        self.touched.push(node);
+        self.states.insert(node, Box::new(WorkerState { touched: true, ..worker }));
+    }
+
+    /// Removes a node that is no longer a member.
+    pub fn remove(&mut self, node: &NodeId) -> Option<WorkerState> {
+        self.touched.push(*node);
+        self.states.remove(*node).map(|worker| *worker)
+    }
+
+    pub fn contains_key(&self, node: &NodeId) -> bool {
+        self.states.contains(*node)
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &WorkerState> {
+        self.states.iter().map(|(_, worker)| &**worker)
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.states.iter().map(|(node, _)| node)
+    }
+
+    pub fn len(&self) -> usize {
+        self.states.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.states.is_empty()
+    }
+
+    /// True if a node has changed since the last [`Workers::take_changed`].
+    pub fn has_changed(&self) -> bool {
+        !self.touched.is_empty()
+    }
+
+    /// The nodes that have changed since the last call, including removed ones.
+    pub fn take_changed(&mut self) -> Vec<NodeId> {
+        let changed = std::mem::take(&mut self.touched);
+        for node in &changed {
+            if let Some(worker) = self.states.get_mut(*node) {
+                worker.touched = false;
+            }
+        }
+        changed
+    }
+
+    /// Updates the number of steps from the leader to each node.
+    pub fn set_hops(&mut self, hops: impl Fn(&WorkerState) -> Option<u32>) {
+        for (node, worker) in self.states.iter_mut() {
+            let found = hops(worker);
+            if found != worker.hops {
+                worker.hops = found;
+                if !std::mem::replace(&mut worker.touched, true) {
+                    self.touched.push(node);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+impl std::ops::Index<&NodeId> for Workers {
+    type Output = WorkerState;
+
+    fn index(&self, node: &NodeId) -> &WorkerState {
+        self.get(node).unwrap()
+    }
+}

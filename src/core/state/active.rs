@@ -1,0 +1,286 @@
+//! Unfinished tasks, and counters of finished ones.
+
+use super::history::TaskHistory;
+use super::messages::{Keep, keep_arguments};
+use super::messages::{ids_from_proto, ids_to_proto};
+use super::steps::{StepResult, Steps};
+use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
+use crate::proto as pb;
+use crate::task::TaskSpec;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct ActiveTask {
+    pub spec: Arc<TaskSpec>,
+    /// The main attempt; `None`: the task is queued.
+    pub holder: Option<Holder>,
+    /// A second attempt that runs at the same time. Never present without `holder`.
+    pub copy: Option<Holder>,
+    /// Number of attempts so far.
+    pub attempt: u32,
+    /// How often the task was stolen.
+    pub steals: u32,
+    pub story: TaskHistory,
+    /// The task does not start earlier, by the clock of the log: it was delayed, or it waits for a retry.
+    pub ready_ms: u64,
+    /// The last deaths of runners and nodes under this task, for people.
+    pub(super) deaths: Vec<String>,
+    /// Submissions that joined this task by its key.
+    pub(super) joined: Vec<TaskId>,
+    pub(super) failures: u32,
+    pub(super) crashes: u32,
+    /// The last attempt that reported. Distinguishes a repeated report from a late one.
+    pub(super) reported: FencingToken,
+    /// The last lines that all attempts printed and logged: see [`super::output`].
+    pub(super) output: Bytes,
+    pub(super) fingerprint: u64,
+    /// Results of finished steps, for the next attempt: see [`super::steps`].
+    pub(super) steps: Steps,
+}
+
+/// The node that holds a live attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Holder {
+    pub node: NodeId,
+    /// Fencing token of the attempt.
+    pub token: FencingToken,
+    /// Number of the attempt, from 1.
+    pub attempt: u32,
+}
+
+/// Counters since the cluster was founded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    pub accepted: u64,
+    /// Tasks that returned a value.
+    pub succeeded: u64,
+    /// Tasks that ended with an exception or a timeout.
+    pub failed: u64,
+    pub cancelled: u64,
+    /// Tasks whose `queue_timeout` or `deadline` passed.
+    pub expired: u64,
+    /// Tasks that exceeded their crash budget.
+    pub lost: u64,
+    /// Attempts after an exception, a timeout or a crash.
+    pub retries: u64,
+    /// Attempts after the death of a node.
+    pub reassigned: u64,
+    /// Tasks moved to an idle node.
+    pub steals: u64,
+    /// Second attempts, started because the first took too long.
+    pub copies: u64,
+    /// Second attempts that finished before the first.
+    pub copies_first: u64,
+    /// Reports refused because another attempt had replaced theirs.
+    pub late_completions: u64,
+    /// Submissions of an id that was already known.
+    pub duplicates: u64,
+}
+
+impl ActiveTask {
+    pub(super) fn to_proto(&self) -> pb::UnfinishedTask {
+        let holder = |holder: Holder| pb::Holder {
+            node: holder.node.0,
+            token: holder.token.0,
+            attempt: holder.attempt,
+        };
+        pb::UnfinishedTask {
+            task: Some(self.spec.to_proto()),
+            holder: self.holder.map(holder),
+            copy: self.copy.map(holder),
+            attempts: self.attempt,
+            steals: self.steals,
+            history: Some(self.story.to_proto()),
+            ready_ms: self.ready_ms,
+            deaths: self.deaths.clone(),
+            joined: ids_to_proto(&self.joined),
+            failures: self.failures,
+            crashes: self.crashes,
+            reported: self.reported.0,
+            output: self.output.clone(),
+            fingerprint: self.fingerprint,
+            steps: self.steps_from(0).map(StepResult::to_proto).collect(),
+        }
+    }
+
+    pub(super) fn from_proto(task: pb::UnfinishedTask, keep: Keep<'_>) -> Result<Self, String> {
+        let holder = |holder: pb::Holder| Holder {
+            node: NodeId(holder.node),
+            token: FencingToken(holder.token),
+            attempt: holder.attempt,
+        };
+        let spec = TaskSpec::from_proto(task.task.ok_or("unfinished.task: missing")?);
+        let steps = task.steps.into_iter().map(StepResult::from_proto);
+        let steps = steps.map(|step| step.map(|step| (step.number, step)));
+        let mut steps: BTreeMap<u32, StepResult> = steps.collect::<Result<_, _>>()?;
+        steps.values_mut().for_each(|step| step.value.body = keep(&step.value.body));
+        let mut spec = spec.map_err(|(_, text)| text)?;
+        keep_arguments(&mut spec, keep);
+        Ok(ActiveTask {
+            spec: Arc::new(spec),
+            holder: task.holder.map(holder),
+            copy: task.copy.map(holder),
+            attempt: task.attempts,
+            steals: task.steals,
+            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
+            ready_ms: task.ready_ms,
+            deaths: task.deaths,
+            joined: ids_from_proto(&task.joined)?,
+            failures: task.failures,
+            crashes: task.crashes,
+            reported: FencingToken(task.reported),
+            output: keep(&task.output),
+            fingerprint: task.fingerprint,
+            steps: (!steps.is_empty()).then(|| Arc::new(steps)),
+        })
+    }
+
+    /// Bytes counted against the limits.
+    pub(super) fn bytes(&self) -> u64 {
+        spec_bytes(&self.spec) + self.output.len() as u64 + self.steps_bytes()
+    }
+
+    /// Token of the main attempt; `FencingToken(0)` while the task is queued.
+    pub fn token(&self) -> FencingToken {
+        self.holder.map_or(FencingToken(0), |holder| holder.token)
+    }
+
+    /// Number of live attempts.
+    pub fn attempts(&self) -> u32 {
+        self.holder.iter().chain(&self.copy).count() as u32
+    }
+
+    /// The live attempt with this token: the main one or the copy.
+    pub fn attempt_of(&self, token: FencingToken) -> Option<Holder> {
+        self.holder.into_iter().chain(self.copy).find(|holder| holder.token == token)
+    }
+
+    /// Ends one of two concurrent attempts; the other becomes the main one. `None` if there are not two.
+    pub(super) fn drop_one(&mut self, token: FencingToken) -> Option<Holder> {
+        let (first, copy) = (self.holder?, self.copy?);
+        let (ended, stays) = if first.token == token { (first, copy) } else { (copy, first) };
+        if ended.token != token {
+            return None;
+        }
+        (self.holder, self.copy) = (Some(stays), None);
+        Some(ended)
+    }
+
+    /// True if the task is known to have started once. Its `queue_timeout` then no longer applies.
+    pub fn has_run(&self) -> bool {
+        self.failures + self.crashes > 0 || self.reported != FencingToken(0)
+    }
+
+    /// Numbers of failed attempts (timeouts included) and of deaths of runners or nodes.
+    pub fn mishaps(&self) -> (u32, u32) {
+        (self.failures, self.crashes)
+    }
+
+    /// Latest first start, by the clock of the log.
+    pub fn start_by_ms(&self) -> Option<u64> {
+        let timing = &self.spec.timing;
+        if !self.spec.inputs.is_empty() {
+            // The task cannot start before its inputs are finished, so the timeout counts from there.
+            let wanted = timing.queue_timeout_ms > 0 && !self.has_run() && !self.is_blocked();
+            return wanted.then(|| self.ready_ms.saturating_add(timing.queue_timeout_ms));
+        }
+        let wait_ms = timing.delay_ms.saturating_add(timing.queue_timeout_ms);
+        (timing.queue_timeout_ms > 0 && !self.has_run())
+            .then(|| self.story.submitted_ms.saturating_add(wait_ms))
+    }
+
+    /// Latest outcome, by the clock of the log.
+    pub fn end_by_ms(&self) -> Option<u64> {
+        let deadline_ms = self.spec.timing.deadline_ms;
+        (deadline_ms > 0).then(|| self.story.submitted_ms.saturating_add(deadline_ms))
+    }
+}
+
+impl Counters {
+    pub(super) fn to_proto(self) -> pb::Counters {
+        pb::Counters {
+            accepted: self.accepted,
+            succeeded: self.succeeded,
+            failed: self.failed,
+            cancelled: self.cancelled,
+            expired: self.expired,
+            lost: self.lost,
+            retries: self.retries,
+            reassigned: self.reassigned,
+            steals: self.steals,
+            copies: self.copies,
+            copies_first: self.copies_first,
+            late_completions: self.late_completions,
+            duplicates: self.duplicates,
+            ..pb::Counters::default()
+        }
+    }
+
+    pub(super) fn from_proto(counters: &pb::Counters) -> Self {
+        Counters {
+            accepted: counters.accepted,
+            succeeded: counters.succeeded,
+            failed: counters.failed,
+            cancelled: counters.cancelled,
+            expired: counters.expired,
+            lost: counters.lost,
+            retries: counters.retries,
+            reassigned: counters.reassigned,
+            steals: counters.steals,
+            copies: counters.copies,
+            copies_first: counters.copies_first,
+            late_completions: counters.late_completions,
+            duplicates: counters.duplicates,
+        }
+    }
+
+    pub fn finished(&self) -> u64 {
+        self.succeeded + self.failed + self.cancelled + self.expired + self.lost
+    }
+}
+
+/// A hash of the call. A submission with a known id must have the same one.
+pub fn fingerprint(spec: &TaskSpec) -> u64 {
+    match spec.given_id.as_ref().map_or(0, |given| given.call) {
+        0 => fingerprint_as(spec, spec.function.hash),
+        call => {
+            let name = spec.function.name.as_bytes();
+            xxhash_rust::xxh3::xxh3_64_with_seed(name, call as u64 ^ (call >> 64) as u64)
+        }
+    }
+}
+
+/// The fingerprint for a given function hash, from the payload and not from the digest of the call.
+pub(super) fn fingerprint_as(spec: &TaskSpec, function: FunctionHash) -> u64 {
+    let mut hasher = xxhash_rust::xxh3::Xxh3::new();
+    hasher.update(&function.to_bytes());
+    if function == FunctionHash(0) {
+        hasher.update(spec.function.name.as_bytes());
+    }
+    hasher.update(&[spec.codec as u8]);
+    hasher.update(&spec.payload);
+    if let Some(blob) = spec.blob {
+        hasher.update(&blob.id.0);
+    }
+    for input in &spec.inputs {
+        hasher.update(&input.task.to_bytes());
+    }
+    spec.shared.iter().for_each(|part| hasher.update(&part.blob.id.0));
+    hasher.digest()
+}
+
+/// Bytes of a task that count against the limits.
+pub fn spec_bytes(spec: &TaskSpec) -> u64 {
+    let key = spec.dedup_key.as_ref().map_or(0, |dedup_key| dedup_key.key.len() + 48);
+    let needs = spec.needs.as_ref().map_or(0, |needs| needs.size());
+    let trace = spec.trace.as_ref().map_or(0, |_| 48);
+    let given = spec.given_id.as_ref().map_or(0, |_| 64);
+    let rules = spec.retry_rules.as_ref().map_or(0, |rules| rules.size());
+    let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();
+    let shared = spec.shared.len() * 64;
+    let limit = spec.limit.as_ref().map_or(0, |limit| limit.key.len() + 48);
+    let more = key + needs + trace + given + rules + inputs + shared + limit;
+    (spec.payload.len() + spec.function.name.len() + more + 96) as u64
+}

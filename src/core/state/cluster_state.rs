@@ -1,0 +1,363 @@
+//! The state that every voter agrees on. Only [`ClusterState::apply`] changes it, as a pure function of the log.
+
+use super::active::{ActiveTask, Counters, Holder};
+use super::command::{
+    AssignCause, Batch, Command, Function, FunctionSource, Member, Outcome, Rules,
+};
+use super::failures::Failures;
+use super::history::{Step, StepKind};
+use super::limits::LimitedKeys;
+use super::retention::Retention;
+use super::schedules::Scheduled;
+use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
+use crate::messages::{Change, Finished};
+use crate::shared_map::SharedMap;
+use crate::values;
+use crate::values::table::{Use, ValueTable};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// Ids of expelled nodes that are remembered. Older ones are forgotten; their nodes have long noticed.
+const MAX_EXPELLED: usize = 1_000;
+
+/// The replicated state. A new field must also be written to snapshots: see `snapshot.rs`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClusterState {
+    pub(super) applied: LogIndex,
+    /// The clock of the log: the latest time in any entry. It never goes back when the leader changes.
+    pub(super) clock_ms: u64,
+    pub(super) live: SharedMap<TaskId, Arc<ActiveTask>>,
+    pub(super) live_bytes: u64,
+    /// For each unfinished task, the tasks that wait for it. Derived from `live`.
+    pub(super) awaited_by: BTreeMap<TaskId, BTreeSet<TaskId>>,
+    /// The unfinished task that holds each key.
+    pub(super) keys: BTreeMap<String, TaskId>,
+    /// For each task, its unfinished children: the tasks that it submitted. Derived from `live`.
+    pub(super) children: BTreeMap<TaskId, BTreeSet<TaskId>>,
+    pub(super) retention: Retention,
+    pub(super) failures: Failures,
+    pub(super) blobs: ValueTable,
+    pub(super) functions: BTreeMap<FunctionHash, Arc<Function>>,
+    /// How many unfinished tasks use each function, and below the bytes of all functions. Both are derived.
+    pub(super) uses: BTreeMap<FunctionHash, u64>,
+    pub(super) function_bytes: u64,
+    /// The function behind each name. Hash 0 means the function that nodes registered; otherwise the first function
+    /// that a client sent under the name.
+    pub(super) newest: BTreeMap<String, FunctionHash>,
+    pub(super) members: BTreeMap<NodeId, Member>,
+    pub(super) counters: Counters,
+    pub(super) rules: Option<Rules>,
+    /// Feature levels above the first; see `levels.rs`.
+    pub(super) raised: u32,
+    /// Ids of nodes that may not come back, oldest first.
+    pub(super) expelled: VecDeque<NodeId>,
+    pub(super) schedules: BTreeMap<String, Scheduled>,
+    pub(super) schedule_changes: u64,
+    pub(super) limited_keys: LimitedKeys,
+}
+
+impl ClusterState {
+    pub fn applied(&self) -> LogIndex {
+        self.applied
+    }
+
+    /// The latest time in any entry, in milliseconds since 1970.
+    pub fn clock_ms(&self) -> u64 {
+        self.clock_ms
+    }
+
+    /// The current limits; `None` until the first leader has written them.
+    pub fn rules(&self) -> Option<&Rules> {
+        self.rules.as_ref()
+    }
+
+    pub fn holder_of(&self, key: &str) -> Option<TaskId> {
+        self.keys.get(key).copied()
+    }
+
+    /// True if `task` was submitted before and its id is still remembered.
+    pub fn knows(&self, task: TaskId) -> bool {
+        self.live.contains_key(&task)
+            || self.retention.fingerprint(task).is_some()
+            || self.retention.alias(task).is_some()
+    }
+
+    pub fn live(&self) -> &SharedMap<TaskId, Arc<ActiveTask>> {
+        &self.live
+    }
+
+    pub fn live_bytes(&self) -> u64 {
+        self.live_bytes
+    }
+
+    /// Bytes of the unfinished tasks and of the outcomes, without large values.
+    pub fn payload_bytes(&self) -> u64 {
+        self.live_bytes + self.retention.bytes()
+    }
+
+    /// Number of tasks whose outcomes are not kept any more.
+    pub fn dropped_outcomes(&self) -> u64 {
+        let kept = self.live.len() + self.retention.done().len();
+        self.counters.accepted.saturating_sub(kept as u64)
+    }
+
+    pub fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
+    /// Failed tasks, kept for days.
+    pub fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
+    /// The large values that the voters keep.
+    pub fn blobs(&self) -> &ValueTable {
+        &self.blobs
+    }
+
+    /// The outcome of `task`, while it is kept.
+    pub fn outcome(&self, task: TaskId) -> Option<&Arc<Finished>> {
+        self.retention.get(task).map(|done| &done.finished)
+    }
+
+    pub fn functions(&self) -> &BTreeMap<FunctionHash, Arc<Function>> {
+        &self.functions
+    }
+
+    /// Bytes of those functions that are stored in the log.
+    pub fn function_bytes(&self) -> u64 {
+        self.function_bytes
+    }
+
+    /// True if an unfinished task uses the function, or a failed task that can be run again.
+    pub fn is_used(&self, function: FunctionHash) -> bool {
+        self.uses.contains_key(&function) || self.failures.names(function)
+    }
+
+    pub(super) fn bytes_of(&self, function: FunctionHash) -> u64 {
+        self.functions.get(&function).map_or(0, |function| function.source.size() as u64)
+    }
+
+    pub(super) fn use_function(&mut self, function: FunctionHash) {
+        if function != FunctionHash(0) {
+            *self.uses.entry(function).or_default() += 1;
+        }
+    }
+
+    pub(super) fn leave_function(&mut self, function: FunctionHash) {
+        if let Some(uses) = self.uses.get_mut(&function) {
+            *uses -= 1;
+            if *uses == 0 {
+                self.uses.remove(&function);
+            }
+        }
+    }
+
+    fn register(&mut self, function: &Arc<Function>) {
+        // The first function keeps the name. A client cannot change what the name means to others.
+        self.newest.entry(function.name.clone()).or_insert(function.hash);
+        if self.functions.insert(function.hash, function.clone()).is_none() {
+            self.function_bytes += function.source.size() as u64;
+            if let FunctionSource::Stored(blob) = function.source {
+                self.hold_standing(blob);
+            }
+        }
+    }
+
+    fn forget(&mut self, hash: FunctionHash) {
+        if self.is_used(hash) {
+            return;
+        }
+        let Some(function) = self.functions.remove(&hash) else { return };
+        self.function_bytes -= function.source.size() as u64;
+        if let FunctionSource::Stored(blob) = function.source {
+            self.blobs.release(blob, Use::Work);
+        }
+        if self.newest.get(&function.name) == Some(&hash) {
+            self.newest.remove(&function.name);
+        }
+    }
+
+    /// The function behind a name. Hash 0 means the function that nodes registered.
+    pub fn meaning(&self, name: &str) -> Option<FunctionHash> {
+        self.newest.get(name).copied()
+    }
+
+    /// Known function names, sorted.
+    pub fn function_names(&self) -> impl Iterator<Item = &str> {
+        self.newest.keys().map(String::as_str)
+    }
+
+    pub fn members(&self) -> &BTreeMap<NodeId, Member> {
+        &self.members
+    }
+
+    /// True if an operator removed `node`. It may not come back under this id.
+    pub fn is_expelled(&self, node: NodeId) -> bool {
+        self.expelled.contains(&node)
+    }
+
+    pub fn schedules(&self) -> &BTreeMap<String, Scheduled> {
+        &self.schedules
+    }
+
+    /// Increases with every command about schedules.
+    pub fn schedule_changes(&self) -> u64 {
+        self.schedule_changes
+    }
+
+    pub fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    /// Applies one committed entry and returns the changes in order.
+    pub fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Change> {
+        debug_assert!(index > self.applied, "entries are applied once, in order");
+        self.applied = index;
+        self.clock_ms = self.clock_ms.max(batch.at_ms);
+        self.blobs.begin_entry(index, self.clock_ms);
+        let mut changes = Vec::with_capacity(batch.commands.len() * 2);
+        for (position, command) in batch.commands.iter().enumerate() {
+            let token = FencingToken::new(index, position);
+            self.apply_one(token, command, &mut changes);
+            self.end_claims(command);
+        }
+        self.limited_keys.expire(self.clock_ms);
+        if let Some(rules) = &self.rules {
+            self.retention.expire(self.clock_ms, rules, &mut self.blobs);
+            self.failures.expire(self.clock_ms, rules, self.live_bytes, &mut self.blobs);
+        }
+        self.evict_values();
+        changes.extend(self.blobs.take_changes().into_iter().map(Change::Value));
+        changes
+    }
+
+    fn apply_one(&mut self, token: FencingToken, command: &Command, out: &mut Vec<Change>) {
+        match command {
+            Command::Submit { spec, to } => self.submit(token, spec, *to, out),
+            Command::Assign { task, to, cause, replaces } => {
+                self.assign(token, *task, *to, *cause, *replaces, out);
+            }
+            Command::Release { task, replaces, cause } => {
+                self.release(*task, *replaces, *cause, out);
+            }
+            Command::Complete { task, token, node, report, output } => {
+                self.complete(*task, (*token, *node), report, output, out);
+            }
+            Command::StoreStep { task, token, step } => self.store_step(*task, *token, step),
+            Command::Cancel { task } => {
+                if self.live.contains_key(task) {
+                    self.finish(*task, Outcome::Cancelled, out);
+                }
+            }
+            Command::Expire { task, cause } => self.expire(*task, *cause, out),
+            Command::Acknowledge { session, tasks } => {
+                for task in tasks {
+                    self.retention.acknowledge(*task, *session, &mut self.blobs);
+                }
+            }
+            Command::Register(function) => {
+                self.register(function);
+                out.push(Change::Registered { function: function.clone() });
+            }
+            Command::Offer(names) => {
+                self.newest.extend(names.iter().map(|name| (name.clone(), FunctionHash(0))));
+            }
+            Command::Forget(functions) => {
+                functions.iter().for_each(|function| self.forget(*function));
+                out.push(Change::Forgotten { functions: functions.clone() });
+            }
+            Command::Admit(member)
+                if self.is_expelled(member.id) || member.knows() < self.level() => {}
+            Command::Admit(member) => {
+                self.members.insert(member.id, member.clone());
+                out.push(Change::Admitted { member: member.clone() });
+            }
+            Command::PutSchedule { schedule, due_ms } => self.put_schedule(schedule, *due_ms),
+            Command::DropSchedule { name } => self.drop_schedule(name),
+            Command::PauseSchedule { name, paused, due_ms } => {
+                self.pause_schedule(name, *paused, *due_ms);
+            }
+            Command::FireSchedule(fire) => self.fire_schedule(token, fire, out),
+            Command::Adopt(rules) => {
+                let failures = if self.level() < 2 { 0 } else { rules.failures };
+                let blobs_bytes = if self.level() < values::LEVEL { 0 } else { rules.blobs_bytes };
+                self.rules = Some(Rules { failures, blobs_bytes, ..*rules });
+            }
+            Command::Raise { level } => self.raise(*level),
+            Command::Value(command) => self.apply_value(command, out),
+            Command::Remove { node } => self.remove(*node, out),
+            Command::Expel { node } => {
+                if !self.is_expelled(*node) {
+                    self.expelled.push_back(*node);
+                    self.expelled.drain(..self.expelled.len().saturating_sub(MAX_EXPELLED));
+                }
+                self.remove(*node, out);
+            }
+        }
+    }
+
+    fn remove(&mut self, node: NodeId, out: &mut Vec<Change>) {
+        if let Some(member) = self.members.remove(&node) {
+            out.push(Change::Removed { member });
+        }
+    }
+
+    pub(super) fn assign(
+        &mut self,
+        token: FencingToken,
+        task: TaskId,
+        to: NodeId,
+        cause: AssignCause,
+        replaces: FencingToken,
+        out: &mut Vec<Change>,
+    ) {
+        let member = self.members.contains_key(&to);
+        let is_copy = cause == AssignCause::Copied;
+        let live = self.live.get_mut(&task).filter(|live| {
+            // A node holds at most one attempt of a task, and a task has at most one copy.
+            let there = live.holder.iter().chain(&live.copy).any(|holder| holder.node == to);
+            let twin = is_copy && (there || live.holder.is_none() || live.copy.is_some());
+            let taken = live.copy.is_some_and(|copy| copy.node == to);
+            // A stolen task takes the place of its limit along.
+            let moves = live.holder.is_some() && !is_copy;
+            live.token() == replaces
+                && member
+                && !twin
+                && !taken
+                && (moves || self.limited_keys.start(live.spec.limit.as_ref(), self.clock_ms))
+        });
+        let Some(live) = live else {
+            out.push(Change::AssignmentVoid { task, to });
+            return;
+        };
+        live.attempt += 1;
+        let holder = Some(Holder { node: to, token, attempt: live.attempt });
+        let from = match is_copy {
+            true => std::mem::replace(&mut live.copy, holder),
+            false => std::mem::replace(&mut live.holder, holder),
+        };
+        let from = from.map(|holder| holder.node);
+        let kind = match cause {
+            AssignCause::Placed => StepKind::Assigned,
+            AssignCause::Stolen => StepKind::Stolen,
+            AssignCause::Copied => StepKind::Copied,
+        };
+        let (at_ms, attempt) = (self.clock_ms, live.attempt);
+        live.story.note(Step { at_ms, node: to, attempt, kind });
+        match cause {
+            AssignCause::Placed => {}
+            AssignCause::Stolen => {
+                live.steals += 1;
+                self.counters.steals += 1;
+            }
+            AssignCause::Copied => self.counters.copies += 1,
+        }
+        let spec = live.spec.clone();
+        out.push(Change::Assigned { spec, to, from, token, attempt, cause });
+    }
+}
+
+#[cfg(test)]
+#[path = "cluster_state_tests.rs"]
+pub(super) mod tests;

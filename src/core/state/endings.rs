@@ -1,0 +1,364 @@
+//! How attempts end, and what follows for their task: another attempt or the final outcome.
+
+use super::ClusterState;
+use super::active::{ActiveTask, Holder};
+use super::command::{ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSpec};
+use super::failures::FailedTask;
+use super::history::{Step, StepKind};
+use super::output;
+use crate::ids::{FencingToken, NodeId, TaskId};
+use crate::messages::{Change, Finished, RequeueReason};
+use crate::task::Retry;
+use crate::values::table::Use;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest text about one death, in characters.
+const MAX_DEATH: usize = 200;
+/// Deaths remembered for one task: the last ones.
+const MAX_DEATHS: usize = 16;
+
+impl ClusterState {
+    pub(super) fn release(
+        &mut self,
+        task: TaskId,
+        replaces: FencingToken,
+        cause: ReleaseCause,
+        out: &mut Vec<Change>,
+    ) {
+        let Some(live) = self.live.get(&task) else { return };
+        if live.attempt_of(replaces).is_none() {
+            return;
+        }
+        let reason = match cause {
+            ReleaseCause::HandedBack => RequeueReason::HandedBack,
+            ReleaseCause::NotLoaded => RequeueReason::NotLoaded,
+            ReleaseCause::NodeLost { started } => {
+                self.counters.reassigned += u64::from(live.copy.is_none());
+                // The thread may have killed the node before anybody heard that the attempt had started.
+                self.leave_threads(task);
+                if started {
+                    self.note_death(task, replaces, "the node died");
+                }
+                RequeueReason::NodeLost
+            }
+        };
+        self.requeue_or_quarantine(task, replaces, reason, out);
+    }
+
+    pub(super) fn complete(
+        &mut self,
+        task: TaskId,
+        (token, node): (FencingToken, NodeId),
+        report: &Report,
+        output: &Bytes,
+        out: &mut Vec<Change>,
+    ) {
+        let is_listing = self.lists_uploads();
+        let Some(live) = self.live.get_mut(&task) else {
+            let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
+            out.push(self.stale(repeated, task, node, token));
+            return;
+        };
+        if live.attempt_of(token).is_none() {
+            let repeated = live.reported == token;
+            out.push(self.stale(repeated, task, node, token));
+            return;
+        }
+        live.reported = token;
+        let (_, attempt) = whose(live, token);
+        let said = match live.output.is_empty() && attempt == 1 {
+            // Not copied, since the output may be kept on disk.
+            true => output.clone(),
+            false => output::append(&live.output, attempt, output),
+        };
+        let bytes = self.live_bytes + said.len() as u64;
+        self.live_bytes = bytes.saturating_sub(live.output.len() as u64);
+        live.output = said;
+        match report {
+            // The value was unlisted while its report was delayed. The task runs again, and that costs no retry.
+            Report::Value(value)
+                if value.blob.is_some_and(|blob| is_listing && !self.blobs.has(blob)) =>
+            {
+                self.requeue(task, token, RequeueReason::Stopped, Retry::default(), out);
+            }
+            Report::Value(payload) => {
+                if live.copy.is_some() {
+                    self.decide(task, token);
+                }
+                self.finish(task, Outcome::Value(payload.clone()), out);
+            }
+            Report::Failure(failure) | Report::NotLoaded(failure) => {
+                live.failures += 1;
+                if live.failures > live.spec.retries || failure.retry == Retry::Never {
+                    self.decide(task, token);
+                    let told = Failure { retry: Retry::default(), ..failure.clone() };
+                    self.finish(task, Outcome::Failure(told.into()), out);
+                } else {
+                    self.requeue(task, token, RequeueReason::Failed, failure.retry, out);
+                }
+            }
+            Report::TimedOut(after_ms) => {
+                live.failures += 1;
+                let retry = live.spec.retry_after_timeout();
+                if live.failures > live.spec.retries || retry == Retry::Never {
+                    self.decide(task, token);
+                    self.finish(task, Outcome::TimedOut(*after_ms), out);
+                } else {
+                    self.requeue(task, token, RequeueReason::TimedOut, retry, out);
+                }
+            }
+            Report::Crashed(detail) => {
+                self.note_death(task, token, detail);
+                self.requeue_or_quarantine(task, token, RequeueReason::Crashed, out);
+            }
+            Report::Stopped => {
+                self.requeue(task, token, RequeueReason::Stopped, Retry::default(), out);
+            }
+        }
+    }
+
+    /// Makes `token` the main attempt. If it was the copy, the two attempts change places.
+    fn decide(&mut self, task: TaskId, token: FencingToken) {
+        let Some(live) = self.live.get_mut(&task) else { return };
+        if live.copy.is_some_and(|copy| copy.token == token) {
+            std::mem::swap(&mut live.holder, &mut live.copy);
+            self.counters.copies_first += 1;
+        }
+    }
+
+    fn stale(&mut self, repeated: bool, task: TaskId, node: NodeId, token: FencingToken) -> Change {
+        if repeated {
+            return Change::Repeated { task, node };
+        }
+        self.counters.late_completions += 1;
+        Change::LateCompletion { task, node, token }
+    }
+
+    /// Ends a task whose time limit has passed by the clock of the log. On `Change::Finished` the leader stops an
+    /// attempt that still runs.
+    pub(super) fn expire(&mut self, task: TaskId, cause: ExpireCause, out: &mut Vec<Change>) {
+        let Some(live) = self.live.get(&task) else { return };
+        let (timing, now_ms) = (live.spec.timing, self.clock_ms);
+        let over = |by: Option<u64>| by.is_some_and(|by| by <= now_ms);
+        match cause {
+            ExpireCause::NeverStarted if live.holder.is_none() && over(live.start_by_ms()) => {
+                self.finish(task, Outcome::NeverStarted(timing.queue_timeout_ms), out);
+            }
+            ExpireCause::Deadline if over(live.end_by_ms()) => {
+                self.finish(task, Outcome::PastDeadline(timing.deadline_ms), out);
+            }
+            ExpireCause::NeverStarted | ExpireCause::Deadline => {}
+        }
+    }
+
+    /// Notes that a runner or node died under the task.
+    fn note_death(&mut self, task: TaskId, token: FencingToken, detail: &str) {
+        let Some(live) = self.live.get_mut(&task) else { return };
+        live.crashes += 1;
+        let (node, attempt) = whose(live, token);
+        let name = self.members.get(&node).map_or_else(|| node.to_string(), |m| m.name.clone());
+        let detail: String = detail.chars().take(MAX_DEATH).collect();
+        let excess = (live.deaths.len() + 1).saturating_sub(MAX_DEATHS);
+        live.deaths.drain(..excess);
+        live.deaths.push(format!("attempt {attempt} on {name}: {detail}"));
+        self.leave_threads(task);
+    }
+
+    /// From now on the task runs only in runner processes. A task that kills its process must not kill another node.
+    fn leave_threads(&mut self, task: TaskId) {
+        if let Some(live) = self.live.get_mut(&task).filter(|live| live.spec.in_thread) {
+            live.spec = Arc::new(TaskSpec { in_thread: false, ..(*live.spec).clone() });
+        }
+    }
+
+    /// Queues another attempt, or ends the task as lost if its crash budget is used up.
+    fn requeue_or_quarantine(
+        &mut self,
+        task: TaskId,
+        token: FencingToken,
+        reason: RequeueReason,
+        out: &mut Vec<Change>,
+    ) {
+        let Some(live) = self.live.get(&task) else { return };
+        let budget = self.rules.map_or(u32::MAX, |rules| rules.crash_budget);
+        if live.crashes < budget {
+            return self.requeue(task, token, reason, Retry::default(), out);
+        }
+        let text = format!(
+            "quarantined: its runner or node died {} times, its crash budget (limits.crash_budget): {}",
+            live.crashes,
+            live.deaths.join("; ")
+        );
+        self.note(task, token, reason);
+        self.decide(task, token);
+        self.finish(task, Outcome::Lost(text), out);
+    }
+
+    /// Queues another attempt. If a second attempt still runs, that one goes on alone instead.
+    fn requeue(
+        &mut self,
+        task: TaskId,
+        token: FencingToken,
+        reason: RequeueReason,
+        retry: Retry,
+        out: &mut Vec<Change>,
+    ) {
+        self.note(task, token, reason);
+        let now_ms = self.clock_ms;
+        let Some(live) = self.live.get_mut(&task) else { return };
+        if let Some(Holder { node: from, token, attempt }) = live.drop_one(token) {
+            let spec = live.spec.clone();
+            self.end_attempts(&spec, 1, out);
+            return out.push(Change::Narrowed { spec, from, token, attempt, reason });
+        }
+        let Some(holder) = live.holder.take() else { return };
+        let delay_ms = match reason {
+            RequeueReason::Failed | RequeueReason::TimedOut => {
+                self.counters.retries += 1;
+                if let Retry::In(ms) = retry { ms } else { backoff_ms(live) }
+            }
+            RequeueReason::Crashed => {
+                self.counters.retries += 1;
+                0
+            }
+            RequeueReason::HandedBack
+            | RequeueReason::NodeLost
+            | RequeueReason::NotLoaded
+            | RequeueReason::Stopped => 0,
+        };
+        live.ready_ms = now_ms.saturating_add(delay_ms);
+        let spec = live.spec.clone();
+        self.end_attempts(&spec, 1, out);
+        out.push(Change::Requeued {
+            spec,
+            from: holder.node,
+            token: holder.token,
+            attempt: holder.attempt,
+            delay: Duration::from_millis(delay_ms),
+            reason,
+        });
+    }
+
+    fn note(&mut self, task: TaskId, token: FencingToken, reason: RequeueReason) {
+        let Some(live) = self.live.get_mut(&task) else { return };
+        let kind = match reason {
+            RequeueReason::Failed => StepKind::Failed,
+            RequeueReason::TimedOut => StepKind::TimedOut,
+            RequeueReason::Crashed => StepKind::Crashed,
+            RequeueReason::HandedBack | RequeueReason::Stopped => StepKind::HandedBack,
+            RequeueReason::NodeLost => StepKind::NodeLost,
+            RequeueReason::NotLoaded => StepKind::NotLoaded,
+        };
+        let (node, attempt) = whose(live, token);
+        live.story.note(Step { at_ms: self.clock_ms, node, attempt, kind });
+    }
+
+    /// Gives the task its final outcome. Tasks that wait for it continue, or end with it. If the task was cancelled or
+    /// ran out of time, the tasks that it submitted are cancelled too.
+    pub(super) fn finish(&mut self, task: TaskId, outcome: Outcome, out: &mut Vec<Change>) {
+        let mut ending = VecDeque::new();
+        let mut next = Some((task, outcome));
+        while let Some((task, outcome)) = next {
+            if is_cut_short(&outcome) {
+                let left = self.children.remove(&task).unwrap_or_default();
+                ending.extend(left.into_iter().map(|child| (child, Outcome::Cancelled)));
+            }
+            let is_awaited = self.awaited_by.contains_key(&task);
+            let told = is_awaited.then(|| outcome.clone());
+            self.finish_one(task, outcome, out);
+            if let Some(outcome) = told {
+                self.end_inputs(task, &outcome, &mut ending, out);
+            }
+            next = ending.pop_front();
+        }
+    }
+
+    pub(super) fn adopt(&mut self, spec: &TaskSpec) {
+        if let Some(parent) = &spec.parent {
+            self.children.entry(parent.task).or_default().insert(spec.id);
+        }
+    }
+
+    /// True if the parent task was cut short before this child was applied.
+    pub(super) fn is_orphan(&self, spec: &TaskSpec) -> bool {
+        let parent = spec.parent.as_ref().and_then(|parent| self.outcome(parent.task));
+        parent.is_some_and(|parent| is_cut_short(&parent.outcome))
+    }
+
+    fn finish_one(&mut self, task: TaskId, outcome: Outcome, out: &mut Vec<Change>) {
+        let Some(live) = self.live.remove(&task) else { return };
+        let mut live = Arc::unwrap_or_clone(live);
+        self.leave_inputs(&live);
+        if let Some(parent) = &live.spec.parent
+            && let Some(siblings) = self.children.get_mut(&parent.task)
+        {
+            siblings.remove(&task);
+            if siblings.is_empty() {
+                self.children.remove(&parent.task);
+            }
+        }
+        self.live_bytes = self.live_bytes.saturating_sub(live.bytes());
+        if let Some(dedup_key) = &live.spec.dedup_key {
+            self.keys.remove(&dedup_key.key);
+        }
+        match &outcome {
+            Outcome::Value(_) => self.counters.succeeded += 1,
+            Outcome::Failure(_) | Outcome::TimedOut(_) => self.counters.failed += 1,
+            Outcome::Cancelled => self.counters.cancelled += 1,
+            Outcome::NeverStarted(_) | Outcome::PastDeadline(_) => self.counters.expired += 1,
+            Outcome::Lost(_) => self.counters.lost += 1,
+        }
+        let keeps = self.rules.is_some_and(|rules| rules.failures > 0);
+        let failed = keeps && !matches!(outcome, Outcome::Value(_) | Outcome::Cancelled);
+        let (spec, function) = (live.spec.clone(), live.spec.function.hash);
+        let (session, token, loser) = (live.spec.session, live.token(), live.copy);
+        let from = live.holder.map(|holder| holder.node);
+        let node = from.unwrap_or_default();
+        let (attempts, output) = (live.attempt, std::mem::take(&mut live.output));
+        let (held, is_listing): (Vec<_>, _) = (live.blobs().collect(), self.lists_uploads());
+        self.leave_limit(&spec, live.attempts(), out);
+        let finished = Arc::new(Finished { task, outcome, attempts, node, output });
+        self.retention.keep(finished.clone(), live, (self.clock_ms, is_listing), &mut self.blobs);
+        if failed {
+            self.keep_failed(task, spec.clone());
+        }
+        held.into_iter().for_each(|blob| self.blobs.release(blob, Use::Work));
+        self.leave_function(function);
+        out.push(Change::Finished { finished, session, from, token, loser });
+    }
+
+    fn keep_failed(&mut self, task: TaskId, spec: Arc<TaskSpec>) {
+        let Some(done) = self.retention.done().get(&task).cloned() else { return };
+        let node = self.members.get(&done.finished.node);
+        let node_name = node.map(|member| member.name.clone()).unwrap_or_default();
+        let has_arguments = !spec.drop_arguments;
+        let spec = match has_arguments {
+            true => spec,
+            false => Arc::new(spec.without_arguments()),
+        };
+        let function_bytes = self.bytes_of(spec.function.hash);
+        let failed = FailedTask { done, spec, has_arguments, node_name, retried_as: None };
+        self.failures.keep(failed, function_bytes, &mut self.blobs);
+    }
+}
+
+/// True if the submitter no longer needs the task, nor the tasks that it submitted.
+fn is_cut_short(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_))
+}
+
+fn whose(live: &ActiveTask, token: FencingToken) -> (NodeId, u32) {
+    live.attempt_of(token).map_or((NodeId::default(), live.attempt), |h| (h.node, h.attempt))
+}
+
+/// The wait before the next attempt, varied by up to 25 %, so that tasks that failed together do not retry together.
+/// The variation is a hash of the task id, because every node must compute the same wait.
+fn backoff_ms(live: &ActiveTask) -> u64 {
+    let whole = live.spec.retry_backoff_ms(live.failures);
+    let seed = u64::from(live.failures);
+    let chance = xxhash_rust::xxh3::xxh3_64_with_seed(&live.spec.id.to_bytes(), seed) % 1_024;
+    whole * 3 / 4 + whole * chance / 2_048
+}

@@ -1,0 +1,356 @@
+//! Keeps failed tasks for days, so that people can find the cause and run them again.
+//!
+//! Number, bytes and age are bounded; the oldest tasks go first. Arguments, and the functions that clients sent for
+//! them, have their own bound. They also make room for unfinished tasks: they use at most half of the space that those
+//! leave free. A task without its arguments is still listed, but cannot be run again from here.
+
+use super::command::Rules;
+use super::retention::Done;
+use super::snapshot::Records;
+use crate::ids::{FunctionHash, TaskId};
+use crate::proto as pb;
+use crate::proto::snapshot_record::Record;
+use crate::task::{TaskSpec, id_bytes, task_id};
+use crate::values::table::{Use as ValueUse, ValueTable};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+/// Tasks that one entry may forget, so that no entry takes long.
+const FORGET_PER_ENTRY: usize = 4_096;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct FailedTask {
+    pub done: Arc<Done>,
+    /// The task; without its arguments if they are not kept.
+    pub spec: Arc<TaskSpec>,
+    /// True if the arguments are kept.
+    pub has_arguments: bool,
+    /// Name of the node that ran the last attempt; empty if none did.
+    pub node_name: String,
+    /// The task that runs this one again.
+    pub retried_as: Option<TaskId>,
+}
+
+/// How many tasks with kept arguments refer to a function of a client, and the bytes of that function.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Use {
+    count: u64,
+    bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Failures {
+    tasks: BTreeMap<TaskId, Arc<FailedTask>>,
+    by_age: BTreeSet<(u64, TaskId)>,
+    bytes: u64,
+    /// Tasks with their arguments, by age.
+    complete: BTreeSet<(u64, TaskId)>,
+    argument_bytes: u64,
+    /// The tasks in `complete` whose arguments are large values.
+    large: BTreeSet<(u64, TaskId)>,
+    functions: BTreeMap<FunctionHash, Use>,
+}
+
+impl FailedTask {
+    /// When the task failed, by the clock of the log.
+    fn at_ms(&self) -> u64 {
+        self.done.finished_ms
+    }
+
+    /// Size without the arguments.
+    fn bytes(&self) -> u64 {
+        let arguments = self.spec.payload.len() as u64;
+        let told = self.done.finished.size() as u64 + super::active::spec_bytes(&self.spec);
+        told.saturating_sub(arguments) + self.done.story_bytes()
+    }
+
+    fn argument_bytes(&self) -> u64 {
+        self.spec.payload.len() as u64 + self.spec.blobs().map(|blob| blob.size).sum::<u64>()
+    }
+
+    fn to_proto(&self) -> pb::KeptFailure {
+        pb::KeptFailure {
+            finished: Some(self.done.to_proto()),
+            task: Some(self.spec.to_proto()),
+            has_arguments: self.has_arguments,
+            node_name: self.node_name.clone(),
+            retried_as: self.retried_as.map_or_else(Bytes::new, |id| id_bytes(id.to_bytes())),
+        }
+    }
+
+    fn from_proto(kept: pb::KeptFailure) -> Result<Self, String> {
+        let spec = TaskSpec::from_proto(kept.task.ok_or("failure.task: missing")?);
+        let retried_as = (!kept.retried_as.is_empty()).then(|| task_id(&kept.retried_as));
+        Ok(FailedTask {
+            done: Arc::new(Done::from_proto(
+                kept.finished.ok_or("failure.finished: missing")?,
+                &Bytes::copy_from_slice,
+            )?),
+            spec: Arc::new(spec.map_err(|(_, text)| text)?),
+            has_arguments: kept.has_arguments,
+            node_name: kept.node_name,
+            retried_as: retried_as.transpose()?,
+        })
+    }
+}
+
+impl Failures {
+    pub(super) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
+        self.tasks.values().try_for_each(|task| records.put(Record::Failed(task.to_proto())))
+    }
+
+    /// Reads a snapshot. Blobs are separate records there. `function_bytes` returns the size of a function.
+    pub(super) fn take(
+        &mut self,
+        kept: pb::KeptFailure,
+        function_bytes: impl Fn(FunctionHash) -> u64,
+    ) -> Result<(), String> {
+        let task = FailedTask::from_proto(kept)?;
+        let bytes = function_bytes(task.spec.function.hash);
+        self.insert(task, bytes);
+        Ok(())
+    }
+
+    /// Keeps a task that has just failed.
+    pub(super) fn keep(&mut self, task: FailedTask, function_bytes: u64, blobs: &mut ValueTable) {
+        if task.has_arguments {
+            task.spec.blobs().for_each(|blob| blobs.hold(blob, ValueUse::Spare));
+        }
+        self.insert(task, function_bytes);
+    }
+
+    fn insert(&mut self, task: FailedTask, function_bytes: u64) {
+        let place = (task.at_ms(), task.done.finished.task);
+        self.bytes += task.bytes();
+        if task.has_arguments {
+            self.argument_bytes += task.argument_bytes();
+            if task.spec.has_blobs() {
+                self.large.insert(place);
+            }
+            self.use_function(task.spec.function.hash, function_bytes);
+            self.complete.insert(place);
+        }
+        self.by_age.insert(place);
+        self.tasks.insert(place.1, Arc::new(task));
+    }
+
+    fn use_function(&mut self, hash: FunctionHash, bytes: u64) {
+        if hash != FunctionHash(0) {
+            let uses = self.functions.entry(hash).or_insert(Use { count: 0, bytes });
+            self.argument_bytes += if uses.count == 0 { bytes } else { 0 };
+            uses.count += 1;
+        }
+    }
+
+    fn leave_function(&mut self, hash: FunctionHash) {
+        if let Some(uses) = self.functions.get_mut(&hash) {
+            uses.count -= 1;
+            if uses.count == 0 {
+                self.argument_bytes -= uses.bytes;
+                self.functions.remove(&hash);
+            }
+        }
+    }
+
+    /// Drops the arguments and keeps the rest of the task.
+    fn drop_arguments(&mut self, task: TaskId, blobs: &mut ValueTable) {
+        let Some(failed) = self.tasks.get_mut(&task).filter(|failed| failed.has_arguments) else {
+            return;
+        };
+        let before = failed.clone();
+        let spec = before.spec.without_arguments();
+        let failed = Arc::make_mut(failed);
+        (failed.spec, failed.has_arguments) = (Arc::new(spec), false);
+        self.bytes = self.bytes - before.bytes() + failed.bytes();
+        self.complete.remove(&(before.at_ms(), task));
+        self.argument_bytes -= before.argument_bytes();
+        self.large.remove(&(before.at_ms(), task));
+        self.leave_function(before.spec.function.hash);
+        before.spec.blobs().for_each(|blob| blobs.release(blob, ValueUse::Spare));
+    }
+
+    fn forget(&mut self, task: TaskId, blobs: &mut ValueTable) {
+        self.drop_arguments(task, blobs);
+        if let Some(failed) = self.tasks.remove(&task) {
+            self.by_age.remove(&(failed.at_ms(), task));
+            self.bytes -= failed.bytes();
+        }
+    }
+
+    /// Forgets what exceeds the limits. `now_ms` is the time of the current entry; `live_bytes` is the size
+    /// of the unfinished tasks.
+    pub(super) fn expire(
+        &mut self,
+        now_ms: u64,
+        rules: &Rules,
+        live_bytes: u64,
+        blobs: &mut ValueTable,
+    ) {
+        let room = rules.argument_bytes.min(rules.queued_bytes.saturating_sub(live_bytes) / 2);
+        for _ in 0..FORGET_PER_ENTRY {
+            if self.argument_bytes > room
+                && let Some(&(_, oldest)) = self.complete.first()
+            {
+                self.drop_arguments(oldest, blobs);
+                continue;
+            }
+            let Some(&(at_ms, oldest)) = self.by_age.first() else { return };
+            let crowded = self.tasks.len() as u64 > rules.failures;
+            let old = at_ms.saturating_add(rules.failure_ttl_ms) < now_ms;
+            if !old && !crowded && self.bytes <= rules.failure_bytes {
+                return;
+            }
+            self.forget(oldest, blobs);
+        }
+    }
+
+    /// Drops the oldest large arguments that nothing else needs. Returns false if there are none.
+    pub(super) fn evict_arguments(&mut self, blobs: &mut ValueTable) -> bool {
+        let frees = |task: &TaskId| {
+            self.get(*task).is_some_and(|failed| failed.spec.blobs().any(|b| blobs.is_spare(b.id)))
+        };
+        let oldest = self.large.iter().map(|(_, task)| *task).find(frees);
+        oldest.map(|task| self.drop_arguments(task, blobs)).is_some()
+    }
+
+    /// True if the time of a failed task is over at `now_ms`.
+    pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
+        let is_old =
+            |(at_ms, _): &(u64, TaskId)| at_ms.saturating_add(rules.failure_ttl_ms) < now_ms;
+        self.by_age.first().is_some_and(is_old)
+    }
+
+    /// Notes that `task` runs `failed` again.
+    pub(super) fn note_retry(&mut self, failed: TaskId, task: TaskId) {
+        if let Some(failed) = self.tasks.get_mut(&failed) {
+            Arc::make_mut(failed).retried_as = Some(task);
+        }
+    }
+
+    /// True if a task that can be run again refers to this function.
+    pub fn names(&self, function: FunctionHash) -> bool {
+        self.functions.contains_key(&function)
+    }
+
+    pub fn get(&self, task: TaskId) -> Option<&FailedTask> {
+        self.tasks.get(&task).map(|failed| &**failed)
+    }
+
+    /// All failed tasks, latest first.
+    pub fn latest(&self) -> impl Iterator<Item = &Arc<FailedTask>> {
+        self.by_age.iter().rev().filter_map(|(_, task)| self.tasks.get(task))
+    }
+
+    pub fn len(&self) -> usize {
+        self.tasks.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::ids::{BlobId, BlobRef, TaskId};
+    use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
+    use crate::state::command::{Command, Member, Rules};
+    use crate::task::{GivenId, Report, TaskSpec};
+    use std::sync::Arc;
+
+    fn log(change: impl FnOnce(&mut Rules)) -> Log {
+        let mut log = Log::new();
+        for id in [A, B] {
+            log.say(Command::Admit(Member { id, slots: 1, level: 2, ..Member::default() }));
+        }
+        log.say(Command::Raise { level: 2 });
+        let mut rules = Rules {
+            failures: 10,
+            failure_bytes: 1 << 20,
+            failure_ttl_ms: 1_000_000,
+            argument_bytes: 1 << 20,
+            queued_bytes: 1 << 30,
+            ..*log.state.rules().unwrap()
+        };
+        change(&mut rules);
+        log.say(Command::Adopt(rules));
+        log
+    }
+
+    fn end(log: &mut Log, spec: TaskSpec, report: Report) {
+        let id = spec.id.0;
+        log.submit(&Arc::new(spec), Some(A));
+        let token = log.token(id);
+        log.complete(id, token, A, report);
+    }
+
+    fn task(id: u128, argument_bytes: usize) -> TaskSpec {
+        TaskSpec { payload: vec![7; argument_bytes].into(), ..(*spec(id, 0)).clone() }
+    }
+
+    #[test]
+    fn only_what_failed_is_kept_for_its_time_and_the_latest_of_too_many() {
+        let mut log = log(|rules| rules.failures = 3);
+        end(&mut log, task(1, 1), value("1"));
+        assert!(log.state.failures().is_empty());
+        for id in 2..7 {
+            log.now_ms += 1;
+            end(&mut log, task(id, 1), failure());
+        }
+        let latest = |log: &Log| -> Vec<u128> {
+            log.state.failures().latest().map(|failed| failed.spec.id.0).collect()
+        };
+        assert_eq!(latest(&log), [6, 5, 4]);
+        log.now_ms += 1_000_000;
+        log.say(Command::Cancel { task: TaskId(99) });
+        assert_eq!(latest(&log), [6]);
+        log.now_ms += 1;
+        log.say(Command::Cancel { task: TaskId(99) });
+        assert_eq!(latest(&log), [0; 0]);
+    }
+
+    #[test]
+    fn arguments_have_a_bound_of_their_own_and_yield_to_unfinished_tasks() {
+        let mut log = log(|rules| {
+            (rules.argument_bytes, rules.queued_bytes) = (2_500, 10_000);
+        });
+        let blob = BlobRef { id: BlobId([7; 32]), size: 1_500 };
+        end(&mut log, TaskSpec { blob: Some(blob), ..task(1, 0) }, failure());
+        assert!(log.state.blobs().needs(blob.id));
+        end(&mut log, task(2, 1_000), failure());
+        let complete = |log: &Log| -> Vec<u128> {
+            let all = log.state.failures().latest().filter(|failed| failed.has_arguments);
+            all.map(|failed| failed.spec.id.0).collect()
+        };
+        assert_eq!(complete(&log), [2, 1]);
+        end(&mut log, task(3, 1_000), failure());
+        assert_eq!(complete(&log), [3, 2], "the oldest arguments went");
+        assert!(!log.state.blobs().needs(blob.id));
+        log.submit(&Arc::new(task(4, 7_000)), None);
+        assert_eq!(complete(&log), [3], "new work needs the room");
+        assert_eq!(log.state.failures().len(), 3, "and what they failed of is still told");
+    }
+
+    #[test]
+    fn a_task_that_runs_again_is_linked_and_one_may_forbid_to_keep_its_arguments() {
+        let mut log = log(|_| ());
+        end(&mut log, TaskSpec { drop_arguments: true, ..task(1, 9) }, failure());
+        let failed = log.state.failures().get(TaskId(1)).unwrap();
+        assert!(!failed.has_arguments && failed.spec.payload.is_empty());
+        end(&mut log, task(2, 9), failure());
+        let given_id = Some(Box::new(GivenId { renews: Some(TaskId(2)), ..GivenId::default() }));
+        log.submit(&Arc::new(TaskSpec { given_id, ..task(3, 9) }), None);
+        assert_eq!(log.state.failures().get(TaskId(2)).unwrap().retried_as, Some(TaskId(3)));
+    }
+
+    #[test]
+    fn before_all_know_of_them_none_are_kept() {
+        let mut log = Log::new();
+        let rules = Rules { failures: 9, failure_bytes: 99_999, ..*log.state.rules().unwrap() };
+        log.say(Command::Adopt(rules));
+        end(&mut log, task(1, 1), failure());
+        assert!(log.state.failures().is_empty());
+    }
+}

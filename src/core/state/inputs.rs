@@ -1,0 +1,282 @@
+//! Tasks that wait for other tasks, whose values become their arguments. A waiting task keeps its own copy of each
+//! value, so an outcome can be forgotten in the meantime.
+
+use super::ClusterState;
+use super::active::ActiveTask;
+use super::command::{Codec, Failure, Outcome, Payload, TaskSpec};
+use crate::ids::TaskId;
+use crate::messages::Change;
+use crate::task::Input;
+use crate::values::table::Use;
+use bytes::Bytes;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// Start of the traceback of a task that failed because its input failed.
+pub const BECAUSE: &str = "It waited for task ";
+
+impl ActiveTask {
+    /// Unfinished tasks whose values are missing.
+    pub fn waits_for(&self) -> impl Iterator<Item = TaskId> + '_ {
+        self.spec.inputs.iter().filter(|input| !input.has_come).map(|input| input.task)
+    }
+
+    pub fn is_blocked(&self) -> bool {
+        self.waits_for().next().is_some()
+    }
+}
+
+impl ClusterState {
+    /// Number of tasks that wait for others.
+    pub fn blocked(&self) -> usize {
+        self.awaited_by.values().flatten().collect::<BTreeSet<_>>().len()
+    }
+
+    /// The first input whose task is unknown or no longer has a value.
+    pub(super) fn lost_input(&self, spec: &TaskSpec) -> Option<TaskId> {
+        let is_lost = |input: &&Input| {
+            let task = self.stands_for(input.task);
+            let is_over = || self.retention.get(task).is_some();
+            let is_known = || input.is_order_only() && self.knows(task);
+            !(self.live.contains_key(&task) || is_over() || is_known())
+        };
+        spec.inputs.iter().filter(|input| !input.has_come).find(is_lost).map(|input| input.task)
+    }
+
+    fn stands_for(&self, task: TaskId) -> TaskId {
+        self.retention.alias(task).map_or(task, |alias| alias.of)
+    }
+
+    /// Starts to wait for the inputs of a new task. Inputs that are already finished are taken at once.
+    pub(super) fn await_inputs(&mut self, task: TaskId, out: &mut Vec<Change>) {
+        let Some(live) = self.live.get(&task) else { return };
+        let mut over = Vec::new();
+        let waits_for: Vec<TaskId> = live.waits_for().collect();
+        for asked in waits_for {
+            let parent = self.stands_for(asked);
+            if self.live.contains_key(&parent) {
+                self.awaited_by.entry(parent).or_default().insert(task);
+            } else {
+                // Failures are kept longer than other outcomes.
+                let failed = || self.failures.get(parent).map(|failed| &*failed.done);
+                let done = self.retention.get(parent).or_else(failed);
+                let finished = done.map(|done| done.finished.clone());
+                over.push((parent, finished));
+            }
+            if parent != asked
+                && let Some(live) = self.live.get_mut(&task)
+            {
+                let inputs = &mut Arc::make_mut(&mut live.spec).inputs;
+                let same = inputs.iter_mut().filter(|input| input.task == asked);
+                same.for_each(|input| input.task = parent);
+            }
+        }
+        for (parent, finished) in over {
+            // If only the end of the input matters, its outcome may already be dropped.
+            let nothing = || Outcome::Value(Payload::inline(Codec::Json, Bytes::new()));
+            let outcome = finished.map_or_else(nothing, |finished| finished.outcome.clone());
+            if let Some(end) = self.give_input(task, parent, &outcome, out) {
+                return self.finish(task, end, out);
+            }
+        }
+    }
+
+    /// Passes the outcome of `parent` to a task that waits for it. Returns an outcome if the waiting task ends with it.
+    fn give_input(
+        &mut self,
+        task: TaskId,
+        parent: TaskId,
+        outcome: &Outcome,
+        out: &mut Vec<Change>,
+    ) -> Option<Outcome> {
+        let Outcome::Value(payload) = outcome else { return Some(follows(parent, outcome)) };
+        let now_ms = self.clock_ms;
+        let live = self.live.get_mut(&task)?;
+        let before = live.bytes();
+        let inputs = &mut Arc::make_mut(&mut live.spec).inputs;
+        let mut has_news = false;
+        for input in inputs.iter_mut().filter(|input| input.task == parent && !input.has_come) {
+            (input.has_come, has_news) = (true, true);
+            if !input.is_order_only() {
+                input.value = Some(payload.clone());
+                payload.blob.into_iter().for_each(|blob| self.blobs.hold(blob, Use::Work));
+            }
+        }
+        self.live_bytes += live.bytes() - before;
+        if has_news && !live.is_blocked() {
+            live.ready_ms = live.ready_ms.max(now_ms);
+            out.push(Change::Unblocked { task });
+        }
+        None
+    }
+
+    /// Passes the outcome of a finished task to all tasks that wait for it. Tasks that end with it are added to
+    /// `ending`.
+    pub(super) fn end_inputs(
+        &mut self,
+        task: TaskId,
+        outcome: &Outcome,
+        ending: &mut VecDeque<(TaskId, Outcome)>,
+        out: &mut Vec<Change>,
+    ) {
+        for child in self.awaited_by.remove(&task).unwrap_or_default() {
+            if let Some(end) = self.give_input(child, task, outcome, out) {
+                ending.push_back((child, end));
+            }
+        }
+    }
+
+    /// Stops waiting for inputs, because the task itself is over.
+    pub(super) fn leave_inputs(&mut self, live: &ActiveTask) {
+        for input in &live.spec.inputs {
+            if let Some(children) = self.awaited_by.get_mut(&input.task).filter(|_| !input.has_come)
+            {
+                children.remove(&live.spec.id);
+                if children.is_empty() {
+                    self.awaited_by.remove(&input.task);
+                }
+            }
+        }
+    }
+}
+
+/// The outcome of a task whose input `parent` ended without a value.
+fn follows(parent: TaskId, outcome: &Outcome) -> Outcome {
+    let late = |how: String| {
+        Outcome::Failure(Box::new(Failure {
+            type_name: "hustings.errors.TaskTimeoutError".into(),
+            message: format!("task {parent}, which it waited for, {how}"),
+            traceback: String::new(),
+            pickled: Bytes::new(),
+            retry: Default::default(),
+        }))
+    };
+    let seconds = |ms: &u64| *ms as f64 / 1_000.0;
+    match outcome {
+        Outcome::Failure(failure) if !failure.traceback.starts_with(BECAUSE) => {
+            let traceback = format!("{BECAUSE}{parent}, which failed:\n{}", failure.traceback);
+            Outcome::Failure(Box::new(Failure { traceback, ..(**failure).clone() }))
+        }
+        Outcome::Lost(reason) if !reason.contains(BECAUSE) => {
+            Outcome::Lost(format!("{BECAUSE}{parent}, which was lost: {reason}"))
+        }
+        Outcome::TimedOut(ms) => late(format!("ran longer than its timeout of {} s", seconds(ms))),
+        Outcome::NeverStarted(ms) => late(format!("never started in {} s", seconds(ms))),
+        Outcome::PastDeadline(ms) => late(format!("had no outcome after {} s", seconds(ms))),
+        other => other.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::FencingToken;
+    use crate::messages::Refusal;
+    use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
+    use crate::state::command::{AssignCause, Command, Rules};
+
+    fn after(id: u128, parents: &[u128], is_order_only: bool) -> Arc<TaskSpec> {
+        let input = |(at, parent): (usize, &u128)| Input {
+            position: if is_order_only { 0 } else { at as u32 + 1 },
+            ..Input::of(TaskId(*parent))
+        };
+        let inputs = parents.iter().enumerate().map(input).collect();
+        Arc::new(TaskSpec { inputs, ..(*spec(id, 0)).clone() })
+    }
+
+    fn values(log: &Log, id: u128) -> Vec<Option<Bytes>> {
+        let inputs = log.state.live()[&TaskId(id)].spec.inputs.iter();
+        inputs.map(|input| input.value.as_ref().map(|value| value.body.clone())).collect()
+    }
+
+    #[test]
+    fn a_task_waits_until_all_values_are_there_and_keeps_them() {
+        let mut log = Log::new();
+        log.submit(&spec(1, 0), Some(A));
+        log.submit(&spec(2, 0), Some(B));
+        log.submit(&after(3, &[2, 1, 2], false), None);
+        assert!(log.state.live()[&TaskId(3)].is_blocked());
+        let changes = log.complete(1, log.token(1), A, value("10"));
+        assert!(!changes.contains(&Change::Unblocked { task: TaskId(3) }));
+        log.now_ms += 5;
+        let changes = log.complete(2, log.token(2), B, value("20"));
+        assert!(changes.contains(&Change::Unblocked { task: TaskId(3) }));
+        assert_eq!(values(&log, 3), ["20", "10", "20"].map(|body| Some(body.into())));
+        log.submit(&after(4, &[1], false), None);
+        assert_eq!(values(&log, 4), [Some("10".into())], "it was there already");
+        assert!(!log.state.live()[&TaskId(4)].is_blocked());
+        log.submit(&after(5, &[1], true), None);
+        assert_eq!(values(&log, 5), [None], "it only comes after");
+        assert!(!log.state.live()[&TaskId(5)].is_blocked());
+    }
+
+    #[test]
+    fn a_failure_ends_all_that_follow_and_a_cancellation_cancels_them() {
+        for cancel in [false, true] {
+            let mut log = Log::new();
+            log.submit(&spec(1, 0), Some(A));
+            for id in 2..2_000 {
+                log.state.apply(
+                    log.state.applied() + 1,
+                    &crate::state::command::Batch {
+                        at_ms: log.now_ms,
+                        commands: vec![Command::Submit {
+                            spec: after(id, &[id - 1], false),
+                            to: None,
+                        }],
+                    },
+                );
+            }
+            let changes = match cancel {
+                true => log.say(Command::Cancel { task: TaskId(1) }),
+                false => log.complete(1, log.token(1), A, failure()),
+            };
+            assert_eq!(changes.len(), 1_999);
+            assert!(log.state.live().is_empty() && log.state.awaited_by.is_empty());
+            let last = log.state.outcome(TaskId(1_999)).map(|done| done.outcome.clone());
+            match last {
+                Some(Outcome::Cancelled) => assert!(cancel),
+                Some(Outcome::Failure(told)) => {
+                    assert!(told.traceback.starts_with(&format!("{BECAUSE}{}", TaskId(1))));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_failure_counts_for_later_tasks_although_its_outcome_is_gone() {
+        let mut log = Log::new();
+        let rules = Rules {
+            failures: 10,
+            failure_bytes: 1 << 20,
+            failure_ttl_ms: u64::MAX,
+            ..*log.state.rules().unwrap()
+        };
+        log.state.raised = 1;
+        log.say(Command::Adopt(rules));
+        log.submit(&spec(1, 0), Some(A));
+        log.complete(1, log.token(1), A, failure());
+        log.now_ms += 2 * rules.outcome_ttl_ms;
+        log.submit(&spec(2, 0), Some(A));
+        assert!(log.state.outcome(TaskId(1)).is_none(), "the outcome is gone");
+        log.submit(&after(3, &[1], true), None);
+        let end = log.state.outcome(TaskId(3)).map(|done| done.outcome.clone());
+        assert!(matches!(end, Some(Outcome::Failure(_))), "{end:?}");
+    }
+
+    #[test]
+    fn what_nobody_knows_is_not_waited_for() {
+        let mut log = Log::new();
+        let changes = log.submit(&after(3, &[9], false), None);
+        let [Change::Refused { refusal, .. }] = &changes[..] else { panic!("{changes:?}") };
+        assert_eq!(refusal, &Refusal::UnknownInput { task: TaskId(9) });
+        log.submit(&spec(1, 0), Some(A));
+        log.submit(&after(2, &[1], false), None);
+        log.say(Command::Cancel { task: TaskId(2) });
+        assert!(log.state.awaited_by.is_empty());
+        let (task, cause) = (TaskId(1), AssignCause::Stolen);
+        log.say(Command::Assign { task, to: B, cause, replaces: log.token(1) });
+        assert_ne!(log.token(1), FencingToken(0));
+    }
+}

@@ -1,0 +1,28 @@
+//! The replicated state of all tasks: the commands of the log, and the code that applies them.
+
+mod acceptance;
+pub mod active;
+pub mod cluster_state;
+pub mod command;
+mod endings;
+pub mod failures;
+pub mod history;
+pub mod inputs;
+mod levels;
+pub mod limits;
+pub mod messages;
+pub mod needs;
+pub mod output;
+pub mod renewal;
+pub mod retention;
+pub mod schedules;
+mod snapshot;
+pub mod steps;
+pub mod values;
+
+pub use cluster_state::ClusterState;
+
+#[cfg(test)]
+mod copy_tests;
+#[cfg(test)]
+mod life_tests;

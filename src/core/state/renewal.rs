@@ -1,0 +1,116 @@
+//! Runs a call again under an id that the client chose. If its last task ended without a usable value, a new submission
+//! gets an id derived from the old one. So all clients that submit the same id meet at the same new task.
+
+use super::ClusterState;
+use super::active::fingerprint;
+use crate::ids::TaskId;
+use crate::task::{GivenId, Outcome, TaskSpec};
+use std::sync::Arc;
+
+/// How often one id can be run again while the cluster remembers it.
+const MAX_RENEWALS: u64 = 10_000;
+
+impl TaskSpec {
+    /// The id in the client's submission.
+    pub fn asked_as(&self) -> TaskId {
+        self.given_id.as_ref().and_then(|given| given.renews).unwrap_or(self.id)
+    }
+}
+
+impl ClusterState {
+    /// Returns the submission with the id of a later run, if its call runs under another id by now. This is decided
+    /// when the log is applied, as the old task may end while the submission is on its way.
+    pub(super) fn renewed(&self, spec: &Arc<TaskSpec>) -> Option<Arc<TaskSpec>> {
+        let given = spec.given_id.as_deref().filter(|given| given.renew)?;
+        let is_over = |nth| self.is_over(nth_id(spec.id, nth), spec);
+        let is_later_known = |nth| self.knows(nth_id(spec.id, nth + 1));
+        let nth = (0..MAX_RENEWALS).find(|nth| !is_over(*nth) && !is_later_known(*nth));
+        let id = nth_id(spec.id, nth.unwrap_or(MAX_RENEWALS));
+        let given = GivenId { renews: Some(spec.id), ..given.clone() };
+        let renewed = TaskSpec { id, given_id: Some(Box::new(given)), ..(**spec).clone() };
+        (id != spec.id).then(|| Arc::new(renewed))
+    }
+
+    /// True if the same call ran under `id` and left no value that is still kept.
+    fn is_over(&self, id: TaskId, spec: &TaskSpec) -> bool {
+        let id = self.retention().alias(id).map_or(id, |alias| alias.of);
+        if self.live().contains_key(&id) {
+            return false;
+        }
+        if let Some(done) = self.retention().get(id) {
+            return !matches!(done.finished.outcome, Outcome::Value(_));
+        }
+        match self.retention().fingerprint(id) {
+            Some(known) => known == fingerprint(spec),
+            None => {
+                let memory_ms = self.rules.map_or(u64::MAX, |rules| rules.id_memory_ms);
+                let oldest_ms = self.clock_ms.saturating_sub(memory_ms);
+                let is_old = id.time_ms().is_some_and(|made_ms| made_ms < oldest_ms);
+                is_old || self.retention().may_be_forgotten(id)
+            }
+        }
+    }
+}
+
+/// The id of the `nth` run after the first: a UUIDv8, which contains no time.
+fn nth_id(first: TaskId, nth: u64) -> TaskId {
+    if nth == 0 {
+        return first;
+    }
+    let hash = xxhash_rust::xxh3::xxh3_128_with_seed(&first.0.to_be_bytes(), nth);
+    let (version, variant) = (0xf_u128 << 76, 0b11_u128 << 62);
+    TaskId((hash & !version & !variant) | (8 << 76) | (0b10 << 62))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{FunctionHash, SessionId};
+    use crate::state::command::{Batch, Command, Rules};
+    use crate::task::FunctionRef;
+
+    const ID: TaskId = TaskId(7);
+
+    fn submission(call: u128) -> Arc<TaskSpec> {
+        let function = FunctionRef { name: "f".into(), hash: FunctionHash(0) };
+        let given_id = Some(Box::new(GivenId { call, renew: true, renews: None }));
+        Arc::new(TaskSpec { given_id, ..TaskSpec::new(ID, SessionId::default(), function) })
+    }
+
+    fn apply(state: &mut ClusterState, command: Command) {
+        let batch = Batch { at_ms: 1, commands: vec![command] };
+        state.apply(state.applied() + 1, &batch);
+    }
+
+    #[test]
+    fn an_id_runs_anew_only_once_its_task_has_ended_badly() {
+        let mut state = ClusterState::default();
+        let mut ids = vec![];
+        for _ in 0..3 {
+            for _ in 0..2 {
+                apply(&mut state, Command::Submit { spec: submission(1), to: None });
+                assert_eq!(state.live().len(), 1, "the second submission joins the first");
+            }
+            let (id, live) = state.live().iter().next().unwrap();
+            assert_eq!(live.spec.asked_as(), ID);
+            ids.push(*id);
+            let cancel = Command::Cancel { task: *id };
+            apply(&mut state, cancel);
+        }
+        assert_eq!(ids[0], ID);
+        assert!(ids[1] != ID && ids[2] != ID && ids[1] != ids[2]);
+        assert!(ids[1..].iter().all(|id| id.time_ms().is_none()));
+    }
+
+    #[test]
+    fn an_old_id_that_nobody_knows_any_more_runs_anew() {
+        let made_ms = 5_u128;
+        let dated = TaskId((made_ms << 80) | (7 << 76) | (0b10 << 62));
+        let spec = Arc::new(TaskSpec { id: dated, ..(*submission(1)).clone() });
+        let rules = Rules { id_memory_ms: 10, ..Rules::default() };
+        let mut state = ClusterState { rules: Some(rules), clock_ms: 15, ..Default::default() };
+        assert!(state.renewed(&spec).is_none());
+        state.clock_ms = 16;
+        assert!(state.renewed(&spec).is_some());
+    }
+}

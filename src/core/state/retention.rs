@@ -1,0 +1,477 @@
+//! What is kept of finished tasks, and for how long: outcomes for a time, ids longer.
+//!
+//! An outcome is kept for `outcome_ttl_ms` even if its submitter has received it, because others can ask for it by its
+//! id. If space is short, outcomes go earlier: first those that were received, in that order, then the oldest.
+//!
+//! A small result reaches its client with the outcome, but a large one is downloaded afterwards. So these rules apply
+//! to a large result only once it is delivered. Large results take at most half of their store.
+//!
+//! An id that contains its creation time (UUIDv7) is remembered until it is `id_memory_ms` old or there are too many
+//! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
+//! runs a task twice. Other ids are remembered for `id_memory_ms` after their outcome is dropped, if there is space.
+
+use super::active::ActiveTask;
+use super::command::Rules;
+use super::history::TaskHistory;
+use super::messages::{Keep, ids_from_proto, ids_to_proto, session_id};
+use super::snapshot::{Records, lists, pairs};
+use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
+use crate::messages::Finished;
+use crate::proto as pb;
+use crate::proto::snapshot_record::Record;
+use crate::shared_map::SharedMap;
+use crate::task::{Outcome, TaskSpec, id_bytes, task_id};
+use crate::values::table::{Use, ValueTable};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+/// Added to the end time of outcomes that have their own `keep_ms`, so that they sort after all others.
+const OWN_TIME: u64 = 1 << 63;
+/// Outcomes and ids that one entry may forget, so that no entry takes long.
+const FORGET_PER_ENTRY: usize = 4_096;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Retention {
+    done: SharedMap<TaskId, Arc<Done>>,
+    bytes: u64,
+    /// Sorted by [`Done::place`].
+    by_age: SharedMap<(u64, TaskId), ()>,
+    /// Tasks whose outcome the submitter has received, in that order.
+    acknowledged: VecDeque<TaskId>,
+    /// Tasks whose large result a client may be downloading. They are in none of the other orders.
+    undelivered: BTreeSet<TaskId>,
+    /// The delivered large results: first those that were read, each kind by [`Done::place`]. And their bytes.
+    large: BTreeSet<(bool, u64, TaskId)>,
+    large_bytes: u64,
+    /// Ids that contain their creation time, so their order is their age.
+    dated: SharedMap<TaskId, u64>,
+    /// Ids without a time.
+    undated: SharedMap<TaskId, u64>,
+    undated_by_age: VecDeque<(u64, TaskId)>,
+    /// Ids created at or before this time are refused, because one of them was forgotten.
+    forgotten_ms: u64,
+    /// Submissions that joined another task by its key.
+    aliases: BTreeMap<TaskId, Alias>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Done {
+    pub finished: Arc<Finished>,
+    /// Shared with neighbouring outcomes of the same function.
+    pub function: Arc<str>,
+    /// The client session that submitted the task.
+    pub session: SessionId,
+    /// The attempt that was live at the end; 0: the task was queued.
+    pub token: FencingToken,
+    /// Number of that attempt, from 1; the last one if the task was queued.
+    pub attempt: u32,
+    /// The last attempt whose report was applied. The same report may arrive again.
+    pub reported: FencingToken,
+    /// By the clock of the log.
+    pub finished_ms: u64,
+    /// What happened before the outcome.
+    pub story: TaskHistory,
+    joined: Box<[TaskId]>,
+    fingerprint: u64,
+    acknowledged: bool,
+    undelivered: bool,
+    /// How long the outcome is kept, even if it was received; 0: as the rules say.
+    keep_ms: u64,
+}
+
+impl Done {
+    /// Sort key for forgetting. Outcomes without `keep_ms` come first, by the time of the outcome. The others follow,
+    /// by the end of their own time.
+    fn place(&self) -> u64 {
+        match self.keep_ms {
+            0 => self.finished_ms,
+            keep_ms => OWN_TIME + self.finished_ms.saturating_add(keep_ms),
+        }
+    }
+
+    /// The large result, if there is one, and the kind of this reference to it.
+    pub(super) fn blob(&self) -> Option<(BlobRef, Use)> {
+        let Outcome::Value(value) = &self.finished.outcome else { return None };
+        let kind = match (self.undelivered, self.acknowledged) {
+            (true, _) => Use::Transit,
+            (false, false) => Use::Unread,
+            (false, true) => Use::Spare,
+        };
+        Some((value.blob?, kind))
+    }
+
+    /// Bytes besides the outcome.
+    pub(super) fn story_bytes(&self) -> u64 {
+        (self.story.steps.len() * 32 + self.joined.len() * 16 + 128) as u64
+    }
+
+    pub(super) fn to_proto(&self) -> pb::FinishedTask {
+        pb::FinishedTask {
+            outcome: Some(self.finished.to_proto()),
+            function_name: self.function.to_string(),
+            session_id: id_bytes(self.session.to_bytes()),
+            token: self.token.0,
+            attempt: self.attempt,
+            reported: self.reported.0,
+            finished_ms: self.finished_ms,
+            history: Some(self.story.to_proto()),
+            joined: ids_to_proto(&self.joined),
+            fingerprint: self.fingerprint,
+            acknowledged: self.acknowledged,
+            undelivered: self.undelivered,
+            keep_ms: self.keep_ms,
+        }
+    }
+
+    pub(super) fn from_proto(task: pb::FinishedTask, keep: Keep<'_>) -> Result<Self, String> {
+        Ok(Done {
+            finished: Arc::new(
+                Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?.kept(keep),
+            ),
+            function: task.function_name.into(),
+            session: session_id(&task.session_id)?,
+            token: FencingToken(task.token),
+            attempt: task.attempt,
+            reported: FencingToken(task.reported),
+            finished_ms: task.finished_ms,
+            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
+            joined: ids_from_proto(&task.joined)?.into(),
+            fingerprint: task.fingerprint,
+            acknowledged: task.acknowledged,
+            undelivered: task.undelivered,
+            keep_ms: task.keep_ms,
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Alias {
+    /// The task that was joined.
+    pub(super) of: TaskId,
+    pub(super) fingerprint: u64,
+}
+
+impl Retention {
+    /// Writes all but `forgotten_ms`, which is in the head of the snapshot.
+    pub(super) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
+        let aged = |(at_ms, task): &(u64, TaskId)| (*task, *at_ms);
+        let mut done = self.done.values();
+        done.try_for_each(|done| records.put(Record::Finished(done.to_proto())))?;
+        let mut put = |record: fn(pb::IdList) -> Record, pairs: &mut dyn Iterator<Item = _>| {
+            lists(pairs).try_for_each(|list| records.put(record(list)))
+        };
+        let numbered = |(task, fingerprint): (&TaskId, &u64)| (*task, *fingerprint);
+        put(Record::Dated, &mut self.dated.iter().map(numbered))?;
+        put(Record::Undated, &mut self.undated.iter().map(numbered))?;
+        put(Record::UndatedByAge, &mut self.undated_by_age.iter().map(aged))?;
+        put(Record::Acknowledged, &mut self.acknowledged.iter().map(|task| (*task, 0)))?;
+        for (task, Alias { of, fingerprint }) in &self.aliases {
+            let (task_id, existing) = (id_bytes(task.to_bytes()), id_bytes(of.to_bytes()));
+            let joined = pb::JoinedTask { task_id, existing, fingerprint: *fingerprint };
+            records.put(Record::Joined(joined))?;
+        }
+        Ok(())
+    }
+
+    /// Reads a snapshot. Lists arrive in the order in which they were written.
+    pub(super) fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
+        match record {
+            Record::Finished(task) => {
+                let done = Done::from_proto(task, keep)?;
+                self.insert(Done { function: self.shared_name(&done.function), ..done });
+            }
+            Record::Dated(list) => {
+                pairs(&list)?.into_iter().for_each(|(task, print)| self.dated.insert(task, print));
+            }
+            Record::Undated(list) => {
+                let pairs = pairs(&list)?.into_iter();
+                pairs.for_each(|(task, print)| self.undated.insert(task, print));
+            }
+            Record::UndatedByAge(list) => {
+                let pairs = pairs(&list)?.into_iter();
+                self.undated_by_age.extend(pairs.map(|(task, at_ms)| (at_ms, task)));
+            }
+            Record::Acknowledged(list) => self.acknowledged.extend(ids_from_proto(&list.ids)?),
+            Record::Joined(pb::JoinedTask { task_id: task, existing, fingerprint }) => {
+                let alias = Alias { of: task_id(&existing)?, fingerprint };
+                self.aliases.insert(task_id(&task)?, alias);
+            }
+            _ => return Err("a record is no finished task's".into()),
+        }
+        Ok(())
+    }
+
+    /// Creation time of the youngest forgotten id.
+    pub(super) fn forgotten_ms(&self) -> u64 {
+        self.forgotten_ms
+    }
+
+    /// Called with the value from the head of a snapshot.
+    pub(super) fn set_forgotten_ms(&mut self, at_ms: u64) {
+        self.forgotten_ms = at_ms;
+    }
+
+    /// `None` once the outcome is dropped.
+    pub fn get(&self, task: TaskId) -> Option<&Done> {
+        self.done.get(&task).map(|done| &**done)
+    }
+
+    pub fn done(&self) -> &SharedMap<TaskId, Arc<Done>> {
+        &self.done
+    }
+
+    /// Tasks whose large result a client may be downloading.
+    pub fn undelivered(&self) -> &BTreeSet<TaskId> {
+        &self.undelivered
+    }
+
+    /// Bytes of the kept outcomes, without large results.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Number of ids that are remembered without their outcome.
+    pub fn remembered(&self) -> usize {
+        self.dated.len() + self.undated.len()
+    }
+
+    /// The fingerprint of a finished task, as long as its id is remembered.
+    pub fn fingerprint(&self, task: TaskId) -> Option<u64> {
+        let remembered = || self.dated.get(&task).or_else(|| self.undated.get(&task)).copied();
+        self.done.get(&task).map(|done| done.fingerprint).or_else(remembered)
+    }
+
+    /// The task that this submission joined, if any.
+    pub(super) fn alias(&self, task: TaskId) -> Option<Alias> {
+        self.aliases.get(&task).copied()
+    }
+
+    pub(super) fn join(&mut self, task: TaskId, of: TaskId, fingerprint: u64) {
+        self.aliases.insert(task, Alias { of, fingerprint });
+    }
+
+    /// True if a forgotten id was as old as this one. Its task may already have run.
+    pub(super) fn may_be_forgotten(&self, task: TaskId) -> bool {
+        task.time_ms().is_some_and(|made_ms| made_ms <= self.forgotten_ms)
+    }
+
+    /// Keeps an outcome. `awaits_delivery`: a large result is protected until [`Retention::deliver`].
+    pub(super) fn keep(
+        &mut self,
+        finished: Arc<Finished>,
+        live: ActiveTask,
+        (at_ms, awaits_delivery): (u64, bool),
+        blobs: &mut ValueTable,
+    ) {
+        let spec: &TaskSpec = &live.spec;
+        let is_large = matches!(&finished.outcome, Outcome::Value(value) if value.blob.is_some());
+        let done = Done {
+            function: self.shared_name(&spec.function.name),
+            session: spec.session,
+            token: live.token(),
+            attempt: live.holder.map_or(live.attempt, |holder| holder.attempt),
+            reported: live.reported,
+            finished_ms: at_ms,
+            story: live.story,
+            joined: live.joined.into(),
+            fingerprint: live.fingerprint,
+            acknowledged: false,
+            undelivered: is_large && awaits_delivery,
+            keep_ms: spec.keep_ms,
+            finished,
+        };
+        if let Some((blob, kind)) = done.blob() {
+            blobs.hold(blob, kind);
+        }
+        self.insert(done);
+    }
+
+    /// Returns the name of a function, without an allocation if the newest outcome has the same.
+    fn shared_name(&self, name: &str) -> Arc<str> {
+        let newest = self.done.last_value().map(|done| &done.function);
+        newest.filter(|newest| ***newest == *name).map_or_else(|| name.into(), Arc::clone)
+    }
+
+    fn insert(&mut self, done: Done) {
+        let task = done.finished.task;
+        self.bytes += done.finished.size() as u64;
+        if done.undelivered {
+            self.undelivered.insert(task);
+        } else {
+            self.by_age.insert((done.place(), task), ());
+            if let Some((blob, _)) = done.blob() {
+                self.large.insert((!done.acknowledged, done.place(), task));
+                self.large_bytes += blob.size;
+            }
+        }
+        self.done.insert(task, Arc::new(done));
+    }
+
+    fn remove(&mut self, task: TaskId) -> Option<Arc<Done>> {
+        let done = self.done.remove(&task)?;
+        self.bytes = self.bytes.saturating_sub(done.finished.size() as u64);
+        if done.undelivered {
+            self.undelivered.remove(&task);
+        } else {
+            self.by_age.remove(&(done.place(), task));
+            if let Some((blob, _)) = done.blob() {
+                self.large.remove(&(!done.acknowledged, done.place(), task));
+                self.large_bytes -= blob.size;
+            }
+        }
+        Some(done)
+    }
+
+    /// Changes the outcome of a large result, and with it the kind of its reference.
+    fn change_large(&mut self, task: TaskId, blobs: &mut ValueTable, change: fn(&mut Done)) {
+        let Some(mut done) = self.remove(task).map(Arc::unwrap_or_clone) else { return };
+        let before = done.blob();
+        change(&mut done);
+        if let (Some((blob, before)), Some((_, after))) = (before, done.blob()) {
+            blobs.hold(blob, after);
+            blobs.release(blob, before);
+        }
+        if done.acknowledged && !done.undelivered {
+            self.acknowledged.push_back(task);
+        }
+        self.insert(done);
+    }
+
+    /// Notes that the submitter has received the outcome. It is dropped earlier if space is short.
+    pub(super) fn acknowledge(&mut self, task: TaskId, session: SessionId, blobs: &mut ValueTable) {
+        let is_new =
+            |done: &&mut Done| done.session == session && !done.acknowledged && done.keep_ms == 0;
+        let Some(done) = self.done.get_mut(&task).filter(is_new) else { return };
+        if done.blob().is_some() {
+            return self.change_large(task, blobs, |done| done.acknowledged = true);
+        }
+        done.acknowledged = true;
+        self.acknowledged.push_back(task);
+    }
+
+    /// Ends the protection of a large result. One that exceeds the limits alone goes at once, and evicts no others.
+    pub(super) fn deliver(
+        &mut self,
+        task: TaskId,
+        now_ms: u64,
+        rules: &Rules,
+        blobs: &mut ValueTable,
+    ) {
+        let done = self.done.get(&task).filter(|done| done.undelivered);
+        let Some((blob, _)) = done.and_then(|done| done.blob()) else { return };
+        match blob.size > rules.outcome_bytes.min(rules.blobs_bytes / 2) {
+            true => self.forget_outcome(task, now_ms, blobs),
+            false => self.change_large(task, blobs, |done| done.undelivered = false),
+        }
+    }
+
+    /// Drops the oldest read result whose large value nothing else needs. Returns false if there is none.
+    pub(super) fn evict_read(&mut self, now_ms: u64, blobs: &mut ValueTable) -> bool {
+        let read = self.large.iter().take_while(|(is_unread, ..)| !is_unread);
+        let frees = |task: &TaskId| {
+            self.get(*task).and_then(Done::blob).is_some_and(|(blob, _)| blobs.is_spare(blob.id))
+        };
+        let oldest = read.map(|(.., task)| *task).find(frees);
+        oldest.map(|task| self.forget_outcome(task, now_ms, blobs)).is_some()
+    }
+
+    /// Forgets what exceeds the limits. `now_ms` is the time of the current entry.
+    pub(super) fn expire(&mut self, now_ms: u64, rules: &Rules, blobs: &mut ValueTable) {
+        let mut budget = FORGET_PER_ENTRY;
+        while budget > 0
+            && let Some(task) = self.next_to_go(now_ms, rules)
+        {
+            self.forget_outcome(task, now_ms, blobs);
+            budget -= 1;
+        }
+        self.forget_ids(now_ms, rules, budget);
+    }
+
+    /// True if an outcome must go at `now_ms`.
+    pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
+        self.expired(now_ms, rules).is_some()
+            || self.excess_large(rules).is_some()
+            || (self.is_crowded(rules) && !self.by_age.is_empty())
+    }
+
+    /// The next outcome to drop, if any must go.
+    fn next_to_go(&mut self, now_ms: u64, rules: &Rules) -> Option<TaskId> {
+        while self.acknowledged.front().is_some_and(|task| !self.done.contains_key(task)) {
+            self.acknowledged.pop_front();
+        }
+        let (&(_, oldest), ()) = self.by_age.first_key_value()?;
+        let due = self.expired(now_ms, rules).or_else(|| self.excess_large(rules));
+        due.or_else(|| {
+            self.is_crowded(rules).then(|| self.acknowledged.pop_front().unwrap_or(oldest))
+        })
+    }
+
+    /// An outcome whose time is over.
+    fn expired(&self, now_ms: u64, rules: &Rules) -> Option<TaskId> {
+        let (&(place, oldest), ()) = self.by_age.first_key_value()?;
+        if place < OWN_TIME && place.saturating_add(rules.outcome_ttl_ms) < now_ms {
+            return Some(oldest);
+        }
+        let own = self.by_age.range((OWN_TIME, TaskId(0))..).next();
+        own.filter(|((place, _), ())| place - OWN_TIME < now_ms).map(|((_, over), ())| *over)
+    }
+
+    /// The first large result, if they take more than half of their store.
+    fn excess_large(&self, rules: &Rules) -> Option<TaskId> {
+        let is_over = rules.blobs_bytes > 0 && self.large_bytes > rules.blobs_bytes / 2;
+        self.large.first().filter(|_| is_over).map(|(.., task)| *task)
+    }
+
+    fn is_crowded(&self, rules: &Rules) -> bool {
+        // Below feature level 3, voters of an older release do not count large results.
+        let large = if rules.blobs_bytes > 0 { self.large_bytes } else { 0 };
+        self.by_age.len() as u64 > rules.outcomes || self.bytes + large > rules.outcome_bytes
+    }
+
+    fn forget_outcome(&mut self, task: TaskId, now_ms: u64, blobs: &mut ValueTable) {
+        let Some(done) = self.remove(task) else { return };
+        if let Some((blob, kind)) = done.blob() {
+            blobs.release(blob, kind);
+        }
+        self.remember(task, done.fingerprint, now_ms);
+        for &task in &done.joined {
+            if let Some(alias) = self.aliases.remove(&task) {
+                self.remember(task, alias.fingerprint, now_ms);
+            }
+        }
+    }
+
+    fn remember(&mut self, task: TaskId, fingerprint: u64, now_ms: u64) {
+        if task.time_ms().is_some() {
+            self.dated.insert(task, fingerprint);
+        } else {
+            self.undated.insert(task, fingerprint);
+            self.undated_by_age.push_back((now_ms, task));
+        }
+    }
+
+    fn forget_ids(&mut self, now_ms: u64, rules: &Rules, mut budget: usize) {
+        while budget > 0 {
+            budget -= 1;
+            let crowded = self.remembered() as u64 > rules.remembered_ids;
+            let past = |at_ms: u64| at_ms.saturating_add(rules.id_memory_ms) < now_ms;
+            let first = self.dated.first_key_value().map(|(task, _)| *task);
+            let made_ms = first.and_then(|task| task.time_ms());
+            let dated = self.dated.len() >= self.undated.len();
+            let made_ms = made_ms.filter(|at| past(*at) || (crowded && dated));
+            if let (Some(task), Some(made_ms)) = (first, made_ms) {
+                self.dated.remove(&task);
+                self.forgotten_ms = self.forgotten_ms.max(made_ms);
+                continue;
+            }
+            match self.undated_by_age.front() {
+                Some(&(at_ms, task)) if past(at_ms) || (crowded && !dated) => {
+                    self.undated_by_age.pop_front();
+                    self.undated.remove(&task);
+                }
+                _ => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Applies the commands about large values, and keeps the table of values consistent with what refers to them.
+
+use super::ClusterState;
+use super::active::ActiveTask;
+use super::command::{Command, Failure, FunctionSource, Outcome, Report, TaskSpec};
+use crate::ids::{BlobRef, FunctionHash, TaskId};
+use crate::messages::Change;
+use crate::values::ValueCommand;
+use crate::values::table::Use;
+use std::collections::BTreeMap;
+
+/// Values that one entry may evict, so that no entry takes long.
+const EVICT_PER_ENTRY: usize = 4_096;
+
+impl ActiveTask {
+    /// The large values that the task holds: its arguments, its inputs and the results of its steps.
+    pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
+        self.spec.blobs().chain(self.steps_from(0).filter_map(|step| step.value.blob))
+    }
+}
+
+/// The bytes of the distinct values among `blobs`.
+pub fn distinct_bytes(blobs: impl Iterator<Item = BlobRef>) -> u64 {
+    let sizes: BTreeMap<_, _> = blobs.map(|blob| (blob.id, blob.size)).collect();
+    sizes.values().fold(0, |sum, size| sum.saturating_add(*size))
+}
+
+impl ClusterState {
+    /// True if uploads are listed before commands refer to them. That begins with the rules of feature level 3.
+    pub fn lists_uploads(&self) -> bool {
+        self.rules.is_some_and(|rules| rules.blobs_bytes > 0)
+    }
+
+    /// True if a command must not refer to `blob`, because a majority may not have it.
+    pub fn lacks(&self, blob: BlobRef) -> bool {
+        self.lists_uploads() && !self.blobs.has(blob)
+    }
+
+    /// True if a value of the task or of its function must be uploaded before the task can be accepted.
+    pub fn lacks_value_of(&self, spec: &TaskSpec) -> bool {
+        spec.blobs().chain(self.blob_of(spec.function.hash)).any(|blob| self.lacks(blob))
+    }
+
+    /// The values of functions and schedules, which no end of a task frees.
+    pub fn standing_blobs(&self) -> impl Iterator<Item = BlobRef> {
+        let functions = self.functions.keys().filter_map(|hash| self.blob_of(*hash));
+        functions.chain(self.schedules.values().flat_map(|known| known.schedule.task.blobs()))
+    }
+
+    /// Bytes of the values that only this unfinished task needs.
+    pub fn freed_by(&self, task: TaskId) -> u64 {
+        let blobs = self.live.get(&task).into_iter().flat_map(|live| live.blobs());
+        blobs.filter(|blob| self.blobs.has_one_user(*blob)).map(|blob| blob.size).sum()
+    }
+
+    /// The unfinished tasks that wait for `task`.
+    pub fn dependents(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+        self.awaited_by.get(&task).into_iter().flatten().copied()
+    }
+
+    /// True if an entry at `now_ms` would drop outcomes, failed tasks or values.
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        let Some(rules) = &self.rules else { return false };
+        self.retention.is_overdue(now_ms, rules)
+            || self.failures.is_overdue(now_ms, rules)
+            || self.blobs.is_overdue(now_ms)
+            || self.must_evict()
+    }
+
+    fn blob_of(&self, function: FunctionHash) -> Option<BlobRef> {
+        match self.functions.get(&function)?.source {
+            FunctionSource::Stored(blob) => Some(blob),
+            FunctionSource::Reference(_) | FunctionSource::Pickled(_) => None,
+        }
+    }
+
+    pub(super) fn apply_value(&mut self, command: &ValueCommand, out: &mut Vec<Change>) {
+        match command {
+            ValueCommand::Store { blob, stamp, lease } => self.blobs.store(*blob, *stamp, *lease),
+            ValueCommand::Uncache(blobs) => blobs.iter().for_each(|blob| self.blobs.uncache(*blob)),
+            ValueCommand::Lose { blob, stamp } => self.blobs.lose(*blob, *stamp),
+            ValueCommand::Sweep { floor } => self.blobs.raise_floor(*floor),
+            ValueCommand::Delivered(tasks) => {
+                let (Some(rules), now_ms) = (&self.rules, self.clock_ms) else { return };
+                for task in tasks {
+                    self.retention.deliver(*task, now_ms, rules, &mut self.blobs);
+                }
+            }
+            ValueCommand::Abandon { task, reason } => {
+                if self.live.contains_key(task) {
+                    let failure = Failure::final_error("PayloadTooLargeError", reason.clone());
+                    self.finish(*task, Outcome::Failure(failure.into()), out);
+                }
+            }
+        }
+    }
+
+    /// Adds a reference of a function or schedule. Their tasks are refused or fail if the value is not there.
+    pub(super) fn hold_standing(&mut self, blob: BlobRef) {
+        match self.lists_uploads() {
+            true => self.blobs.hold_checked(blob, Use::Work),
+            false => self.blobs.hold(blob, Use::Work),
+        }
+    }
+
+    /// Ends the claims of the uploads that `command` came after, whatever became of the command.
+    pub(super) fn end_claims(&mut self, command: &Command) {
+        let (spec, single) = match command {
+            Command::Submit { spec, .. } => (Some(spec), None),
+            Command::PutSchedule { schedule, .. } => (Some(&schedule.task), None),
+            Command::Complete { report: Report::Value(value), .. } => (None, value.blob),
+            Command::StoreStep { step, .. } => (None, step.value.blob),
+            Command::Register(function) => (None, self.blob_of(function.hash)),
+            _ => return,
+        };
+        for blob in spec.into_iter().flat_map(|spec| spec.blobs()).chain(single) {
+            self.blobs.end_claim(blob);
+        }
+    }
+
+    fn must_evict(&self) -> bool {
+        let limit = self.rules.map_or(0, |rules| rules.blobs_bytes);
+        limit > 0 && self.blobs.bytes() > limit && self.blobs.bytes_for(Use::Spare) > 0
+    }
+
+    /// Unlists values whose time is over. While the store is over its limit, evicts read results, then cached values,
+    /// then the arguments of failed tasks.
+    pub(super) fn evict_values(&mut self) {
+        self.blobs.expire(EVICT_PER_ENTRY);
+        for _ in 0..EVICT_PER_ENTRY {
+            let evicted = self.must_evict()
+                && (self.retention.evict_read(self.clock_ms, &mut self.blobs)
+                    || self.blobs.evict_idle()
+                    || self.failures.evict_arguments(&mut self.blobs));
+            if !evicted {
+                return;
+            }
+        }
+    }
+
+    /// Counts the references to all values, after a snapshot was read.
+    pub(super) fn count_references(&mut self) {
+        self.blobs.begin_entry(self.applied, self.clock_ms);
+        let work = self.live.values().flat_map(|live| live.blobs()).chain(self.standing_blobs());
+        let work = work.map(|blob| (blob, Use::Work));
+        let results = self.retention.done().values().filter_map(|done| done.blob());
+        let failed = self.failures.latest().flat_map(|failed| failed.spec.blobs());
+        let all: Vec<_> =
+            work.chain(results).chain(failed.map(|blob| (blob, Use::Spare))).collect();
+        all.into_iter().for_each(|(blob, kind)| self.blobs.hold(blob, kind));
+        self.blobs.take_changes();
+    }
+}

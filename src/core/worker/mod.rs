@@ -1,0 +1,435 @@
+//! The worker half of a node: it queues, starts and reports attempts, and gives tasks back. It obeys only the leader of
+//! the highest term that it knows.
+
+mod queue;
+
+use crate::MonotonicTime;
+use crate::ids::{FencingToken, FunctionHash, TaskId, Term};
+use crate::messages::{Assignment, Effect, Ended, Event};
+use crate::state::command::Member;
+use crate::state::needs::{Needs, Taken};
+use queue::Queue;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// First wait after a request for work that brought none. Grows up to a bound.
+const MIN_ASK_WAIT: Duration = Duration::from_millis(4);
+/// Longest wait between two requests, if the steal policy has a cool-down. The leader then answers only new requests.
+const MAX_ASK_WAIT: Duration = Duration::from_millis(250);
+/// Longest wait without a cool-down. The leader then remembers idle nodes and gives them work later.
+const MAX_REMINDER_WAIT: Duration = Duration::from_secs(2);
+/// Each wait is then this many times the last one.
+const REMINDER_GROWTH: u32 = 16;
+
+#[derive(Debug)]
+pub struct Worker {
+    cooldown: Duration,
+    term: Term,
+    connected: bool,
+    draining: bool,
+    queue: Queue,
+    /// Slots and resources of this node.
+    me: Member,
+    running: BTreeMap<(TaskId, FencingToken), Running>,
+    /// Attempts that the runners hold in their queues, in order. A runner that becomes free starts the next one at
+    /// once. Attempts that have not started can be taken back.
+    staged: VecDeque<Staged>,
+    /// How many attempts may be staged.
+    stage: usize,
+    busy: u64,
+    taken: Taken,
+    ended: BTreeMap<(TaskId, FencingToken), Ended>,
+    ask_at: Option<MonotonicTime>,
+    /// No attempt here has a greater token.
+    greatest_token: FencingToken,
+    ask_wait: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Running {
+    needs: Option<Arc<Needs>>,
+    /// Cancelled; its outcome is ignored.
+    killed: bool,
+    /// The attempt waits for tasks that it submitted. It keeps its resources, but its slots are free.
+    paused: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Staged {
+    task: TaskId,
+    token: FencingToken,
+    killed: bool,
+}
+
+impl Worker {
+    /// `cooldown` is the shortest time between two requests for work.
+    pub fn new(slots: u32, cooldown: Duration) -> Self {
+        Worker {
+            me: Member { slots: slots.max(1), ..Member::default() },
+            busy: 0,
+            taken: Taken::default(),
+            cooldown,
+            term: 0,
+            connected: false,
+            draining: false,
+            queue: Queue::default(),
+            running: BTreeMap::new(),
+            staged: VecDeque::new(),
+            stage: 0,
+            ended: BTreeMap::new(),
+            ask_at: None,
+            greatest_token: FencingToken(0),
+            ask_wait: MIN_ASK_WAIT,
+        }
+    }
+
+    /// Sets the resources and other properties from `me`. The number of slots stays.
+    pub fn offering(self, me: Member) -> Self {
+        Worker { me: Member { slots: self.me.slots, ..me }, ..self }
+    }
+
+    /// Allows up to `stage` attempts in the queues of the runners.
+    pub fn staging(self, stage: usize) -> Self {
+        Worker { stage, ..self }
+    }
+
+    /// The highest term of a leader that opened a session.
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Number of attempts that have not started.
+    pub fn queued(&self) -> usize {
+        self.queue.len() + self.staged.len()
+    }
+
+    /// Functions of the queued attempts.
+    pub fn functions(&self) -> BTreeSet<FunctionHash> {
+        self.queue.iter().map(|assignment| assignment.spec.function.hash).collect()
+    }
+
+    pub fn running(&self) -> Vec<TaskId> {
+        self.running.keys().map(|(task, _)| *task).collect()
+    }
+
+    /// Running tasks that wait for tasks they submitted.
+    pub fn paused(&self) -> Vec<TaskId> {
+        let paused = self.running.iter().filter(|(_, running)| running.paused);
+        paused.map(|((task, _), _)| *task).collect()
+    }
+
+    /// Number of reports that no leader has settled.
+    pub fn unsettled(&self) -> usize {
+        self.ended.len()
+    }
+
+    /// True if nothing is queued, running or unsettled.
+    pub fn is_idle(&self) -> bool {
+        self.queued() == 0 && self.running.is_empty() && self.ended.is_empty()
+    }
+
+    pub fn is_draining(&self) -> bool {
+        self.draining
+    }
+
+    /// When the worker needs the next `TimerFired`.
+    pub fn next_deadline(&self) -> Option<MonotonicTime> {
+        self.ask_at
+    }
+
+    /// The session with the leader has ended.
+    pub fn on_disconnected(&mut self) {
+        self.connected = false;
+        self.ask_at = None;
+    }
+
+    /// The runners gave back a staged attempt that had not started.
+    pub fn on_taken_back(&mut self, task: TaskId, token: FencingToken) {
+        self.staged.retain(|staged| (staged.task, staged.token) != (task, token));
+    }
+
+    /// The runners work on these attempts. Several runners need not start staged attempts in their order; those that
+    /// were passed over are staged again.
+    pub fn on_begun(&mut self, begun: &[(TaskId, FencingToken)]) {
+        for attempt in begun {
+            if self.running.contains_key(attempt) {
+                continue;
+            }
+            let mut plain = self.running.iter().filter(|(_, r)| r.needs.is_none() && !r.paused);
+            let passed = plain.rfind(|(other, _)| !begun.contains(other));
+            let Some((&(task, token), &Running { killed, .. })) = passed else { return };
+            if let Some(staged) = self.unstage(*attempt) {
+                self.running.remove(&(task, token));
+                self.staged.push_front(Staged { task, token, killed });
+                let running = Running { needs: None, killed: staged.killed, paused: false };
+                self.running.insert(*attempt, running);
+            }
+        }
+    }
+
+    pub fn on_event(&mut self, now: MonotonicTime, event: Event, out: &mut Vec<Effect>) {
+        match event {
+            Event::LeaderConnected { term, leader: _ } => self.on_connected(term, out),
+            Event::TasksAssigned { term, assignments } => {
+                if self.obeys(term, out) {
+                    self.on_assigned(assignments);
+                }
+            }
+            Event::TasksRevoked { term, tasks } => {
+                if self.obeys(term, out) {
+                    self.on_revoked(&tasks, out);
+                }
+            }
+            Event::TasksKilled { term, tasks } => {
+                if self.obeys(term, out) {
+                    self.on_killed(&tasks, out);
+                }
+            }
+            Event::ReportsSettled { term, tasks } => {
+                if self.obeys(term, out) {
+                    self.on_settled(&tasks);
+                }
+            }
+            Event::AttemptEnded(ended) => self.on_ended(ended, out),
+            Event::AttemptPaused { task, token, paused } => self.on_paused((task, token), paused),
+            Event::DrainStarted => self.draining = true,
+            // Other events only need the common steps below.
+            _ => {}
+        }
+        self.hand_back(out);
+        self.start_next(out);
+        self.stage_next(out);
+        self.ask_for_work(now, out);
+    }
+
+    fn obeys(&mut self, term: Term, out: &mut Vec<Effect>) -> bool {
+        if term < self.term {
+            out.push(Effect::RefuseStaleLeader { term });
+        }
+        term >= self.term
+    }
+
+    fn on_connected(&mut self, term: Term, out: &mut Vec<Effect>) {
+        if !self.obeys(term, out) {
+            return;
+        }
+        self.term = term;
+        self.connected = true;
+        self.ask_wait = MIN_ASK_WAIT;
+        let queued = self.queue.iter().map(|a| (a.spec.id, a.token, false));
+        let running = self.running.keys().map(|(task, token)| (*task, *token, true));
+        let ended = self.ended.keys().map(|(task, token)| (*task, *token, false));
+        let staged = self.staged.iter().map(|staged| (staged.task, staged.token, false));
+        let held = staged.chain(queued).chain(running).chain(ended).collect();
+        out.push(Effect::SendInventory { term, held });
+        if !self.ended.is_empty() {
+            out.push(Effect::SendReports { reports: self.ended.values().cloned().collect() });
+        }
+    }
+
+    fn on_assigned(&mut self, assignments: Vec<Assignment>) {
+        for assignment in assignments {
+            let (task, token) = (assignment.spec.id, assignment.token);
+            if token > self.greatest_token {
+                self.greatest_token = token;
+            } else if self.newest_token(task).is_some_and(|newest| newest >= token) {
+                continue; // Repeated, or older than the attempt held here.
+            }
+            self.queue.push(assignment);
+        }
+        self.ask_wait = MIN_ASK_WAIT;
+        self.ask_at = None;
+    }
+
+    fn newest_token(&self, task: TaskId) -> Option<FencingToken> {
+        let all = (task, FencingToken(0))..=(task, FencingToken(u64::MAX));
+        let queued = self.queue.token(task);
+        let staged = self.staged.iter().find(|staged| staged.task == task).map(|s| s.token);
+        let running = self.running.range(all.clone()).map(|((_, token), _)| *token);
+        let ended = self.ended.range(all).map(|((_, token), _)| *token);
+        queued.into_iter().chain(staged).chain(running).chain(ended).max()
+    }
+
+    fn on_settled(&mut self, tasks: &[TaskId]) {
+        for task in tasks {
+            let all = (*task, FencingToken(0))..=(*task, FencingToken(u64::MAX));
+            while let Some((key, _)) = self.ended.range(all.clone()).next() {
+                let key = *key;
+                self.ended.remove(&key);
+            }
+        }
+    }
+
+    fn on_revoked(&mut self, tasks: &[TaskId], out: &mut Vec<Effect>) {
+        let (mut released, mut kept, mut back) = (Vec::new(), Vec::new(), Vec::new());
+        for task in tasks {
+            let staged = self.staged.iter().find(|staged| staged.task == *task && !staged.killed);
+            match staged {
+                _ if self.queue.remove(*task) => released.push(*task),
+                Some(staged) => back.push((staged.task, staged.token)),
+                None => kept.push(*task),
+            }
+        }
+        out.push(match back.is_empty() {
+            true => Effect::SendRelease { released, kept },
+            false => Effect::TakeBack { staged: back, released, kept },
+        });
+    }
+
+    fn on_killed(&mut self, tasks: &[TaskId], out: &mut Vec<Effect>) {
+        for task in tasks {
+            let all = (*task, FencingToken(0))..=(*task, FencingToken(u64::MAX));
+            for ((task, token), running) in self.running.range_mut(all) {
+                running.killed = true;
+                out.push(Effect::KillRunner { task: *task, token: *token });
+            }
+            for staged in self.staged.iter_mut().filter(|staged| staged.task == *task) {
+                staged.killed = true;
+                out.push(Effect::KillRunner { task: *task, token: staged.token });
+            }
+        }
+    }
+
+    fn on_ended(&mut self, ended: Ended, out: &mut Vec<Effect>) {
+        let attempt = (ended.task, ended.token);
+        let killed = match self.running.remove(&attempt) {
+            Some(running) => {
+                self.give_back(&running);
+                running.killed
+            }
+            // The runners started and finished the attempt before this node noticed.
+            None => self.unstage(attempt).is_some_and(|staged| staged.killed),
+        };
+        if killed {
+            return;
+        }
+        self.ended.insert(attempt, ended.clone());
+        if self.connected {
+            out.push(Effect::SendReports { reports: vec![ended] });
+        }
+    }
+
+    fn on_paused(&mut self, attempt: (TaskId, FencingToken), paused: bool) {
+        if let Some(Staged { killed, .. }) = self.unstage(attempt) {
+            // The runners started the attempt before this node noticed.
+            self.busy += 1;
+            self.running.insert(attempt, Running { needs: None, killed, paused: false });
+        }
+        let Some(running) = self.running.get_mut(&attempt).filter(|r| r.paused != paused) else {
+            return;
+        };
+        running.paused = paused;
+        let slots = slots_of(running.needs.as_deref());
+        self.busy = if paused { self.busy.saturating_sub(slots) } else { self.busy + slots };
+    }
+
+    /// While the node drains, returns queued attempts and new ones to the leader.
+    fn hand_back(&mut self, out: &mut Vec<Effect>) {
+        if !self.draining || !self.connected || self.queued() == 0 {
+            return;
+        }
+        let (released, kept) = (self.queue.drain(), Vec::new());
+        let wanted = self.staged.iter().filter(|staged| !staged.killed);
+        let staged: Vec<_> = wanted.map(|staged| (staged.task, staged.token)).collect();
+        out.push(match staged.is_empty() {
+            true => Effect::SendRelease { released, kept },
+            false => Effect::TakeBack { staged, released, kept },
+        });
+    }
+
+    fn unstage(&mut self, attempt: (TaskId, FencingToken)) -> Option<Staged> {
+        let at = self.staged.iter().position(|staged| (staged.task, staged.token) == attempt)?;
+        self.staged.remove(at)
+    }
+
+    /// Stages attempts, so that a free runner can start the next one at once. Only attempts that need a single slot are
+    /// staged, and only in the order of the queue.
+    fn stage_next(&mut self, out: &mut Vec<Effect>) {
+        let plain = |needs: &Option<Arc<Needs>>| needs.is_none();
+        if self.draining || self.stage == 0 || !self.running.values().all(|r| plain(&r.needs)) {
+            return;
+        }
+        while self.staged.len() < self.stage && self.free_slots() == 0 {
+            let next = self.queue.first();
+            if !next.is_some_and(|next| plain(&next.spec.needs) && !next.spec.has_blobs()) {
+                return;
+            }
+            let Some(assignment) = self.queue.pop(|_| true) else { return };
+            let (task, token) = (assignment.spec.id, assignment.token);
+            self.staged.push_back(Staged { task, token, killed: false });
+            out.push(Effect::Run(assignment));
+        }
+    }
+
+    fn start_next(&mut self, out: &mut Vec<Effect>) {
+        // A slot is free, so its runner has started the first staged attempt by now.
+        while self.free_slots() > 0
+            && let Some(Staged { task, token, killed }) = self.staged.pop_front()
+        {
+            self.busy += 1;
+            self.running.insert((task, token), Running { needs: None, killed, paused: false });
+        }
+        while !self.draining && self.free_slots() > 0 {
+            let (me, taken, free) = (&self.me, &self.taken, self.free_slots());
+            let idle = self.running.is_empty();
+            // An idle node starts whatever the leader sends, even if the leader has outdated data about it.
+            let fits = |assignment: &Assignment| match &assignment.spec.needs {
+                None => true,
+                Some(needs) => idle || (u64::from(needs.slots) <= free && needs.fits(me, taken)),
+            };
+            let Some(assignment) = self.queue.pop(fits) else { return };
+            let needs = assignment.spec.needs.clone();
+            self.busy += slots_of(needs.as_deref());
+            if let Some(needs) = &needs {
+                self.taken.take(needs);
+            }
+            let running = Running { needs, killed: false, paused: false };
+            self.running.insert((assignment.spec.id, assignment.token), running);
+            out.push(Effect::Run(assignment));
+        }
+    }
+
+    fn give_back(&mut self, running: &Running) {
+        let needs = running.needs.as_deref();
+        if !running.paused {
+            self.busy = self.busy.saturating_sub(slots_of(needs));
+        }
+        if let Some(needs) = needs {
+            self.taken.give_back(needs);
+        }
+    }
+
+    fn free_slots(&self) -> u64 {
+        u64::from(self.me.slots).saturating_sub(self.busy)
+    }
+
+    fn ask_for_work(&mut self, now: MonotonicTime, out: &mut Vec<Effect>) {
+        let free = self.free_slots();
+        if !self.connected || self.draining || free == 0 || self.queue.len() > 0 {
+            self.ask_at = None;
+            return;
+        }
+        match self.ask_at {
+            // The node has just become idle. Assignments from the leader may arrive first.
+            None => self.ask_at = Some(now.after(self.ask_wait.max(self.cooldown))),
+            Some(at) if at <= now => {
+                out.push(Effect::AskForWork { free_slots: free as u32 });
+                let (growth, most) = match self.cooldown.is_zero() {
+                    true => (REMINDER_GROWTH, MAX_REMINDER_WAIT),
+                    false => (2, MAX_ASK_WAIT),
+                };
+                self.ask_wait = (self.ask_wait * growth).min(most);
+                self.ask_at = Some(now.after(self.ask_wait.max(self.cooldown)));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+fn slots_of(needs: Option<&Needs>) -> u64 {
+    needs.map_or(1, |needs| u64::from(needs.slots.max(1)))
+}
+
+#[cfg(test)]
+mod tests;

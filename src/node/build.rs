@@ -1,0 +1,8 @@
+//! Generates the services of `proto/` with the script that the crates share.
+
+#[path = "../../build.rs"]
+mod generate;
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    generate::main()
+}

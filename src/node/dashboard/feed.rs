@@ -1,0 +1,351 @@
+//! Provides the dashboard's viewers with the status and the records of the whole cluster. All viewers share one client,
+//! which exists only while there are viewers.
+//!
+//! ```text
+//!   client (follows the leader, watches all nodes) ──▶ last status and records ──▶ viewers, each at its own pace
+//! ```
+
+use super::json;
+use super::trouble::{Texts, detail};
+use crate::client::messages::Record;
+use crate::client::words::condense;
+use crate::client::{Client, ClientOptions};
+use crate::shared::Shared;
+use hustings_core::error::{Error, Result};
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Maximum number of viewers of one node.
+pub const VIEWERS: usize = 16;
+/// Maximum number of concurrent requests of viewers.
+const ASKING: usize = 8;
+/// Number of records to keep for new viewers.
+const KEPT_ROWS: usize = 2_000;
+/// Number of older records to keep beyond these, of the kinds that tell who led: thousands of steals must not push out
+/// the terms of a whole lesson.
+const KEPT_TERM_ROWS: usize = 4_000;
+const OF_TERMS: [&str; 8] = [
+    "became_leader",
+    "followed",
+    "suspected",
+    "false_suspicion",
+    "handover_started",
+    "stepped_down",
+    "campaigned",
+    "fault",
+];
+/// Maximum number of records in one message, besides the older ones of terms.
+const ROWS_PER_MESSAGE: usize = 300;
+/// Maximum number of records to read at once.
+const READ: usize = 4_096;
+/// Time between reads of records.
+const TICK: Duration = Duration::from_millis(200);
+/// Pause between two status requests.
+const STATUS_EVERY: Duration = Duration::from_millis(400);
+/// Timeout of a status request.
+const STATUS_TTL: Duration = Duration::from_millis(1_500);
+/// Number of ticks for which the client stays connected after the last viewer has left.
+const LINGER: u32 = 50;
+/// Longest time to connect to the cluster, and the pause before the next attempt.
+const CONNECT_TTL: Duration = Duration::from_secs(5);
+const AGAIN: Duration = Duration::from_secs(1);
+/// The data source for all viewers of a node.
+pub struct Feed {
+    shared: Arc<Shared>,
+    /// The folder with the certificate.
+    tls: Option<PathBuf>,
+    texts: Texts,
+    kept: Mutex<Kept>,
+    /// Notified when there is news.
+    rung: Notify,
+    /// Notified when there is a viewer or a request.
+    wanted: Notify,
+    viewers: AtomicUsize,
+    asking: AtomicUsize,
+}
+
+#[derive(Default)]
+struct Kept {
+    client: Option<Arc<Client>>,
+    status: Arc<str>,
+    /// Number of statuses so far.
+    told: u64,
+    rows: VecDeque<Row>,
+    /// The position after the last record.
+    end: u64,
+    /// Records of terms that came before `rows`.
+    old: VecDeque<Arc<str>>,
+}
+
+/// A record as JSON.
+struct Row {
+    text: Arc<str>,
+    of_term: bool,
+}
+
+impl Kept {
+    fn add(&mut self, row: Row) {
+        if self.rows.len() >= KEPT_ROWS
+            && let Some(oldest) = self.rows.pop_front()
+            && oldest.of_term
+        {
+            if self.old.len() >= KEPT_TERM_ROWS {
+                self.old.pop_front();
+            }
+            self.old.push_back(oldest.text);
+        }
+        self.rows.push_back(row);
+        self.end += 1;
+    }
+}
+
+impl Feed {
+    /// Creates a feed. It stays idle until there is a viewer.
+    pub fn start(shared: Arc<Shared>, tls: Option<PathBuf>, texts: Texts) -> Arc<Self> {
+        let feed = Arc::new(Feed {
+            shared,
+            tls,
+            texts,
+            kept: Mutex::new(Kept { status: "null".into(), ..Kept::default() }),
+            rung: Notify::new(),
+            wanted: Notify::new(),
+            viewers: AtomicUsize::new(0),
+            asking: AtomicUsize::new(0),
+        });
+        tokio::spawn(feed.clone().run());
+        feed
+    }
+
+    /// Adds a viewer, unless there are too many.
+    pub fn seat(self: &Arc<Self>) -> Option<Viewer> {
+        take_place(&self.viewers, VIEWERS)?;
+        self.wanted.notify_one();
+        let begin = {
+            let kept = self.kept();
+            kept.end - kept.rows.len() as u64
+        };
+        Some(Viewer { feed: self.clone(), told: None, at: begin })
+    }
+
+    /// Asks the cluster; connects the client first if necessary.
+    pub async fn ask<T, A>(&self, question: impl FnOnce(Arc<Client>) -> A) -> Result<T>
+    where
+        A: Future<Output = Result<T>>,
+    {
+        let busy = || Error::QueueFull {
+            detail: format!("{ASKING} questions are under way on this page"),
+            retry_after: TICK,
+        };
+        take_place(&self.asking, ASKING).ok_or_else(busy)?;
+        let _place = Place(&self.asking);
+        self.wanted.notify_one();
+        let there = async {
+            loop {
+                let mut rung = pin!(self.rung.notified());
+                rung.as_mut().enable();
+                if let Some(client) = &self.kept().client {
+                    return client.clone();
+                }
+                rung.await;
+            }
+        };
+        match tokio::time::timeout(CONNECT_TTL, there).await {
+            Ok(client) => question(client).await,
+            Err(_) => {
+                let what = "the cluster to answer this page".to_owned();
+                Err(Error::WaitTimeout { what, waited: CONNECT_TTL })
+            }
+        }
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Kept> {
+        // Text and numbers are valid even after a panic.
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.viewers.load(Ordering::Acquire) + self.asking.load(Ordering::Acquire) > 0
+    }
+
+    async fn run(self: Arc<Self>) {
+        loop {
+            while !self.is_wanted() {
+                self.wanted.notified().await;
+            }
+            let tls = self.tls.clone();
+            let options = ClientOptions { timeout: CONNECT_TTL, tls, ..ClientOptions::default() };
+            let address = [self.shared.me.address_for_clients().to_owned()];
+            match Client::connect(&address, options).await {
+                Ok(client) => self.follow(Arc::new(client)).await,
+                Err(error) => {
+                    self.tell(json!({ "error": error.to_string() }));
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
+        }
+    }
+
+    /// Publishes what `client` receives, until there were no viewers for a while.
+    async fn follow(&self, client: Arc<Client>) {
+        self.kept().client = Some(client.clone());
+        self.rung.notify_waiters();
+        let statuses = async {
+            loop {
+                match client.status(None, STATUS_TTL).await {
+                    Ok(status) => self.tell(json::status(&status)),
+                    Err(error) => self.tell(json!({ "error": error.to_string() })),
+                }
+                tokio::time::sleep(STATUS_EVERY).await;
+            }
+        };
+        let rows = async {
+            let (mut after, mut unwatched) = (0, 0);
+            while unwatched < LINGER {
+                let (next, rows) = client.records(after, READ);
+                after = next;
+                let full = rows.len() == READ;
+                self.add(&rows);
+                unwatched = if self.is_wanted() { 0 } else { unwatched + 1 };
+                if !full {
+                    tokio::time::sleep(TICK).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = rows => {}
+            () = statuses => {}
+        }
+        {
+            // Clear the data, so that the next viewer gets nothing outdated.
+            let mut kept = self.kept();
+            kept.client = None;
+            kept.status = "null".into();
+            kept.rows.clear();
+            kept.old.clear();
+        }
+        client.close().await;
+    }
+
+    fn tell(&self, status: Value) {
+        let mut kept = self.kept();
+        kept.status = status.to_string().into();
+        kept.told += 1;
+        drop(kept);
+        self.rung.notify_waiters();
+    }
+
+    fn add(&self, rows: &[Record]) {
+        let rows = condense(rows);
+        if rows.is_empty() {
+            return;
+        }
+        let mut kept = self.kept();
+        for (row, count) in rows {
+            let of_term = OF_TERMS.contains(&row.kind.as_str());
+            let mut told = json::record(row, count);
+            told["detail"] = json!(detail(row, self.texts));
+            kept.add(Row { text: told.to_string().into(), of_term });
+        }
+        drop(kept);
+        self.rung.notify_waiters();
+    }
+}
+
+fn take_place(taken: &AtomicUsize, most: usize) -> Option<()> {
+    let more = |taken: usize| (taken < most).then_some(taken + 1);
+    taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(drop)
+}
+
+struct Place<'a>(&'a AtomicUsize);
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// One viewer and its position. A slow viewer misses records, which are counted; it does not delay others.
+pub struct Viewer {
+    feed: Arc<Feed>,
+    /// The number of the last status it received; `None` if it received none.
+    told: Option<u64>,
+    at: u64,
+}
+
+impl Drop for Viewer {
+    fn drop(&mut self) {
+        self.feed.viewers.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl Viewer {
+    /// The next message as JSON, once there is news. May be cancelled and called again.
+    pub async fn news(&mut self) -> String {
+        let feed = self.feed.clone();
+        loop {
+            // Registered before the check, so that no notification is missed.
+            let mut rung = pin!(feed.rung.notified());
+            rung.as_mut().enable();
+            if let Some(message) = self.take() {
+                return message;
+            }
+            rung.await;
+        }
+    }
+
+    fn take(&mut self) -> Option<String> {
+        let kept = self.feed.kept();
+        let begin = kept.end - kept.rows.len() as u64;
+        let at = self.at.max(begin);
+        let (first, news) = (self.told.is_none(), self.told != Some(kept.told));
+        if !news && at == kept.end {
+            return None;
+        }
+        let missed = if first { 0 } else { at - self.at };
+        let rows = kept.rows.iter().skip((at - begin) as usize).take(ROWS_PER_MESSAGE);
+        let old = kept.old.iter().filter(|_| first).map(|row| &**row);
+        let count = rows.len() as u64;
+        let rows: Vec<&str> = old.chain(rows.map(|row| &*row.text)).collect();
+        let status = if news { &*kept.status } else { "null" };
+        (self.at, self.told) = (at + count, Some(kept.told));
+        let rows = rows.join(",");
+        Some(format!(r#"{{"first":{first},"missed":{missed},"status":{status},"rows":[{rows}]}}"#))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_of_terms_outlast_those_of_tasks() {
+        let mut kept = Kept::default();
+        for n in 0..KEPT_ROWS * 3 {
+            kept.add(Row { text: n.to_string().into(), of_term: n % KEPT_ROWS == 7 });
+        }
+        assert_eq!((kept.rows.len(), kept.end), (KEPT_ROWS, 3 * KEPT_ROWS as u64));
+        let old: Vec<&str> = kept.old.iter().map(|row| &**row).collect();
+        assert_eq!(old, ["7", (KEPT_ROWS + 7).to_string().as_str()]);
+        for _ in 0..KEPT_TERM_ROWS + KEPT_ROWS {
+            kept.add(Row { text: "x".into(), of_term: true });
+        }
+        assert_eq!(kept.old.len(), KEPT_TERM_ROWS);
+    }
+
+    #[test]
+    fn places_are_bounded_and_given_back() {
+        let taken = AtomicUsize::new(0);
+        assert!(take_place(&taken, 1).is_some());
+        let place = Place(&taken);
+        assert!(take_place(&taken, 1).is_none());
+        drop(place);
+        assert!(take_place(&taken, 1).is_some());
+    }
+}

@@ -1,0 +1,178 @@
+//! The two HTTP servers of a node: metrics for Prometheus, and the dashboard. Both are read-only.
+//!
+//! ```text
+//!   socket ──▶ server (limits) ──▶ guard (method, host, origin) ──▶ scrape, or page ──▶ feed ──▶ a client of the cluster
+//! ```
+//!
+//! Each server has its own listener, on loopback by default, and accepts only GET and HEAD.
+
+mod answer;
+mod feed;
+mod guard;
+mod json;
+mod page;
+mod scrape;
+mod server;
+mod trouble;
+
+pub use page::{DOCUMENT, ICON, MODULE, STYLE};
+pub use trouble::{Parameters, Texts, answer as answer_page};
+
+use crate::client;
+use crate::metrics::Metrics;
+use crate::net::listen::resolve;
+use crate::shared::Shared;
+use hustings_core::error::{Error, Result};
+use page::About;
+use server::Site;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// Maximum length of the command that starts a node, in characters.
+const MAX_COMMAND: usize = 1_000;
+
+/// The address of one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// `host:port`; port 0 takes a free port.
+    pub listen: String,
+    /// Also allow addresses other than loopback. There is no encryption and no authentication.
+    pub open: bool,
+}
+
+impl From<(String, bool)> for Endpoint {
+    fn from((listen, open): (String, bool)) -> Self {
+        Endpoint { listen, open }
+    }
+}
+
+/// The HTTP servers that a node should have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Endpoints {
+    /// For Prometheus.
+    pub metrics: Option<Endpoint>,
+    /// The dashboard.
+    pub page: Option<Endpoint>,
+    /// The folder with a client certificate, which the dashboard needs if the cluster uses TLS.
+    pub page_tls: Option<PathBuf>,
+    /// The dashboard tells messages, tracebacks and output of failed tasks in any case. Otherwise it does so only where
+    /// every program that reaches it can ask the node for them: on loopback, without TLS.
+    pub page_failures: bool,
+    /// The command that starts a node again, shown where one is gone. `{name}` and `{host}` stand for the node's.
+    pub page_start: Option<String>,
+}
+
+/// The bound listeners, before anything is served.
+pub struct Listeners {
+    metrics: Option<(TcpListener, bool)>,
+    page: Option<(TcpListener, bool)>,
+    page_tls: Option<PathBuf>,
+    about: About,
+}
+
+/// The addresses of the running HTTP servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Served {
+    /// For Prometheus.
+    pub metrics: Option<String>,
+    /// The dashboard.
+    pub page: Option<String>,
+}
+
+impl Listeners {
+    /// Binds the requested listeners.
+    pub async fn bind(endpoints: &Endpoints, secret: bool) -> Result<Self> {
+        check_page_tls(endpoints, secret)?;
+        check_start(endpoints.page_start.as_deref())?;
+        let page = bind("http", endpoints.page.as_ref()).await?;
+        let address = page.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
+        let is_private = !secret && address.is_some_and(|address| address.ip().is_loopback());
+        let texts = match endpoints.page_failures || is_private {
+            true => Texts::All,
+            false => Texts::Classes,
+        };
+        Ok(Listeners {
+            page_tls: endpoints.page_tls.clone(),
+            metrics: bind("metrics", endpoints.metrics.as_ref()).await?,
+            page,
+            about: About { texts, start: endpoints.page_start.clone() },
+        })
+    }
+
+    /// True if metrics are enabled.
+    pub fn wants_metrics(&self) -> bool {
+        self.metrics.is_some()
+    }
+
+    /// The bound addresses.
+    pub fn served(&self) -> Served {
+        let address = |bound: &Option<(TcpListener, bool)>| {
+            bound.as_ref().and_then(|(listener, _)| Some(listener.local_addr().ok()?.to_string()))
+        };
+        Served { metrics: address(&self.metrics), page: address(&self.page) }
+    }
+
+    /// Serves as long as the node runs.
+    pub fn serve(self, shared: &Arc<Shared>) {
+        if let Some((listener, open)) = self.metrics {
+            let metrics = Metrics::new(shared.clone());
+            tokio::spawn(metrics.clone().keep_up());
+            // Prometheus uses host names. If metrics are open to the network, the check of names would protect nothing.
+            let names = if open { guard::Names::Any } else { guard::Names::Loopback };
+            let site: Arc<dyn Site> = Arc::new(scrape::Scrape::new(shared.clone(), metrics));
+            tokio::spawn(server::serve(listener, site, names));
+        }
+        if let Some((listener, _)) = self.page {
+            let site: Arc<dyn Site> =
+                Arc::new(page::Page::start(shared.clone(), self.page_tls, self.about));
+            tokio::spawn(server::serve(listener, site, guard::Names::Loopback));
+        }
+    }
+}
+
+/// The dashboard is a client like any other. With TLS it needs a client certificate; the node's own does not allow
+/// reading.
+fn check_page_tls(endpoints: &Endpoints, secret: bool) -> Result<()> {
+    let problem = match (&endpoints.page, &endpoints.page_tls, secret) {
+        (Some(_), None, true) => {
+            "inside TLS the page needs a client's certificate of its own: \
+             hustings certs client page --ca CA --out DIR, and http_tls=DIR (--http-tls DIR)"
+        }
+        (None, Some(_), _) => "there is no page; give http='HOST:PORT' (--http HOST:PORT) too",
+        (_, Some(_), false) => "the node speaks without TLS; leave it out, or give tls=DIR too",
+        (Some(_), Some(folder), true) => return client::check_folder(folder),
+        (_, None, _) => return Ok(()),
+    };
+    Err(Error::config("http_tls", problem))
+}
+
+/// The command is shown for copying, so it is one line of text.
+fn check_start(command: Option<&str>) -> Result<()> {
+    let Some(command) = command else { return Ok(()) };
+    let length = command.chars().count();
+    if command.trim().is_empty() || length > MAX_COMMAND || command.chars().any(char::is_control) {
+        let problem = format!(
+            "give a command in one line of at most {MAX_COMMAND} characters (this has {length}), e.g. \
+             'ssh {{host}} sudo systemctl start hustings@{{name}}'"
+        );
+        return Err(Error::config("http_start", problem));
+    }
+    Ok(())
+}
+
+async fn bind(field: &str, wanted: Option<&Endpoint>) -> Result<Option<(TcpListener, bool)>> {
+    let Some(Endpoint { listen, open }) = wanted else { return Ok(None) };
+    let address = resolve(listen)?;
+    if !open && !address.ip().is_loopback() {
+        let problem = format!(
+            "{listen} is reachable from other machines, and whoever reaches it reads along, in plain text and without \
+             a password; use 127.0.0.1:PORT, or say {field}_open=True (--{field}-open)"
+        );
+        return Err(Error::config(field, problem));
+    }
+    let bound = TcpListener::bind(address).await;
+    let listener =
+        bound.map_err(|e| Error::Bind { address: listen.clone(), reason: e.to_string() })?;
+    Ok(Some((listener, *open)))
+}

@@ -1,0 +1,324 @@
+//! The dashboard: one page with its script and style, and the requests that it makes for events, tasks, failures and
+//! explanations.
+
+use super::answer::{self, Answer, JSON};
+use super::feed::{Feed, Viewer};
+use super::json;
+use super::server::{Line, Site};
+use super::trouble::{self, Parameters, Texts, task_id};
+use crate::client::messages::TaskInfo;
+use crate::client::words;
+use crate::clock::Clock;
+use crate::shared::Shared;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, StreamBody};
+use hustings_core::error::Error;
+use hyper::StatusCode;
+use hyper::body::Frame;
+use hyper::http::request::Parts;
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc};
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+
+/// The page's JavaScript module; the notebook widget uses it too. Its parts are one text, since a widget has only one.
+/// `view.js` comes last, because it begins to draw.
+pub const MODULE: &str = concat!(
+    include_str!("page/trouble.js"),
+    include_str!("page/classroom.js"),
+    include_str!("page/view.js")
+);
+/// The page's style sheet; the notebook widget uses it too.
+pub const STYLE: &str = concat!(
+    include_str!("page/view.css"),
+    include_str!("page/trouble.css"),
+    include_str!("page/classroom.css")
+);
+pub const DOCUMENT: &str = include_str!("page/index.html");
+pub const ICON: &str = include_str!("page/icon.svg");
+/// A viewer is disconnected if it takes longer than this for one message.
+const SLOW: Duration = Duration::from_secs(20);
+/// A stream without news sends a comment this often, to keep the connection open.
+const PULSE: Duration = Duration::from_secs(10);
+/// Maximum number of tasks in one list.
+const LISTED: u32 = 100;
+/// Longest time for the cluster to answer a request.
+const ASK_TTL: Duration = Duration::from_secs(5);
+/// Viewers share an answer about trouble for this long, in microseconds.
+const SHARED_US: u64 = 3_000_000;
+
+/// What the page knows by itself.
+#[derive(Clone, Debug)]
+pub struct About {
+    /// What it tells of failed tasks.
+    pub texts: Texts,
+    /// The command that starts a node again, with `{name}` and `{host}`.
+    pub start: Option<String>,
+}
+
+/// Answers browsers.
+pub struct Page {
+    feed: Arc<Feed>,
+    about: Arc<About>,
+    trouble: Arc<SharedTrouble>,
+    has_tls: bool,
+}
+
+impl Page {
+    /// A page for one node. With TLS, it connects to the cluster with the certificate in `tls`.
+    pub fn start(shared: Arc<Shared>, tls: Option<PathBuf>, about: About) -> Self {
+        let has_tls = tls.is_some();
+        let (feed, about) = (Feed::start(shared, tls, about.texts), Arc::new(about));
+        Page { feed, about, trouble: Arc::default(), has_tls }
+    }
+
+    /// Answers also where nobody leads, since then somebody has to start nodes.
+    fn about(&self) -> Answer {
+        let About { texts, start } = &*self.about;
+        let texts = *texts == Texts::All;
+        answer::whole(
+            JSON,
+            json!({ "start": start, "tls": self.has_tls, "texts": texts }).to_string(),
+        )
+    }
+}
+
+impl Site for Page {
+    fn answer(&self, request: Parts, line: Arc<Line>) -> BoxFuture<'static, Answer> {
+        if request.uri.path() == "/about" {
+            return std::future::ready(self.about()).boxed();
+        }
+        let (feed, trouble, texts) = (self.feed.clone(), self.trouble.clone(), self.about.texts);
+        async move {
+            match request.uri.path() {
+                "/" => answer::whole("text/html; charset=utf-8", DOCUMENT),
+                "/view.js" => answer::whole("text/javascript; charset=utf-8", MODULE),
+                "/view.css" => answer::whole("text/css; charset=utf-8", STYLE),
+                "/icon.svg" => answer::whole("image/svg+xml", ICON),
+                "/events" => stream(&feed, line),
+                "/tasks" => tasks(&feed, request.uri.query().unwrap_or(""), texts).await,
+                "/why" => why(&feed, request.uri.query().unwrap_or(""), texts).await,
+                "/trouble" => told_answer(match request.uri.query() {
+                    None | Some("") => trouble.ask(&feed, texts).await,
+                    Some(query) => ask(&feed, "trouble", query, texts).await,
+                }),
+                "/task" => {
+                    let query = request.uri.query().unwrap_or("");
+                    told_answer(ask(&feed, "task", query, texts).await)
+                }
+                _ => answer::not_found("/"),
+            }
+        }
+        .boxed()
+    }
+}
+
+/// Sends server-sent events (WHATWG HTML, section 9.2). The next message is created only after the last one was sent.
+fn stream(feed: &Arc<Feed>, line: Arc<Line>) -> Answer {
+    let Some(mut viewer) = feed.seat() else {
+        let text = format!("{} viewers watch this node already", super::feed::VIEWERS);
+        return answer::sentence(StatusCode::SERVICE_UNAVAILABLE, text);
+    };
+    line.stream();
+    let (messages, taken) = mpsc::channel::<Bytes>(1);
+    tokio::spawn(async move {
+        loop {
+            let message = next_message(&mut viewer, &messages).await;
+            let Some(message) = message else { return };
+            if tokio::time::timeout(SLOW, messages.send(message)).await.is_err() {
+                return line.cut();
+            }
+        }
+    });
+    let frames = ReceiverStream::new(taken).map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
+    answer::of(StatusCode::OK, "text/event-stream", BodyExt::boxed(StreamBody::new(frames)))
+}
+
+/// Returns `None` if the viewer has disconnected.
+async fn next_message(viewer: &mut Viewer, messages: &mpsc::Sender<Bytes>) -> Option<Bytes> {
+    tokio::select! {
+        biased;
+        () = messages.closed() => None,
+        news = viewer.news() => Some(Bytes::from(format!("data: {news}\n\n"))),
+        () = tokio::time::sleep(PULSE) => Some(Bytes::from_static(b":\n\n")),
+    }
+}
+
+/// JSON, or why there is none.
+type Told = Result<Bytes, (StatusCode, String)>;
+
+async fn ask(feed: &Arc<Feed>, what: &'static str, query: &str, texts: Texts) -> Told {
+    let parameters = parameters(query);
+    let asked = feed.ask(|client| async move {
+        trouble::answer(&client, what, &parameters, (texts, ASK_TTL)).await
+    });
+    match asked.await {
+        Ok(told) => Ok(told.to_string().into()),
+        Err(error @ Error::Config { .. }) => Err((StatusCode::BAD_REQUEST, error.to_string())),
+        Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
+    }
+}
+
+fn told_answer(told: Told) -> Answer {
+    match told {
+        Ok(json) => answer::whole(JSON, json),
+        Err((status, problem)) => answer::sentence(status, problem),
+    }
+}
+
+/// The last answer about the trouble of all tasks, and when it came. All viewers share it, since it costs the leader
+/// more than other questions.
+#[derive(Default)]
+struct SharedTrouble {
+    last: Mutex<Option<(u64, Told)>>,
+}
+
+impl SharedTrouble {
+    async fn ask(&self, feed: &Arc<Feed>, texts: Texts) -> Told {
+        // Others that ask meanwhile wait here for the same answer.
+        let mut last = self.last.lock().await;
+        if let Some((at_us, told)) = &*last
+            && Clock::wall_us().abs_diff(*at_us) < SHARED_US
+        {
+            return told.clone();
+        }
+        let told = ask(feed, "trouble", "", texts).await;
+        *last = Some((Clock::wall_us(), told.clone()));
+        told
+    }
+}
+
+async fn tasks(feed: &Arc<Feed>, query: &str, texts: Texts) -> Answer {
+    let state = match parameter(query, "state") {
+        None | Some("") => None,
+        Some(word) => match words::state(word) {
+            Ok(state) => Some(state),
+            Err(error) => return bad(error.to_string()),
+        },
+    };
+    let asked = feed.ask(|client| async move { client.tasks(state, LISTED, ASK_TTL).await });
+    match asked.await {
+        Ok(list) => {
+            let tasks: Vec<_> = list.tasks.iter().map(|task| told(task, texts)).collect();
+            answer::whole(JSON, json!({ "tasks": tasks, "total": list.total }).to_string())
+        }
+        Err(error) => unanswered(&error),
+    }
+}
+
+/// A task of a list, without keys and what exceptions said where they are not told.
+fn told(task: &TaskInfo, texts: Texts) -> Value {
+    let mut told = json::task(task);
+    if texts == Texts::Classes {
+        let class = task.error.split(": ").next().filter(|class| !class.is_empty());
+        (told["key"], told["error"]) = (Value::Null, json!(class));
+    }
+    told
+}
+
+async fn why(feed: &Arc<Feed>, query: &str, texts: Texts) -> Answer {
+    let Some(task) = parameter(query, "task").and_then(task_id) else {
+        return bad("task: give the id of a task, a UUID".to_owned());
+    };
+    let asked = feed.ask(|client| async move { client.explain(task, ASK_TTL).await });
+    match asked.await {
+        Ok(mut told) => {
+            trouble::hide(&mut told, texts);
+            answer::whole(JSON, json::explanation(&told).to_string())
+        }
+        Err(error) => unanswered(&error),
+    }
+}
+
+fn bad(problem: String) -> Answer {
+    answer::sentence(StatusCode::BAD_REQUEST, problem)
+}
+
+fn unanswered(error: &Error) -> Answer {
+    answer::sentence(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+}
+
+/// The value of a query parameter. It is not unescaped, since ids and names need no escapes.
+fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query.split('&').filter_map(|pair| pair.split_once('=')).find(|(n, _)| *n == name).map(|p| p.1)
+}
+
+/// All parameters, unescaped as forms are (WHATWG URL, section 5.1).
+fn parameters(query: &str) -> Parameters {
+    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.map(|(name, value)| (name.to_owned(), unescape(value))).collect()
+}
+
+fn unescape(text: &str) -> String {
+    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    while let [first, after @ ..] = rest {
+        rest = after;
+        let hex = after.get(..2).filter(|_| *first == b'%');
+        let hex = hex.filter(|two| two.iter().all(u8::is_ascii_hexdigit));
+        let byte = hex.and_then(|two| u8::from_str_radix(std::str::from_utf8(two).ok()?, 16).ok());
+        bytes.push(match (byte, first) {
+            (Some(byte), _) => {
+                rest = &after[2..];
+                byte
+            }
+            (None, b'+') => b' ',
+            (None, other) => *other,
+        });
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_and_ids_are_read_as_they_stand() {
+        assert_eq!(parameter("a=1&task=x&task=y", "task"), Some("x"));
+        assert_eq!(parameter("task", "task"), None);
+        for (given, text) in
+            [("a+b%2Bc", "a b+c"), ("%C3%A9%", "é%"), ("%zz%+1", "%zz% 1"), ("%FF", "\u{fffd}")]
+        {
+            assert_eq!(parameters(&format!("a&search={given}"))["search"], text, "{given}");
+        }
+        let text = "0199c1f0-1d2b-7abc-8def-0123456789ab";
+        assert_eq!(task_id(text).map(|id| id.to_string()).as_deref(), Some(text));
+        for bad in [
+            "",
+            "-",
+            "0199c1f0",
+            "0199c1f01d2b7abc8def0123456789ab",
+            "+199c1f0-1d2b-7abc-8def-0123456789ab",
+        ] {
+            assert_eq!(task_id(bad), None, "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn the_page_has_nothing_inline_and_builds_text_only() {
+        for inline in
+            ["<style", "style=", "onclick", "onload", "javascript:", "http://", "https://"]
+        {
+            assert!(!DOCUMENT.contains(inline), "{inline}");
+        }
+        assert_eq!(DOCUMENT.matches("<script").count(), 1);
+        assert!(DOCUMENT.contains("<script type=\"module\" src=\"/view.js\"></script>"));
+        let builds = [
+            "innerHTML",
+            "outerHTML",
+            "insertAdjacentHTML",
+            "document.write",
+            "eval(",
+            "Function(",
+        ];
+        for markup in builds {
+            assert!(!MODULE.contains(markup), "{markup}");
+        }
+    }
+}

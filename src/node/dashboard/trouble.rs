@@ -1,0 +1,433 @@
+//! Answers what the page asks about trouble: which tasks failed, in groups; all about one task; and what waiting tasks
+//! wait for. Notebooks ask the same.
+
+use super::json;
+use crate::client::Client;
+use crate::client::messages::{
+    ExplainResponse, FailedFilter, FailedTask, Record, TaskInfo, TaskState, outcome,
+};
+use crate::client::words::task_text;
+use crate::clock::Clock;
+use bytes::Bytes;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::TaskId;
+use hustings_core::state::output;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Maximum number of failed tasks that are looked at, the latest ones.
+const LOOKED_AT: u32 = 2_000;
+/// Maximum number of groups in an answer.
+const GROUPS: usize = 50;
+/// Maximum number of tasks that a group lists, and of its nodes.
+const LISTED: usize = 20;
+const NODES: usize = 8;
+/// Maximum length of a search in characters.
+const MAX_SEARCH: usize = 200;
+/// Maximum number of waiting tasks that are looked at, the oldest ones.
+const WAITING: u32 = 500;
+/// Maximum number of explanations.
+const EXPLAINED: usize = 12;
+/// What explanations of tasks say that wait for a node. Others are delayed, wait for other tasks, or have just gone on.
+const FOR_A_NODE: [&str; 5] = ["queued", "full", "infeasible", "out_of_reach", "no_node"];
+/// Failures in this time are the present ones.
+const MINUTE_MS: u64 = 60_000;
+const SECONDS: f64 = 1_000.0;
+
+/// What is told of failed tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Texts {
+    /// Also messages, tracebacks, output and keys.
+    All,
+    /// Only the class of an exception.
+    Classes,
+}
+
+/// The parameters of a question.
+pub type Parameters = BTreeMap<String, String>;
+
+/// Answers the question `what`: `trouble` or `task`.
+pub async fn answer(
+    client: &Client,
+    what: &str,
+    parameters: &Parameters,
+    (texts, timeout): (Texts, Duration),
+) -> Result<Value> {
+    let given = |name: &str| parameters.get(name).map_or("", String::as_str);
+    match what {
+        "trouble" => {
+            let search = given("search");
+            if search.chars().nth(MAX_SEARCH).is_some() {
+                let problem = format!("it has more than {MAX_SEARCH} characters; shorten it");
+                return Err(Error::config("search", problem));
+            }
+            let failed = failed(client, search, filter(parameters)?, (texts, timeout)).await?;
+            let waiting = waiting(client, texts, timeout).await?;
+            Ok(json!({ "failed": failed, "waiting": waiting }))
+        }
+        "task" => {
+            let task = task_id(given("task"));
+            let task =
+                task.ok_or_else(|| Error::config("task", "give the id of a task, a UUID"))?;
+            one(client, task, (texts, timeout)).await
+        }
+        _ => Err(Error::config("what", "give trouble or task")),
+    }
+}
+
+fn filter(parameters: &Parameters) -> Result<FailedFilter> {
+    let text = |name: &str| parameters.get(name).cloned().unwrap_or_default();
+    let ms = |name: &str| match parameters.get(name).map(String::as_str) {
+        None | Some("") => Ok(0),
+        Some(text) => text
+            .parse::<u64>()
+            .map_err(|_| Error::config(name, "give milliseconds since 1970, a whole number")),
+    };
+    Ok(FailedFilter {
+        function_name: text("name"),
+        node: text("node"),
+        since_ms: ms("since_ms")?,
+        until_ms: ms("until_ms")?,
+        ..FailedFilter::default()
+    })
+}
+
+// --- failed tasks --------------------------------------------------------------------------------
+
+/// Failed tasks of one function with the same error.
+struct Group<'a> {
+    /// The latest first.
+    tasks: Vec<&'a FailedTask>,
+    error: String,
+}
+
+async fn failed(
+    client: &Client,
+    search: &str,
+    filter: FailedFilter,
+    (texts, timeout): (Texts, Duration),
+) -> Result<Value> {
+    let (tasks, total) = client.failed(filter, (LOOKED_AT, false), timeout).await?;
+    let now_ms = Clock::wall_us() / 1_000;
+    let recent = |task: &FailedTask| task.finished_ms.saturating_add(MINUTE_MS) >= now_ms;
+    let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
+    let fits: Vec<&FailedTask> = tasks.iter().filter(|task| matches(task, &words, texts)).collect();
+    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut groups: BTreeMap<(&str, String), Group<'_>> = BTreeMap::new();
+    for task in &fits {
+        let (function, error) = (function_of(task), error_of(task, texts));
+        let group = groups.entry((function, alike(&error)));
+        let group = group.or_insert_with(|| {
+            *kinds.entry(function).or_default() += 1;
+            Group { tasks: Vec::new(), error }
+        });
+        group.tasks.push(task);
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    // What fails now comes first, then what failed most.
+    groups.sort_by_key(|group| {
+        let now = group.tasks.iter().filter(|task| recent(task)).count();
+        std::cmp::Reverse((now > 0, group.tasks.len()))
+    });
+    let told = groups.iter().take(GROUPS).map(|group| {
+        let (latest, first) = (group.tasks.first(), group.tasks.last());
+        let at = |task: Option<&&FailedTask>| task.map_or(0.0, |t| t.finished_ms as f64 / SECONDS);
+        let function = latest.map_or("", |task| function_of(task));
+        let due = |task: &&&FailedTask| task.retried_as.is_empty();
+        let names = group.tasks.iter().map(|task| task.node_name.as_str());
+        let nodes: BTreeSet<&str> = names.collect();
+        json!({
+            "function": function,
+            "error": group.error,
+            "alike": alike(&group.error),
+            "count": group.tasks.len(),
+            "minute": group.tasks.iter().filter(|task| recent(task)).count(),
+            "first": at(first),
+            "last": at(latest),
+            "nodes": nodes.into_iter().filter(|name| !name.is_empty()).take(NODES).collect::<Vec<_>>(),
+            "due": group.tasks.iter().filter(due).count(),
+            // `hustings retry --name` runs exactly this group again.
+            "alone": total == tasks.len() as u64 && search.is_empty() && kinds.get(function) == Some(&1),
+            "tasks": group.tasks.iter().take(LISTED).map(|task| in_list(task)).collect::<Vec<_>>(),
+        })
+    });
+    Ok(json!({
+        "total": total,
+        "looked_at": tasks.len(),
+        "found": fits.len(),
+        "kinds": groups.len(),
+        "minute": tasks.iter().filter(|task| recent(task)).count(),
+        "groups": told.collect::<Vec<_>>(),
+    }))
+}
+
+fn in_list(task: &FailedTask) -> Value {
+    json!({
+        "task_id": id_of(task),
+        "at": task.finished_ms as f64 / SECONDS,
+        "node": task.node_name,
+        "retried": !task.retried_as.is_empty(),
+    })
+}
+
+fn function_of(task: &FailedTask) -> &str {
+    task.task.as_ref().map_or("", |spec| spec.function_name.as_str())
+}
+
+fn id_of(task: &FailedTask) -> Option<String> {
+    task.task.as_ref().and_then(|spec| task_text(&spec.task_id))
+}
+
+fn failure(task: &FailedTask) -> Option<&hustings_core::proto::Failure> {
+    match task.outcome.as_ref()?.result.as_ref()? {
+        outcome::Result::Failure(failure) => Some(failure),
+        _ => None,
+    }
+}
+
+/// The error in one line; the cluster's own words in any case.
+fn error_of(task: &FailedTask, texts: Texts) -> String {
+    match failure(task) {
+        Some(failure) if texts == Texts::Classes => {
+            let class = &failure.type_name;
+            class.strip_prefix("builtins.").unwrap_or(class).to_owned()
+        }
+        _ => task.error.clone(),
+    }
+}
+
+/// True if each word is in what is told of the task.
+fn matches(task: &FailedTask, words: &[String], texts: Texts) -> bool {
+    if words.is_empty() {
+        return true;
+    }
+    let key = task.task.as_ref().map_or("", |spec| spec.key.as_str());
+    let key = if texts == Texts::All { key } else { "" };
+    let id = id_of(task).unwrap_or_default();
+    let told = [function_of(task), &error_of(task, texts), &task.node_name, key, &id].join("\n");
+    let told = told.to_lowercase();
+    words.iter().all(|word| told.contains(word.as_str()))
+}
+
+/// An error without its numbers and ids, as `FailedTasks.groups` in Python does it.
+fn alike(error: &str) -> String {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    let (mut told, mut rest, mut after_word) = (String::new(), error, false);
+    while let Some(first) = rest.chars().next() {
+        let run = |fits: fn(&char) -> bool| rest.chars().take_while(fits).count();
+        let (hex, digits) = (run(char::is_ascii_hexdigit), run(char::is_ascii_digit));
+        let is_id = !after_word && hex >= 8 && !rest[hex..].chars().next().is_some_and(is_word);
+        let cut = if is_id { hex } else { digits };
+        if cut > 0 {
+            told.push('0');
+            (rest, after_word) = (&rest[cut..], true);
+        } else {
+            told.push(first);
+            (rest, after_word) = (&rest[first.len_utf8()..], is_word(first));
+        }
+    }
+    told
+}
+
+// --- one task ------------------------------------------------------------------------------------
+
+async fn one(client: &Client, task: TaskId, (texts, timeout): (Texts, Duration)) -> Result<Value> {
+    let mut why = client.explain(task, timeout).await?;
+    hide(&mut why, texts);
+    let mut told = json::explanation(&why);
+    let task_ids = vec![Bytes::copy_from_slice(&task.to_bytes())];
+    let filter = FailedFilter { task_ids, ..FailedFilter::default() };
+    let failed = match why.kind.as_str() {
+        // Nobody could answer.
+        "no_quorum" => None,
+        _ => client.failed(filter, (1, texts == Texts::All), timeout).await?.0.into_iter().next(),
+    };
+    told["task_id"] = json!(task.to_string());
+    told["failed"] = failed.map_or(Value::Null, |task| whole(&task, texts));
+    Ok(told)
+}
+
+fn whole(task: &FailedTask, texts: Texts) -> Value {
+    let (spec, outcome) = (task.task.clone().unwrap_or_default(), task.outcome.as_ref());
+    let failure = failure(task).filter(|_| texts == Texts::All);
+    let output = outcome.filter(|_| texts == Texts::All);
+    let output = output.map(|outcome| output::readable(&outcome.output));
+    let key = Some(&spec.key).filter(|key| texts == Texts::All && !key.is_empty());
+    json!({
+        "function": spec.function_name,
+        "error": error_of(task, texts),
+        "message": failure.map(|failure| &failure.message),
+        "traceback": failure.map(|failure| &failure.traceback),
+        "output": output.unwrap_or_default(),
+        "key": key,
+        "node": Some(&task.node_name).filter(|name| !name.is_empty()),
+        "attempts": outcome.map_or(0, |outcome| outcome.attempts),
+        "submitted_at": task.submitted_ms as f64 / SECONDS,
+        "failed_at": task.finished_ms as f64 / SECONDS,
+        "retried_as": task_text(&task.retried_as),
+        "retry_of": task_text(&spec.renews),
+        "has_arguments": task.has_arguments,
+    })
+}
+
+/// Removes from an explanation what exceptions said.
+pub fn hide(why: &mut ExplainResponse, texts: Texts) {
+    if texts == Texts::All {
+        return;
+    }
+    let mark = match why.kind.as_str() {
+        "finished" => ": ",
+        // Why nodes could not load the function.
+        "no_node" => "; ",
+        _ => return,
+    };
+    if let Some(at) = why.sentence.find(mark) {
+        why.sentence.truncate(at);
+    }
+}
+
+/// The detail of a record, without what exceptions said, and without keys.
+pub fn detail(row: &Record, texts: Texts) -> &str {
+    if texts == Texts::All || row.kind != "task_failed" {
+        return &row.detail;
+    }
+    let end = [" key=", " on ", ": "].iter().filter_map(|mark| row.detail.find(mark)).min();
+    &row.detail[..end.unwrap_or(row.detail.len())]
+}
+
+/// The id in the usual form of a UUID.
+pub fn task_id(text: &str) -> Option<TaskId> {
+    let groups: Vec<usize> = text.split('-').map(str::len).collect();
+    let hex = |c: char| c == '-' || c.is_ascii_hexdigit();
+    if groups != [8, 4, 4, 4, 12] || !text.chars().all(hex) {
+        return None;
+    }
+    u128::from_str_radix(&text.replace('-', ""), 16).ok().map(TaskId)
+}
+
+// --- waiting tasks -------------------------------------------------------------------------------
+
+/// What the oldest waiting task of each function waits for.
+async fn waiting(client: &Client, texts: Texts, timeout: Duration) -> Result<Value> {
+    let listed = client.tasks(Some(TaskState::Pending), WAITING, timeout).await?.tasks;
+    let mut functions: Vec<(&str, Vec<&TaskInfo>)> = Vec::new();
+    for task in &listed {
+        let name = task.function_name.as_str();
+        match functions.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, tasks)) => tasks.push(task),
+            None => functions.push((name, vec![task])),
+        }
+    }
+    let (mut told, mut asked, mut oldest_s) = (Vec::new(), 0, 0.0_f64);
+    for (function, tasks) in &functions {
+        // The first may have been given to a node since.
+        let some = [tasks.first(), tasks.get(tasks.len() / 2), tasks.last()];
+        for task in some.into_iter().flatten() {
+            let Some(id) = task_text(&task.task_id).as_deref().and_then(task_id) else { continue };
+            if asked >= EXPLAINED {
+                break;
+            }
+            asked += 1;
+            let mut why = client.explain(id, timeout).await?;
+            if !FOR_A_NODE.contains(&why.kind.as_str()) {
+                continue;
+            }
+            hide(&mut why, texts);
+            let why = json::explanation(&why);
+            let fact = |name: &str| why["facts"][name].as_f64().unwrap_or(0.0);
+            oldest_s = oldest_s.max(fact("oldest_s"));
+            told.push(json!({
+                "function": function,
+                "kind": why["kind"],
+                "sentence": why["sentence"],
+                "lacks_function": fact("members") > 0.0 && fact("without_function") >= fact("members"),
+                "waited_s": fact("waited_s"),
+                "count": tasks.len(),
+                "task_id": id.to_string(),
+            }));
+            break;
+        }
+    }
+    Ok(json!({ "oldest_s": oldest_s, "all": listed.len() < WAITING as usize, "kinds": told }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hustings_core::proto as pb;
+
+    #[test]
+    fn numbers_and_ids_do_not_tell_errors_apart() {
+        let check = |error: &str, expected: &str| assert_eq!(alike(error), expected, "{error}");
+        check("ValueError: row 17 of 1200", "ValueError: row 0 of 0");
+        check("KeyError: 'a7f3c01b9e'", "KeyError: '0'");
+        check("no deadbeef0", "no 0");
+        check("xdeadbeef is part of a word", "xdeadbeef is part of a word");
+        check("deadbeefs, decade", "deadbeefs, decade");
+        check("größer als 3 µs", "größer als 0 µs");
+        check("", "");
+    }
+
+    fn failed_task() -> FailedTask {
+        let failure = pb::Failure {
+            type_name: "builtins.ValueError".to_owned(),
+            message: "the token is hunter2".to_owned(),
+            traceback: "hunter2".to_owned(),
+            ..Default::default()
+        };
+        FailedTask {
+            task: Some(pb::TaskSpec {
+                function_name: "resize".to_owned(),
+                key: "hunter2".to_owned(),
+                ..Default::default()
+            }),
+            outcome: Some(pb::Outcome {
+                result: Some(outcome::Result::Failure(failure)),
+                output: Bytes::from_static(b"hunter2"),
+                ..Default::default()
+            }),
+            node_name: "n1".to_owned(),
+            error: "ValueError: the token is hunter2".to_owned(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn where_texts_are_not_told_a_failure_is_its_class() {
+        let task = failed_task();
+        assert!(whole(&task, Texts::All).to_string().matches("hunter2").count() >= 4);
+        let told = whole(&task, Texts::Classes);
+        assert!(!told.to_string().contains("hunter2"), "{told}");
+        assert_eq!(told["error"], "ValueError");
+        let words = |text: &str| vec![text.to_owned()];
+        assert!(matches(&task, &words("hunter2"), Texts::All));
+        assert!(
+            !matches(&task, &words("hunter2"), Texts::Classes),
+            "a search tells nothing either"
+        );
+        assert!(matches(&task, &["valueerror".to_owned(), "n1".to_owned()], Texts::Classes));
+    }
+
+    #[test]
+    fn explanations_without_texts_end_before_them() {
+        let why = |kind: &str, sentence: &str| {
+            let (kind, sentence) = (kind.to_owned(), sentence.to_owned());
+            let mut why = ExplainResponse { kind, sentence, ..Default::default() };
+            hide(&mut why, Texts::Classes);
+            why.sentence
+        };
+        let told = why("finished", "failed on n1 3.2 s ago, after 1 attempt: ValueError: secret");
+        assert_eq!(told, "failed on n1 3.2 s ago, after 1 attempt");
+        let told = why("no_node", "no node can take it: 1 could not load it; n1: OSError: secret");
+        assert_eq!(told, "no node can take it: 1 could not load it");
+        assert_eq!(why("full", "all 3 are full: queue 2"), "all 3 are full: queue 2");
+        let row = |kind: &str| Record {
+            kind: kind.to_owned(),
+            detail: "resize key=secret on n1: ValueError: secret".to_owned(),
+            ..Default::default()
+        };
+        assert_eq!(detail(&row("task_failed"), Texts::Classes), "resize");
+        assert_eq!(detail(&row("task_failed"), Texts::All), row("").detail);
+    }
+}

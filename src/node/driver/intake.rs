@@ -1,0 +1,137 @@
+//! Checks submitted tasks and functions against this node's limits.
+
+use crate::clock::Clock;
+use crate::net::wire::{MAX_NAME, check_name};
+use crate::proto as pb;
+use crate::runner::frame::MAX_FUNCTION;
+use crate::shared::Shared;
+use hustings_core::config::Limits;
+use hustings_core::ids::{BlobRef, SessionId};
+use hustings_core::messages::Event;
+use hustings_core::state::command::{Function, FunctionSource};
+use hustings_core::task::{Invalid, PICKLE_REMEDY, TaskSpec};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tonic::Status;
+
+/// Converts valid tasks to an event for the leader. Rejects each invalid task separately.
+pub fn sort(
+    shared: &Shared,
+    session: SessionId,
+    request: pb::SubmitRequest,
+) -> (Event, Vec<pb::Rejection>) {
+    if shared.refusing.load(Ordering::Acquire) {
+        let rejected = request.tasks.into_iter().map(|task| stopping(shared, task.task_id));
+        let event = Event::Submitted { session, functions: Vec::new(), tasks: Vec::new() };
+        return (event, rejected.collect());
+    }
+    check(&shared.config.limits, shared.functions.allows_pickle(), session, request)
+}
+
+/// Like [`sort`], with explicit limits and without the check whether the node is stopping.
+pub fn check(
+    limits: &Limits,
+    allow_pickle: bool,
+    session: SessionId,
+    request: pb::SubmitRequest,
+) -> (Event, Vec<pb::Rejection>) {
+    let mut rejected = Vec::new();
+    let mut functions = Vec::new();
+    let mut refused_functions = BTreeMap::new();
+    for function in request.functions {
+        let name = function.name.clone();
+        match function_in(function, limits, allow_pickle) {
+            Ok(function) => functions.push(function),
+            Err(status) => {
+                let codec = status.code() == tonic::Code::FailedPrecondition;
+                let kind = if codec { pb::Refusal::Codec } else { pb::Refusal::Invalid };
+                refused_functions.insert(name, (kind, status.message().to_owned()));
+            }
+        }
+    }
+    let mut tasks = Vec::with_capacity(request.tasks.len());
+    for spec in request.tasks {
+        let task_id = spec.task_id.clone();
+        let refused = refused_functions.get(&spec.function_name).cloned();
+        let checked = match refused {
+            Some(refused) => Err(refused),
+            None => spec_in(spec, session, limits, allow_pickle),
+        };
+        match checked {
+            Ok(spec) => tasks.push(Arc::new(spec)),
+            Err((refusal, message)) => {
+                let refusal = refusal as i32;
+                rejected.push(pb::Rejection { task_id, refusal, message, ..Default::default() });
+            }
+        }
+    }
+    (Event::Submitted { session, functions, tasks }, rejected)
+}
+
+fn stopping(shared: &Shared, task_id: bytes::Bytes) -> pb::Rejection {
+    let message = format!("node {} is stopping; use another", shared.me.name);
+    pb::Rejection { task_id, refusal: pb::Refusal::Stopping as i32, message, ..Default::default() }
+}
+
+/// Reads a task from a client's message and checks it.
+pub fn spec_in(
+    spec: pb::TaskSpec,
+    session: SessionId,
+    limits: &Limits,
+    allow_pickle: bool,
+) -> Result<TaskSpec, Invalid> {
+    let mut task = TaskSpec { session, ..TaskSpec::from_proto(spec)? };
+    if let Some(given) = &mut task.given_id {
+        given.renews = None;
+    }
+    for input in &mut task.inputs {
+        // A client may supply a value that the cluster has dropped.
+        let value = input.value.take().filter(|_| input.has_come && !input.is_order_only());
+        input.has_come &= value.is_some() || input.is_order_only();
+        input.value = value;
+    }
+    task.check(limits, allow_pickle, Clock::wall_us() / 1_000)?;
+    Ok(task)
+}
+
+/// Reads a function from a message. Its hash is always computed here; a hash from the client is never trusted.
+pub fn function_in(
+    function: pb::Function,
+    limits: &Limits,
+    allow_pickle: bool,
+) -> Result<Arc<Function>, Status> {
+    check_name("function.name", &function.name).map_err(Status::invalid_argument)?;
+    let source = match function.source {
+        Some(pb::function::Source::Reference(text)) => {
+            let right = text.split_once(':').is_some_and(|(m, q)| !m.is_empty() && !q.is_empty());
+            if !right || text.len() > 4 * MAX_NAME {
+                let text = "function.reference: it must read module:qualname";
+                return Err(Status::invalid_argument(text));
+            }
+            FunctionSource::Reference(text)
+        }
+        Some(pb::function::Source::Pickled(_) | pb::function::Source::Stored(_))
+            if !allow_pickle =>
+        {
+            return Err(Status::failed_precondition(PICKLE_REMEDY));
+        }
+        Some(pb::function::Source::Pickled(blob)) => FunctionSource::Pickled(blob),
+        Some(pb::function::Source::Stored(blob)) => {
+            FunctionSource::Stored(BlobRef::from_proto(&blob).map_err(Status::invalid_argument)?)
+        }
+        None => return Err(Status::invalid_argument("function.source: missing")),
+    };
+    let (size, most) = match &source {
+        FunctionSource::Stored(blob) => (blob.size, limits.function_bytes),
+        // This function is stored in the log.
+        source => (source.size() as u64, limits.function_bytes.min(MAX_FUNCTION as u64)),
+    };
+    if size > most {
+        return Err(Status::invalid_argument(format!(
+            "function {:?} is {size} bytes, the limit is {most} (limits.function_bytes)",
+            function.name
+        )));
+    }
+    Ok(Arc::new(Function::new(function.name, source)))
+}

@@ -1,0 +1,64 @@
+//! The leader's stream to the worker on its own node, which needs no network.
+
+use super::upstream;
+use crate::driver::Input;
+use crate::net::worker_transport::{
+    Answers, End, LeaderMessages, LeaderTransport, WorkAsked, WorkerTransport, end_of,
+};
+use crate::shared::Shared;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use hustings_core::messages::Event;
+use hustings_core::state::command::Member;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Opens streams to this node directly, and to all other nodes with `others`.
+pub struct OwnWorker<T> {
+    pub shared: Arc<Shared>,
+    pub others: T,
+}
+
+impl<T: WorkerTransport> WorkerTransport for OwnWorker<T> {
+    fn open(
+        &self,
+        to: &Member,
+        mut said: LeaderMessages,
+    ) -> BoxFuture<'static, Result<Answers, End>> {
+        if !self.is_own(to) {
+            return self.others.open(to, said);
+        }
+        let shared = self.shared.clone();
+        async move {
+            let hello = said.next().await.ok_or(End::Closed)?;
+            let answers =
+                upstream::follow(&shared, &hello, said, Arc::new(OwnLeader(shared.clone())));
+            Ok(answers.map(|answer| answer.map_err(|status| end_of(&status))).boxed())
+        }
+        .boxed()
+    }
+
+    fn round_trip(&self, to: &Member) -> Duration {
+        if self.is_own(to) { Duration::ZERO } else { self.others.round_trip(to) }
+    }
+}
+
+impl<T> OwnWorker<T> {
+    /// False for a later start of this node, which takes its place.
+    fn is_own(&self, member: &Member) -> bool {
+        let Member { id, incarnation, address, .. } = &self.shared.me;
+        (member.id, member.incarnation, &member.address) == (*id, *incarnation, address)
+    }
+}
+
+/// The leader on this node.
+struct OwnLeader(Arc<Shared>);
+
+impl LeaderTransport for OwnLeader {
+    fn ask_for_work(&self, asked: WorkAsked) {
+        let WorkAsked { thief, free_slots, cpu_available, .. } = asked;
+        if self.0.leads() {
+            self.0.tell(Input::Core(Event::WorkAsked { thief, free_slots, cpu_available }));
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! Sends answers and outcomes to clients over their streams. A slow client does not affect the others.
+//!
+//! The intake limits unanswered submissions; a client that does not read its answers is disconnected. Outcomes for a
+//! slow client wait here as pointers into the replicated state. If the state forgets an outcome, it is dropped here too
+//! and the client is told.
+
+use crate::driver::Input;
+use crate::net::succession::LeaderHint;
+use crate::net::succession::moved;
+use crate::net::wire;
+use crate::proto as pb;
+use hustings_core::ids::{SessionId, TaskId};
+use hustings_core::messages::{Finished, Progress, Refusal};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
+use tonic::Status;
+
+/// Maximum number of answers that wait for one client. Beyond it, the stream is closed and the client reconnects.
+pub const OUTBOX: usize = 1_024;
+/// Maximum number of outcome messages in a client's channel. Beyond it, outcomes are queued unencoded.
+pub const OUTCOMES_OUTBOX: usize = 16;
+/// Maximum number of outcomes that wait for one client. Beyond it, the stream is closed and the client asks again.
+const MAX_WAITING: usize = 1_000_000;
+/// Maximum number of outcomes in one message.
+const PER_MESSAGE: usize = 1_024;
+/// Maximum number of outcomes to keep for a client that has not opened its Outcomes stream yet.
+const HELD_BACK: usize = 10_000;
+/// Target size of one message of outcomes in bytes.
+const MESSAGE_BYTES: usize = 512 << 10;
+
+/// The sending half of a response stream.
+pub type Outbox<T> = mpsc::Sender<Result<T, Status>>;
+pub type SubmitOutbox = Outbox<pb::SubmitResponse>;
+pub type OutcomesOutbox = Outbox<pb::OutcomesResponse>;
+
+/// All clients that are connected to this node.
+#[derive(Default)]
+pub struct Sessions {
+    open: BTreeMap<SessionId, Session>,
+}
+
+#[derive(Default)]
+struct Session {
+    submit: Option<(u64, SubmitOutbox)>,
+    /// Number of tasks on the Submit stream without an answer.
+    owed: usize,
+    /// The client sends no more tasks; its stream ends after the last answer.
+    half_closed: bool,
+    outcomes: Option<(u64, OutcomesOutbox)>,
+    accepted: Vec<TaskId>,
+    joined: Vec<pb::Joined>,
+    rejected: Vec<pb::Rejection>,
+    finished: VecDeque<Arc<Finished>>,
+    /// The latest progress of each task.
+    progress: BTreeMap<TaskId, Progress>,
+    /// An async task already waits until the client has read a message.
+    awaited: bool,
+    unknown: Vec<TaskId>,
+}
+
+impl Sessions {
+    /// Opens a client's Submit stream; `stream` is its number.
+    pub fn open_submit(&mut self, id: SessionId, stream: u64, outbox: SubmitOutbox) {
+        let session = self.open.entry(id).or_default();
+        let before = session.submit.replace((stream, outbox));
+        end(before.filter(|(old, _)| *old != stream && !session.half_closed), replaced());
+        (session.owed, session.half_closed) = (0, false);
+    }
+
+    /// Counts `count` received tasks, which need one answer each.
+    pub fn owe(&mut self, id: SessionId, count: usize) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.owed += count;
+        }
+    }
+
+    /// The client sends no more tasks, but waits for the answers.
+    pub fn half_close(&mut self, id: SessionId, stream: u64) {
+        let session = self.open.get_mut(&id);
+        if let Some(session) =
+            session.filter(|s| s.submit.as_ref().is_some_and(|(s, _)| *s == stream))
+        {
+            session.half_closed = true;
+        }
+    }
+
+    pub fn open_outcomes(
+        &mut self,
+        id: SessionId,
+        stream: u64,
+        outbox: Outbox<pb::OutcomesResponse>,
+    ) {
+        let session = self.open.entry(id).or_default();
+        let before = session.outcomes.replace((stream, outbox));
+        end(before.filter(|(old, _)| *old != stream), replaced());
+        session.awaited = false;
+    }
+
+    /// Closes a stream. Returns true if the client has none left.
+    pub fn close(&mut self, id: SessionId, stream: u64) -> bool {
+        let Some(session) = self.open.get_mut(&id) else { return true };
+        if session.submit.as_ref().is_some_and(|(s, _)| *s == stream) {
+            session.submit = None;
+        }
+        if session.outcomes.as_ref().is_some_and(|(s, _)| *s == stream) {
+            session.outcomes = None;
+        }
+        let last = session.submit.is_none() && session.outcomes.is_none();
+        if last {
+            self.open.remove(&id);
+        }
+        last
+    }
+
+    /// Ends all streams because this node no longer leads. Clients look for the new leader and try `to` first, if it is
+    /// given.
+    pub fn cut_all(&mut self, to: Option<&LeaderHint>) {
+        for (_, session) in std::mem::take(&mut self.open) {
+            end(session.submit, moved(to));
+            end(session.outcomes, moved(to));
+        }
+    }
+
+    /// Queues the answer that tasks were accepted.
+    pub fn accept(&mut self, id: SessionId, tasks: Vec<TaskId>) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.owed = session.owed.saturating_sub(tasks.len());
+            session.accepted.extend(tasks);
+        }
+    }
+
+    /// Queues the answer that a task joined an existing one with the same key.
+    pub fn join(&mut self, id: SessionId, task: TaskId, existing: TaskId) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.owed = session.owed.saturating_sub(1);
+            session.joined.push(pb::Joined {
+                task_id: wire::id_bytes(task.to_bytes()),
+                existing: wire::id_bytes(existing.to_bytes()),
+            });
+        }
+    }
+
+    /// Queues the answer that a task was refused.
+    pub fn reject(&mut self, id: SessionId, task: TaskId, refusal: &Refusal) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.owed = session.owed.saturating_sub(1);
+            session.rejected.push(wire::rejection_out(task, refusal));
+        }
+    }
+
+    /// Queues outcomes.
+    pub fn deliver(&mut self, id: SessionId, finished: Vec<Arc<Finished>>) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.finished.extend(finished);
+        }
+    }
+
+    /// Queues a task's progress. Dropped if too much is waiting; the next report contains it anyway.
+    pub fn tell_progress(&mut self, id: SessionId, task: TaskId, progress: Progress) {
+        if let Some(session) = self.open.get_mut(&id)
+            && (session.progress.len() < PER_MESSAGE || session.progress.contains_key(&task))
+        {
+            session.progress.insert(task, progress);
+        }
+    }
+
+    /// Queues the answer that the cluster does not know these tasks.
+    pub fn deny(&mut self, id: SessionId, tasks: Vec<TaskId>) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.unknown.extend(tasks);
+        }
+    }
+
+    /// The client has read a message of outcomes.
+    pub fn on_drained(&mut self, id: SessionId, stream: u64) {
+        if let Some(session) = self.open.get_mut(&id)
+            && session.outcomes.as_ref().is_some_and(|(s, _)| *s == stream)
+        {
+            session.awaited = false;
+        }
+    }
+
+    /// Sends everything queued, in messages of limited size. When a slow client has room again, `inputs` receives an
+    /// event.
+    pub fn flush(&mut self, inputs: &mpsc::UnboundedSender<Input>) {
+        self.open.retain(|id, session| {
+            session.flush_submit();
+            session.flush_outcomes();
+            session.await_room(*id, inputs);
+            let is_open = session.submit.is_some() || session.outcomes.is_some();
+            if !is_open {
+                // The leader would protect the large results of this client for ever. No stream has this number.
+                let _ = inputs.send(Input::StreamClosed(*id, u64::MAX));
+            }
+            is_open
+        });
+    }
+}
+
+/// Ends a stream after the messages that wait in it. Dropping it would not: the reader of the requests can send too,
+/// and the client would wait for ever instead of connecting again.
+fn end<T: Send + 'static>(stream: Option<(u64, Outbox<T>)>, why: Status) {
+    let Some((_, outbox)) = stream else { return };
+    if let Err(TrySendError::Full(why)) = outbox.try_send(Err(why)) {
+        // The send fails only if the client is gone.
+        tokio::spawn(async move { drop(outbox.send(why).await) });
+    }
+}
+
+/// The stream that came last may be of an older connection, which a slow node passed on late.
+fn replaced() -> Status {
+    Status::unavailable("another stream of this session took the place of this one; connect again")
+}
+
+fn unread(limit: usize, what: &str) -> Status {
+    Status::unavailable(format!("more than {limit} {what} were not read; connect again"))
+}
+
+impl Session {
+    fn flush_submit(&mut self) {
+        if self.accepted.is_empty() && self.rejected.is_empty() && self.joined.is_empty() {
+            return self.end_submit();
+        }
+        let response = pb::SubmitResponse {
+            accepted: wire::task_ids_out(&std::mem::take(&mut self.accepted)),
+            rejected: std::mem::take(&mut self.rejected),
+            joined: std::mem::take(&mut self.joined),
+        };
+        if let Some((_, outbox)) = &self.submit
+            && outbox.try_send(Ok(response)).is_err()
+        {
+            end(self.submit.take(), unread(OUTBOX, "answers"));
+        }
+        self.end_submit();
+    }
+
+    /// Ends the stream after the last answer. Messages in the channel are still sent.
+    fn end_submit(&mut self) {
+        if self.half_closed && self.owed == 0 {
+            self.submit = None;
+        }
+    }
+
+    fn flush_outcomes(&mut self) {
+        if self.outcomes.is_none() {
+            // The client may be about to open its stream. If outcomes are dropped here, it can ask for them again.
+            let excess = self.finished.len().saturating_sub(HELD_BACK);
+            self.finished.drain(..excess);
+            self.unknown.clear();
+            self.progress.clear();
+            return;
+        }
+        let gone = self.outcomes.as_ref().is_some_and(|(_, outbox)| outbox.is_closed());
+        if gone || self.finished.len() > MAX_WAITING {
+            return end(self.outcomes.take(), unread(MAX_WAITING, "outcomes"));
+        }
+        let has_room = |session: &Session| {
+            session.outcomes.as_ref().is_some_and(|(_, outbox)| outbox.capacity() > 0)
+        };
+        while has_room(self) && self.has_news() {
+            let response = self.next_outcomes();
+            if let Some((_, outbox)) = &self.outcomes
+                && outbox.try_send(Ok(response)).is_err()
+            {
+                self.outcomes = None;
+            }
+        }
+        self.let_go();
+    }
+
+    fn has_news(&self) -> bool {
+        !(self.finished.is_empty() && self.unknown.is_empty() && self.progress.is_empty())
+    }
+
+    fn next_outcomes(&mut self) -> pb::OutcomesResponse {
+        let rest = self.unknown.split_off(self.unknown.len().min(PER_MESSAGE));
+        let unknown = std::mem::replace(&mut self.unknown, rest);
+        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        while outcomes.len() < PER_MESSAGE && bytes <= MESSAGE_BYTES {
+            let Some(finished) = self.finished.pop_front() else { break };
+            bytes += finished.size();
+            outcomes.push(finished.to_proto());
+        }
+        let told = std::mem::take(&mut self.progress).into_iter();
+        let progress = told.map(|(task, how)| wire::client_progress_out(task, how)).collect();
+        pb::OutcomesResponse { outcomes, unknown: wire::task_ids_out(&unknown), progress }
+    }
+
+    /// Drops outcomes that the replicated state has forgotten, and reports their tasks as unknown.
+    fn let_go(&mut self) {
+        let unknown = &mut self.unknown;
+        self.finished.retain(|finished| {
+            let held = Arc::strong_count(finished) > 1;
+            if !held {
+                unknown.push(finished.task);
+            }
+            held
+        });
+    }
+
+    fn await_room(&mut self, id: SessionId, inputs: &mpsc::UnboundedSender<Input>) {
+        let Some((stream, outbox)) = &self.outcomes else { return };
+        if self.awaited || (self.finished.is_empty() && self.unknown.is_empty()) {
+            return;
+        }
+        self.awaited = true;
+        let (stream, outbox, inputs) = (*stream, outbox.clone(), inputs.clone());
+        tokio::spawn(async move {
+            // An error means that the client is gone, which the loop must also know.
+            drop(outbox.reserve().await);
+            let _ = inputs.send(Input::OutcomesDrained(id, stream));
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    const ID: SessionId = SessionId(1);
+
+    /// Reads a stream up to its error. The test keeps a sender, as the reader of the requests does.
+    async fn last_word<T>(mut stream: mpsc::Receiver<Result<T, Status>>) -> String {
+        loop {
+            let next = tokio::time::timeout(Duration::from_secs(1), stream.recv()).await;
+            if let Err(status) = next.expect("the stream stays open and silent").unwrap() {
+                assert_eq!(status.code(), tonic::Code::Unavailable);
+                return status.message().to_owned();
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn streams_that_others_replace_end() {
+        let mut sessions = Sessions::default();
+        let ((submit, answers), (outbox, outcomes)) = (mpsc::channel(1), mpsc::channel(1));
+        sessions.open_submit(ID, 1, submit.clone());
+        sessions.open_outcomes(ID, 2, outbox.clone());
+        sessions.open_submit(ID, 3, mpsc::channel(1).0);
+        sessions.open_outcomes(ID, 4, mpsc::channel(1).0);
+        assert!(last_word(answers).await.contains("another stream"));
+        assert!(last_word(outcomes).await.contains("another stream"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_streams_end_once_the_client_reads_again() {
+        let (mut sessions, (inputs, _heard)) = (Sessions::default(), mpsc::unbounded_channel());
+        let ((submit, answers), (outbox, outcomes)) = (mpsc::channel(1), mpsc::channel(1));
+        sessions.open_submit(ID, 1, submit.clone());
+        sessions.open_outcomes(ID, 2, outbox.clone());
+        for task in [TaskId(1), TaskId(2)] {
+            sessions.accept(ID, [task].into());
+            sessions.deny(ID, vec![task]);
+            sessions.flush(&inputs);
+        }
+        assert!(last_word(answers).await.contains("were not read"));
+        sessions.cut_all(None);
+        assert_eq!(last_word(outcomes).await, moved(None).message());
+    }
+}

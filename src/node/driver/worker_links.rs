@@ -1,0 +1,365 @@
+//! Runs the leader's AssignTask streams: one async task for each member connects, sends a greeting, and passes messages
+//! in both directions.
+
+use crate::clock::Clock;
+use crate::net::wire;
+use crate::net::worker_transport::{End, WorkerTransport};
+use crate::proto as pb;
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::OptionFuture;
+use hustings_core::ids::{FunctionHash, NodeId, TaskId, Term};
+use hustings_core::messages::{Assignment, Ended, Event, NodeStatus};
+use hustings_core::state::active::spec_bytes;
+use hustings_core::state::command::{Function, Member};
+use hustings_core::values;
+use prost::Message;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+/// After this many refused connections in a row, the node counts as gone.
+const REFUSALS: u32 = 3;
+/// Pause after a refused connection.
+const REFUSED_WAIT: Duration = Duration::from_millis(10);
+/// Pause after another kind of failure.
+const REDIAL_WAIT: Duration = Duration::from_millis(50);
+/// Maximum number of functions that a node is assumed to have. Beyond it, the node drops all functions and gets the
+/// needed ones again.
+const SENT_FUNCTIONS: usize = 10_000;
+/// Longest time that the news of committed reports waits for another message to the same node.
+const SETTLED_WAIT: Duration = Duration::from_millis(20);
+/// So many committed reports are told at once. The node holds back new reports while 8 or more are open.
+const SETTLED_FULL: usize = 4;
+/// Longest time to open a stream; enough for a connection and a second in each direction on a slow network.
+const OPEN: Duration = Duration::from_millis(2_500);
+
+/// A message of the leader to a node. The limit of tasks on a node (`limits.node_queue`) bounds the queue.
+#[derive(Debug)]
+pub enum Instruction {
+    /// Run these tasks; the functions that they need are included.
+    Assign(Vec<Assignment>, Vec<Arc<Function>>),
+    /// Give these tasks back if they have not started.
+    Revoke(Vec<TaskId>),
+    /// Kill these tasks.
+    Kill(Vec<TaskId>),
+    /// The reports about these tasks are committed.
+    Settle(Vec<TaskId>),
+    /// The members changed.
+    Members(Arc<Vec<Member>>),
+    /// The leader still leads.
+    Lead,
+}
+
+/// The leader's data for the start of each stream.
+#[derive(Clone, Debug)]
+pub struct Speaker {
+    pub node: NodeId,
+    pub cluster_id: bytes::Bytes,
+    pub term: Term,
+    pub address: String,
+    /// Maximum size of a message in either direction.
+    pub message_bytes: usize,
+    pub clock: Clock,
+}
+
+/// Passes an event of a link to the task loop. The link's number is part of the closure, so events of a replaced link
+/// are recognised.
+pub type Report = Box<dyn Fn(Event) + Send + Sync>;
+
+/// Serves one member until `words` is closed. Reports each broken connection. If the node's process is gone, the link
+/// ends.
+pub async fn run(
+    speaker: Speaker,
+    lines: Arc<dyn WorkerTransport>,
+    member: Member,
+    mut words: mpsc::UnboundedReceiver<Instruction>,
+    report: Report,
+) {
+    let mut refusals = 0;
+    loop {
+        match serve(&speaker, lines.as_ref(), &member, &mut words, &report).await {
+            End::Closed => return,
+            End::Gone => refusals = REFUSALS,
+            End::Refused => refusals += 1,
+            End::Broken => refusals = 0,
+        }
+        if refusals >= REFUSALS {
+            report(Event::SessionBroken { node: member.id, refused: true });
+            return;
+        }
+        report(Event::SessionBroken { node: member.id, refused: false });
+        let wait = if refusals > 0 { REFUSED_WAIT } else { REDIAL_WAIT };
+        tokio::select! {
+            biased;
+            () = closed(&mut words) => return,
+            () = speaker.clock.sleep(wait) => {}
+        }
+    }
+}
+
+/// Drops messages while there is no connection, until the link is closed. The next inventory shows what the node lacks.
+async fn closed(words: &mut mpsc::UnboundedReceiver<Instruction>) {
+    while words.recv().await.is_some() {}
+}
+
+async fn serve(
+    speaker: &Speaker,
+    lines: &dyn WorkerTransport,
+    member: &Member,
+    words: &mut mpsc::UnboundedReceiver<Instruction>,
+    report: &Report,
+) -> End {
+    let (outbox, requests) = mpsc::unbounded_channel();
+    if outbox.send(hello(speaker, member)).is_err() {
+        return End::Broken;
+    }
+    let requests = tokio_stream::wrappers::UnboundedReceiverStream::new(requests);
+    let within = speaker.clock.stretch(OPEN);
+    let mut answers = match tokio::time::timeout(within, lines.open(member, requests)).await {
+        Ok(Ok(answers)) => answers,
+        Ok(Err(end)) => return end,
+        Err(_) => return End::Broken,
+    };
+    let mut sent = BTreeSet::new();
+    let (mut settled, mut settled_due) = (Vec::new(), None);
+    loop {
+        let waited = OptionFuture::from(settled_due.map(tokio::time::sleep_until));
+        let word = tokio::select! {
+            biased;
+            word = words.recv() => {
+                let Some(word) = word else { return End::Closed };
+                word
+            }
+            answer = answers.next() => match answer {
+                Some(Ok(answer)) => {
+                    if hear(member, answer, lines, report).is_err() {
+                        return End::Broken;
+                    }
+                    continue;
+                }
+                Some(Err(end)) => return end,
+                None => return End::Broken,
+            },
+            // The committed reports go with any message, and no other came.
+            Some(()) = waited => Instruction::Lead,
+        };
+        if let Instruction::Settle(tasks) = &word {
+            settled.extend(tasks);
+            if settled.len() < SETTLED_FULL {
+                let clock = &speaker.clock;
+                settled_due.get_or_insert_with(|| clock.instant(clock.now().after(SETTLED_WAIT)));
+                continue;
+            }
+        }
+        let mut requests = encode(word, speaker, &mut sent);
+        if let Some(first) = requests.first_mut() {
+            first.settled = wire::task_ids_out(&std::mem::take(&mut settled));
+            settled_due = None;
+        }
+        for request in requests.into_iter().flat_map(|request| split(request, speaker, member)) {
+            if outbox.send(request).is_err() {
+                return End::Broken;
+            }
+        }
+    }
+}
+
+/// Splits a message that is too long, as that of a task with many inputs may be.
+fn split(
+    request: pb::AssignTaskRequest,
+    speaker: &Speaker,
+    to: &Member,
+) -> Vec<pb::AssignTaskRequest> {
+    let is_long = request
+        .assignments
+        .iter()
+        .any(|one| one.task.as_ref().is_some_and(|t| !t.inputs.is_empty()))
+        && request.encoded_len() > speaker.message_bytes;
+    if !is_long || to.knows() < values::LEVEL {
+        return vec![request];
+    }
+    let (mut rest, mut pieces) = (Bytes::from(request.encode_to_vec()), Vec::new());
+    let blank = || pb::AssignTaskRequest { term: speaker.term, ..Default::default() };
+    while rest.len() > speaker.message_bytes / 2 {
+        pieces.push(pb::AssignTaskRequest {
+            start: rest.split_to(speaker.message_bytes / 2),
+            ..blank()
+        });
+    }
+    pieces.push(pb::AssignTaskRequest { rest, ..blank() });
+    pieces
+}
+
+fn hello(speaker: &Speaker, member: &Member) -> pb::AssignTaskRequest {
+    pb::AssignTaskRequest {
+        envelope: Some(pb::Envelope {
+            cluster_id: speaker.cluster_id.clone(),
+            from_node: speaker.node.0,
+            to_node: member.id.0,
+            ..Default::default()
+        }),
+        term: speaker.term,
+        leader_address: speaker.address.clone(),
+        ..Default::default()
+    }
+}
+
+fn encode(
+    word: Instruction,
+    speaker: &Speaker,
+    sent: &mut BTreeSet<FunctionHash>,
+) -> Vec<pb::AssignTaskRequest> {
+    let blank = || pb::AssignTaskRequest { term: speaker.term, ..Default::default() };
+    match word {
+        // `serve` adds the committed reports, as to any message.
+        Instruction::Lead | Instruction::Settle(_) => vec![blank()],
+        Instruction::Revoke(tasks) => {
+            vec![pb::AssignTaskRequest { revoked: wire::task_ids_out(&tasks), ..blank() }]
+        }
+        Instruction::Kill(tasks) => {
+            vec![pb::AssignTaskRequest { killed: wire::task_ids_out(&tasks), ..blank() }]
+        }
+        Instruction::Members(members) => {
+            let members = members.iter().map(Member::to_proto).collect();
+            vec![pb::AssignTaskRequest { members, ..blank() }]
+        }
+        Instruction::Assign(assignments, functions) => {
+            let forget_functions = sent.len() >= SENT_FUNCTIONS;
+            if forget_functions {
+                sent.clear();
+            }
+            let mut requests = vec![pb::AssignTaskRequest { forget_functions, ..blank() }];
+            let mut bytes = 0;
+            // Half of the maximum size; the envelope and the framing need room too.
+            let full = speaker.message_bytes / 2;
+            for function in functions.iter().filter(|f| sent.insert(f.hash)) {
+                let size = function.source.size();
+                if bytes > 0 && bytes + size > full {
+                    requests.push(blank());
+                    bytes = 0;
+                }
+                bytes += size + 64;
+                if let Some(request) = requests.last_mut() {
+                    request.functions.push(function.to_proto());
+                }
+            }
+            for assignment in &assignments {
+                let size = spec_bytes(&assignment.spec) as usize;
+                if bytes > 0 && bytes + size > full {
+                    requests.push(blank());
+                    bytes = 0;
+                }
+                bytes += size + 160;
+                if let Some(request) = requests.last_mut() {
+                    request.assignments.push(assignment.to_proto());
+                }
+            }
+            requests
+        }
+    }
+}
+
+/// Passes the parts of a node's answer to the task loop in the required order.
+fn hear(
+    member: &Member,
+    answer: pb::AssignTaskResponse,
+    lines: &dyn WorkerTransport,
+    report: &Report,
+) -> Result<(), Status> {
+    let node = member.id;
+    // The status comes first: a draining node must get no tasks, even if its inventory has free slots.
+    if let Some(status) = answer.status {
+        let round_trip = lines.round_trip(member);
+        let status = NodeStatus { round_trip, ..wire::status_in(status)? };
+        report(Event::StatusArrived { node, status });
+    }
+    if let Some(registry) = answer.registry {
+        let registry = Arc::new(wire::registry_in(registry)?);
+        report(Event::RegistryArrived { node, registry });
+    }
+    if let Some(inventory) = answer.inventory {
+        let held = inventory
+            .held
+            .iter()
+            .map(|held| {
+                Ok((wire::task_id(&held.task_id)?, hustings_core::ids::FencingToken(held.token)))
+            })
+            .collect::<Result<Vec<_>, Status>>()?;
+        let incarnation = inventory.incarnation;
+        report(Event::InventoryArrived { node, incarnation, held });
+    }
+    if !answer.reports.is_empty() {
+        let reports =
+            answer.reports.into_iter().map(Ended::from_proto).collect::<Result<Vec<_>, _>>();
+        let reports = reports.map_err(Status::invalid_argument)?;
+        report(Event::Reported { node, reports });
+    }
+    if !answer.released.is_empty() {
+        report(Event::Released { node, tasks: wire::task_ids(&answer.released)? });
+    }
+    if !answer.kept.is_empty() {
+        report(Event::Kept { node, tasks: wire::task_ids(&answer.kept)? });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::worker_transport::{Answers, LeaderMessage, LeaderMessages};
+    use futures::future::BoxFuture;
+    use futures::{FutureExt, future, stream};
+
+    /// A member that listens and says nothing.
+    struct Listener(mpsc::UnboundedSender<LeaderMessage>);
+
+    impl WorkerTransport for Listener {
+        fn open(
+            &self,
+            _: &Member,
+            said: LeaderMessages,
+        ) -> BoxFuture<'static, Result<Answers, End>> {
+            let heard = self.0.clone();
+            tokio::spawn(said.for_each(move |message| {
+                let _ = heard.send(message); // fails only after the test
+                future::ready(())
+            }));
+            future::ready(Ok(stream::pending().boxed())).boxed()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn committed_reports_are_told_with_the_next_message_or_soon() {
+        let (listener, mut heard) = mpsc::unbounded_channel();
+        let (say, words) = mpsc::unbounded_channel();
+        let clock = Clock::start();
+        let speaker = Speaker {
+            node: NodeId(1),
+            cluster_id: bytes::Bytes::new(),
+            term: 3,
+            address: String::new(),
+            message_bytes: 1 << 20,
+            clock: clock.clone(),
+        };
+        let lines = Arc::new(Listener(listener));
+        tokio::spawn(run(speaker, lines, Member::default(), words, Box::new(|_| {})));
+        assert!(heard.recv().await.is_some(), "no greeting");
+        let settle =
+            |tasks: std::ops::Range<u128>| Instruction::Settle(tasks.map(TaskId).collect());
+        let steps = [
+            (vec![settle(1..2), Instruction::Lead], 1, Duration::ZERO),
+            (vec![settle(2..6)], 4, Duration::ZERO),
+            (vec![settle(6..8)], 2, SETTLED_WAIT),
+        ];
+        for (words, told, after) in steps {
+            let began = clock.now();
+            assert!(words.into_iter().all(|word| say.send(word).is_ok()));
+            assert_eq!(heard.recv().await.map(|message| message.settled.len()), Some(told));
+            let waited = clock.now().since(began);
+            assert!(waited >= after && (after > Duration::ZERO || waited < SETTLED_WAIT));
+        }
+    }
+}

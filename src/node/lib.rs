@@ -1,0 +1,43 @@
+//! Runs a node: sockets, clocks, runner processes and openraft. The core decides, this crate performs the effects.
+//!
+//! ```text
+//!            ┌──────────── one tokio runtime per node ───────────┐
+//!  clients ─▶│ services/ ─Input─▶ driver/ ─effects─▶ links       │─▶ other nodes
+//!  peers   ─▶│ (gRPC)             (engine)           sessions    │─▶ clients
+//!            │     └─▶ raft/ (openraft + elector)    executor ───│─▶ runners
+//!            └───────────────────────────────────────────────────┘
+//! ```
+//!
+//! Modules import each other in one direction; `ARCHITECTURE.md` has the order.
+
+pub mod blobs;
+pub mod client;
+pub mod clock;
+pub mod content;
+pub mod dashboard;
+pub mod driver;
+pub mod histogram;
+pub mod load;
+pub mod log;
+pub mod membership;
+pub mod metrics;
+pub mod net;
+mod node;
+mod options;
+pub mod platform;
+pub mod proto;
+pub mod raft;
+pub mod registry;
+pub mod runner;
+pub mod services;
+pub mod shared;
+pub mod shutdown;
+pub mod spans;
+mod startup;
+pub mod storage;
+pub mod tls;
+
+pub use membership::Entry;
+pub use node::Node;
+pub use options::{ClientListener, NodeOptions};
+pub use services::enrolment::Enrolment;

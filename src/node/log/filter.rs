@@ -1,0 +1,177 @@
+//! The log filter of native code, from `HUSTINGS_LOG`. For example `info` or
+//! `warn,hustings.node.rpc=debug,openraft=info`.
+//!
+//! A rule applies to its logger and all loggers below it; the longest matching rule counts. The prefix `hustings.` may
+//! be omitted. Messages of libraries are logged only if a rule names the library.
+
+use hustings_core::error::{Error, Result};
+
+/// The highest level of detail to log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verbosity {
+    Off,
+    Error,
+    Warn,
+    Info,
+    Debug,
+    Trace,
+}
+
+const NAMES: [(&str, Verbosity); 8] = [
+    ("off", Verbosity::Off),
+    ("error", Verbosity::Error),
+    ("warning", Verbosity::Warn),
+    ("warn", Verbosity::Warn),
+    ("info", Verbosity::Info),
+    ("debug", Verbosity::Debug),
+    ("trace", Verbosity::Trace),
+    ("all", Verbosity::Trace),
+];
+/// Maximum number of rules in one text.
+pub const MAX_RULES: usize = 64;
+/// The root of all loggers of this product.
+pub const ROOT: &str = "hustings";
+/// Modules and their loggers; the first match counts. Users configure loggers by name, so a module that moves keeps its
+/// logger.
+const LOGGERS: &[(&str, &str)] = &[
+    ("hustings_node::driver", "hustings.node.task_loop"),
+    ("hustings_node::net::acceptor", "hustings.node.rpc.doorway"),
+    ("hustings_node::net", "hustings.node.rpc"),
+    ("hustings_node::services::enrolment", "hustings.node.rpc.enrolment_service"),
+    ("hustings_node::services::runner_socket", "hustings.node.rpc.task_door"),
+    ("hustings_node::spans", "hustings.node.observe.spans"),
+    ("hustings_node::tls", "hustings.node.security"),
+    ("hustings_node", "hustings.node"),
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Filter {
+    /// Sorted by length, the longest first.
+    rules: Vec<(String, Verbosity)>,
+}
+
+impl Default for Filter {
+    /// Logs INFO and above of this product.
+    fn default() -> Self {
+        Filter { rules: vec![(ROOT.to_owned(), Verbosity::Info)] }
+    }
+}
+
+impl Filter {
+    /// Parses a filter; an empty text gives the default.
+    pub fn parse(text: &str) -> Result<Self> {
+        let mut filter = Filter::default();
+        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        for (count, part) in parts.enumerate() {
+            if count >= MAX_RULES {
+                let problem = format!("more than {MAX_RULES} rules");
+                return Err(Error::config("HUSTINGS_LOG", problem));
+            }
+            let (logger, level) = match part.split_once('=') {
+                Some((logger, level)) => (logger_of(logger.trim()), level.trim()),
+                None => (ROOT.to_owned(), part),
+            };
+            let verbosity = verbosity(level)?;
+            filter.rules.retain(|(known, _)| *known != logger);
+            filter.rules.push((logger, verbosity));
+        }
+        filter.rules.sort_by_key(|(logger, _)| std::cmp::Reverse(logger.len()));
+        Ok(filter)
+    }
+
+    /// The verbosity for `target`, which is a module path.
+    pub fn verbosity(&self, target: &str) -> Verbosity {
+        let logger = logger_of(target);
+        let fits = |rule: &str| match logger.strip_prefix(rule) {
+            Some(rest) => rest.is_empty() || rest.starts_with('.'),
+            None => false,
+        };
+        // Loggers of libraries are below `hustings` by name, but its rule does not apply to them.
+        let foreign = is_foreign(target);
+        let mut rules = self.rules.iter().filter(|(rule, _)| !(foreign && rule == ROOT));
+        rules.find(|(rule, _)| fits(rule)).map_or(Verbosity::Off, |(_, verbosity)| *verbosity)
+    }
+
+    /// The highest verbosity of all rules. Events above it need no further check.
+    pub fn most(&self) -> Verbosity {
+        self.rules.iter().map(|(_, verbosity)| *verbosity).max().unwrap_or(Verbosity::Off)
+    }
+}
+
+/// The logger for a module path, such as `hustings.node.membership`, or `hustings.openraft.core` for a library.
+pub fn logger_of(target: &str) -> String {
+    let named = |(module, logger): &(&str, &str)| {
+        target.strip_prefix(module).map(|rest| format!("{logger}{rest}"))
+    };
+    let dotted = LOGGERS.iter().find_map(named).as_deref().unwrap_or(target).replace("::", ".");
+    match dotted == ROOT || dotted.starts_with("hustings.") {
+        true => dotted,
+        false => format!("{ROOT}.{dotted}"),
+    }
+}
+
+fn is_foreign(target: &str) -> bool {
+    !target.starts_with(ROOT)
+}
+
+fn verbosity(word: &str) -> Result<Verbosity> {
+    let lower = word.to_lowercase();
+    NAMES.iter().find(|(name, _)| *name == lower).map(|(_, verbosity)| *verbosity).ok_or_else(|| {
+        let shown: String = word.escape_default().take(40).collect();
+        let problem = format!(
+            "\"{shown}\" is no level; give off, error, warning, info, debug or trace, alone or as \
+             logger=level, separated by commas"
+        );
+        Error::config("HUSTINGS_LOG", problem)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_rule_that_fits_decides() {
+        let filter =
+            Filter::parse("warn, node.transport=debug,hustings::node::transport::links=off");
+        let filter = filter.unwrap();
+        for (target, expected) in [
+            ("hustings", Verbosity::Warn),
+            ("hustings::core", Verbosity::Warn),
+            ("hustings::node::transport::server", Verbosity::Debug),
+            ("hustings::node::transporter", Verbosity::Warn),
+            ("hustings::node::transport::links", Verbosity::Off),
+            ("openraft::core", Verbosity::Off),
+        ] {
+            assert_eq!(filter.verbosity(target), expected, "{target}");
+        }
+        assert_eq!(filter.most(), Verbosity::Debug);
+    }
+
+    #[test]
+    fn modules_log_under_their_released_names() {
+        assert_eq!(logger_of("hustings_node::net::access"), "hustings.node.rpc.access");
+        assert_eq!(logger_of("hustings_node::membership"), "hustings.node.membership");
+        let filter = Filter::parse("node.rpc=debug").unwrap();
+        assert_eq!(filter.verbosity("hustings_node::net::acceptor"), Verbosity::Debug);
+        assert_eq!(filter.verbosity(module_path!()), Verbosity::Info);
+    }
+
+    #[test]
+    fn libraries_are_heard_where_they_are_named() {
+        let filter = Filter::parse("off,openraft=Info").unwrap();
+        assert_eq!(filter.verbosity("openraft::core::raft_core"), Verbosity::Info);
+        assert_eq!(filter.verbosity("tonic"), Verbosity::Off);
+        assert_eq!(filter.verbosity("hustings::node"), Verbosity::Off);
+        assert_eq!(Filter::parse("").unwrap().verbosity("hustings::node"), Verbosity::Info);
+        assert_eq!(Filter::parse(" , ").unwrap(), Filter::default());
+    }
+
+    #[test]
+    fn what_is_no_level_is_named() {
+        let error = Filter::parse("info,node=loud").unwrap_err().to_string();
+        assert!(error.contains("HUSTINGS_LOG") && error.contains("\"loud\""), "{error}");
+        let many = vec!["a=info"; MAX_RULES + 1].join(",");
+        assert!(Filter::parse(&many).is_err());
+    }
+}

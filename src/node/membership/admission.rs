@@ -1,0 +1,148 @@
+//! The calls with which a node joins or founds a cluster.
+
+use super::envelope;
+use crate::net::wire;
+use crate::proto as pb;
+use crate::proto::peer_service_client::PeerServiceClient;
+use crate::shared::{PROTOCOLS, Shared};
+use hustings_core::election::founding::Introduction;
+use hustings_core::error::Error;
+use hustings_core::ids::{ClusterId, NodeId};
+use std::time::Duration;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+
+/// Timeout of one call to a nearby node.
+pub const CALL: Duration = Duration::from_millis(1_000);
+
+/// Why a call failed.
+pub enum Refused {
+    /// Another attempt will not help.
+    ForGood(Error),
+    /// A node of another cluster uses the address.
+    Stranger(Error),
+    /// Another node uses this node's id, or did until a moment ago.
+    InUse(Error),
+    /// No answer yet. The text says what was tried.
+    ForNow(String),
+}
+
+/// The answer to a join request.
+pub struct Admission {
+    /// The leader accepted the request.
+    pub admitted: bool,
+    /// The leader's address, if another node must be asked.
+    pub leader_address: Option<String>,
+    /// This node was removed from the cluster and must not ask again.
+    pub removed: bool,
+}
+
+/// Refuses a caller that shares no protocol version with this node. The caller speaks the versions from `oldest` to
+/// `newest`; `oldest` is 0 if there is only one.
+pub fn check_protocol(newest: u32, oldest: u32) -> Result<(), Status> {
+    let oldest = if oldest == 0 { newest } else { oldest };
+    if newest >= *PROTOCOLS.start() && oldest <= *PROTOCOLS.end() {
+        return Ok(());
+    }
+    let error = Error::VersionMismatch {
+        peer: "the caller".to_owned(),
+        theirs: said(oldest, newest),
+        ours: said(*PROTOCOLS.start(), *PROTOCOLS.end()),
+    };
+    Err(Status::failed_precondition(error.to_string()))
+}
+
+fn said(oldest: u32, newest: u32) -> String {
+    if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
+}
+
+/// Introduces this founder to the founder at `address`.
+pub async fn call_meet(shared: &Shared, address: &str) -> Result<Introduction, Refused> {
+    let me = introduce(shared);
+    let request = pb::MeetRequest {
+        envelope: envelope::address(shared, NodeId(0)),
+        founders: me.addresses,
+        me: Some(me.member.to_proto()),
+        protocol: *PROTOCOLS.end(),
+        oldest_protocol: *PROTOCOLS.start(),
+        score: me.score,
+    };
+    let mut client = PeerServiceClient::new(channel(shared, address)?);
+    let answer = bounded(shared, address, client.meet(request)).await?;
+    let malformed = |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
+    let list = answer.list.into_iter().map(wire::member_in).collect::<Result<Vec<_>, _>>();
+    Ok(Introduction {
+        member: wire::member_in(answer.me.unwrap_or_default()).map_err(malformed)?,
+        score: answer.score,
+        addresses: answer.founders,
+        cluster: ClusterId::from_bytes(&answer.cluster_id),
+        met: answer.met.iter().map(|member| NodeId(member.id)).collect(),
+        list: list.map_err(malformed)?,
+    })
+}
+
+/// This node's introduction to other founders.
+pub fn introduce(shared: &Shared) -> Introduction {
+    let cluster = shared.standing().cluster;
+    shared.founding.lock().introduce(shared.member(), cluster)
+}
+
+/// Asks the node at `address` to let this node join.
+pub async fn call_join(shared: &Shared, address: &str) -> Result<Admission, Refused> {
+    let request = pb::JoinRequest {
+        envelope: envelope::address(shared, NodeId(0)),
+        me: Some(shared.member().to_proto()),
+        protocol: *PROTOCOLS.end(),
+        oldest_protocol: *PROTOCOLS.start(),
+    };
+    let mut client = PeerServiceClient::new(channel(shared, address)?)
+        .max_encoding_message_size(crate::net::peer_message_bytes(&shared.config.limits));
+    let answer = bounded(shared, address, client.join(request)).await?;
+    let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
+    Ok(Admission { admitted: answer.admitted, leader_address, removed: answer.removed })
+}
+
+fn channel(shared: &Shared, address: &str) -> Result<Channel, Refused> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| {
+        Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") })
+    })?;
+    Ok(shared.dialler.lazily(&endpoint))
+}
+
+async fn bounded<T>(
+    shared: &Shared,
+    address: &str,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, Refused> {
+    let within = CALL + shared.dialler.way(address);
+    match tokio::time::timeout(within, call).await {
+        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Err(status)) => Err(refused(address, &status)),
+        Err(_) => Err(Refused::ForNow(format!("{address}: no answer within {within:?}"))),
+    }
+}
+
+fn refused(address: &str, status: &Status) -> Refused {
+    let problem = status.message().to_owned();
+    match status.code() {
+        Code::FailedPrecondition if status.details() == envelope::STRANGER => {
+            Refused::Stranger(Error::InvalidPeers { problem })
+        }
+        Code::FailedPrecondition => Refused::ForGood(Error::InvalidPeers { problem }),
+        Code::Aborted => Refused::ForGood(Error::IncarnationMismatch { problem }),
+        Code::OutOfRange => Refused::ForGood(Error::BelowLevel { problem }),
+        Code::AlreadyExists => Refused::InUse(Error::NodeIdInUse { problem }),
+        _ => Refused::ForNow(format!("{address}: {}", innermost(status))),
+    }
+}
+
+/// The innermost cause of an error; it is the one that helps the user.
+fn innermost(status: &Status) -> String {
+    let mut cause: Option<&dyn std::error::Error> = std::error::Error::source(status);
+    let mut text = status.message().to_owned();
+    while let Some(inner) = cause {
+        text = inner.to_string();
+        cause = inner.source();
+    }
+    text
+}

@@ -1,0 +1,85 @@
+//! The Prometheus metrics of one node. All values are collected at each scrape and not registered globally, so that
+//! several nodes in one process stay separate.
+//!
+//! ```text
+//!   task loop (task counters, load, queue) ─┐
+//!   history (elections) ────────────────────┼──▶ gather ──▶ families ──▶ exposition ──▶ http
+//!   raft (term, lease, round trips) ────────┘
+//! ```
+
+mod elections;
+mod exposition;
+mod families;
+mod gather;
+pub mod tasks;
+
+pub use exposition::CONTENT_TYPE;
+
+use crate::clock::Clock;
+use crate::shared::Shared;
+use elections::{ElectionTally, NonVoterMetrics};
+use hustings_core::MonotonicTime;
+use hustings_core::error::Result;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Time between reads of the history; short enough that no record is dropped unread.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// The metrics that are not counted in the task loop.
+pub struct Metrics {
+    shared: Arc<Shared>,
+    counted: Mutex<Counted>,
+}
+
+struct Counted {
+    elections: ElectionTally,
+    non_voter: NonVoterMetrics,
+    read_at: MonotonicTime,
+}
+
+impl Metrics {
+    /// Starts to count; needs [`Metrics::keep_up`].
+    pub fn new(shared: Arc<Shared>) -> Arc<Self> {
+        let counted = Counted {
+            elections: ElectionTally::new(Clock::wall_us()),
+            non_voter: NonVoterMetrics::default(),
+            read_at: shared.clock.now(),
+        };
+        Arc::new(Metrics { shared, counted: Mutex::new(counted) })
+    }
+
+    /// Reads the history regularly, as long as the node runs.
+    pub async fn keep_up(self: Arc<Self>) {
+        loop {
+            drop(self.read_on());
+            tokio::time::sleep(READ_EVERY).await;
+        }
+    }
+
+    /// All metrics as text.
+    pub async fn scrape(&self) -> Result<String> {
+        let gathered = gather::gather(&self.shared).await?;
+        let counted = self.read_on();
+        let votes = self.shared.consensus.is_some();
+        let now_us = Clock::wall_us();
+        Ok(families::write(
+            &gathered,
+            &counted.elections,
+            (!votes).then_some(&counted.non_voter),
+            now_us,
+        ))
+    }
+
+    fn read_on(&self) -> MutexGuard<'_, Counted> {
+        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        counted.elections.read_on(&self.shared.history);
+        let now = self.shared.clock.now();
+        let since_s = now.since(counted.read_at).as_secs_f64();
+        counted.read_at = now;
+        let leader = self.shared.leader().map(|leader| leader.node);
+        let connected = self.shared.connected.load(std::sync::atomic::Ordering::Acquire);
+        counted.non_voter.note(leader, connected, since_s);
+        counted
+    }
+}

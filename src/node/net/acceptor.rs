@@ -1,0 +1,143 @@
+//! Accepts connections: limits their number, sets up TLS, and closes those that stay silent.
+
+use super::access::Caller;
+use super::socket::Socket;
+use crate::tls::Identity;
+use crate::tls::verify::{End, explain};
+use rustls::ServerConfig;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_rustls::TlsAcceptor;
+use tokio_stream::wrappers::ReceiverStream;
+
+/// Pause after a failed accept. Without free file descriptors the next accept fails too, and retrying at once would use
+/// a whole core.
+pub const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+/// Maximum number of accepted connections that wait to be served.
+const WAITING: usize = 64;
+/// A refused caller may still send this much before the connection is closed, so that it receives the reason.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: u64 = 64 << 10;
+
+/// Returns the TLS configuration for a new connection.
+pub type TlsSource = Arc<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+
+/// The limits of one listener.
+#[derive(Clone, Copy, Debug)]
+pub struct Acceptor {
+    /// Maximum number of connections.
+    pub connections: usize,
+    /// Maximum number of connections in their TLS handshake.
+    pub handshakes: usize,
+    /// Longest time for the handshake, and again for the first message.
+    pub patience: Duration,
+}
+
+impl Acceptor {
+    /// The limits of a node's listener.
+    pub const NODE: Acceptor =
+        Acceptor { connections: 16_384, handshakes: 256, patience: Duration::from_secs(5) };
+
+    /// Returns the accepted connections. Listening ends when the stream is dropped.
+    pub fn open(
+        self,
+        listener: TcpListener,
+        secrecy: Option<TlsSource>,
+    ) -> ReceiverStream<io::Result<Socket>> {
+        let (sender, sockets) = mpsc::channel(WAITING);
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = sender.closed() => {}
+                () = self.accept(&listener, secrecy, &sender) => {}
+            }
+        });
+        ReceiverStream::new(sockets)
+    }
+
+    async fn accept(
+        self,
+        listener: &TcpListener,
+        secrecy: Option<TlsSource>,
+        sender: &mpsc::Sender<io::Result<Socket>>,
+    ) {
+        let places = Arc::new(Semaphore::new(self.connections));
+        let shaking = Arc::new(Semaphore::new(self.handshakes));
+        loop {
+            let Ok((tcp, from)) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_AGAIN).await;
+                continue;
+            };
+            let Ok(place) = places.clone().try_acquire_owned() else {
+                let most = self.connections;
+                tracing::warn!(%from, most, "closed a connection: there are too many");
+                continue;
+            };
+            let _ = tcp.set_nodelay(true);
+            let Some(secrecy) = &secrecy else {
+                let socket = Socket::accepted(tcp.into(), Caller::Local, self.patience, place);
+                if sender.send(Ok(socket)).await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            let Ok(hand) = shaking.clone().try_acquire_owned() else {
+                let most = self.handshakes;
+                tracing::warn!(%from, most, "closed a connection: too many handshakes");
+                continue;
+            };
+            let (config, sender) = (secrecy(), sender.clone());
+            tokio::spawn(async move {
+                let shaken = self.shake_hands(tcp, from, config, place);
+                if let Ok(Some(socket)) = tokio::time::timeout(self.patience, shaken).await {
+                    drop(hand);
+                    let _ = sender.send(Ok(socket)).await;
+                }
+            });
+        }
+    }
+
+    async fn shake_hands(
+        self,
+        tcp: TcpStream,
+        from: SocketAddr,
+        config: Arc<ServerConfig>,
+        place: OwnedSemaphorePermit,
+    ) -> Option<Socket> {
+        match TlsAcceptor::from(config).accept(tcp).into_fallible().await {
+            Ok(stream) => {
+                let shown = stream.get_ref().1.peer_certificates();
+                let caller = shown.and_then(|chain| Identity::of(chain.first()?));
+                let caller = caller.map_or(Caller::Nobody, |them| Caller::Known(Arc::new(them)));
+                let stream = tokio_rustls::TlsStream::from(stream);
+                Some(Socket::accepted(stream.into(), caller, self.patience, place))
+            }
+            Err((error, tcp)) => {
+                let told = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
+                match told {
+                    Some(told) => {
+                        let why = explain(told, End::Called);
+                        tracing::warn!(%from, "refused a connection: {why}");
+                        linger(tcp).await;
+                    }
+                    // Port scans and health checks end like this.
+                    None => tracing::debug!(%from, "a connection ended in its handshake: {error}"),
+                }
+                None
+            }
+        }
+    }
+}
+
+/// Reads the rest of the caller's data so that it receives the reason for the refusal. Closing a socket with unread
+/// data would reset the connection.
+async fn linger(mut tcp: TcpStream) {
+    let _ = tcp.shutdown().await;
+    let rest = async { tokio::io::copy(&mut tcp.take(LINGER_BYTES), &mut tokio::io::sink()).await };
+    let _ = tokio::time::timeout(LINGER, rest).await;
+}

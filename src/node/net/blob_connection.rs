@@ -1,0 +1,53 @@
+//! A connection for blobs, and its stream of `Share` requests. A call of its own for each blob takes two writes,
+//! headers and body, and may wake the other node twice.
+
+use crate::proto as pb;
+use crate::proto::blob_service_client::BlobServiceClient;
+use crate::proto::share_request::Request;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Streaming};
+
+type ShareStream = (mpsc::Sender<pb::ShareRequest>, Streaming<pb::ShareResponse>);
+
+/// Serves one transfer at a time.
+#[derive(Debug)]
+pub struct BlobConnection {
+    pub service: BlobServiceClient<Channel>,
+    /// Here only while it owes no response, so that none is taken for that of another request.
+    stream: Option<ShareStream>,
+    /// True if the node does not know `Share`.
+    is_old: bool,
+}
+
+impl BlobConnection {
+    pub fn new(channel: Channel) -> Self {
+        BlobConnection { service: BlobServiceClient::new(channel), stream: None, is_old: false }
+    }
+
+    /// `None`: use `Put` or `Get`. They connect again if the stream broke, and say why a request is refused.
+    pub async fn share(&mut self, request: Request) -> Option<pb::ShareResponse> {
+        let (requests, mut responses) = match self.stream.take() {
+            Some(stream) => stream,
+            None if self.is_old => return None,
+            None => self.open().await?,
+        };
+        requests.send(pb::ShareRequest { request: Some(request) }).await.ok()?;
+        let response = responses.message().await.ok()??;
+        self.stream = Some((requests, responses));
+        Some(response)
+    }
+
+    async fn open(&mut self) -> Option<ShareStream> {
+        let (requests, receiver) = mpsc::channel(1);
+        match self.service.share(ReceiverStream::new(receiver)).await {
+            Ok(responses) => Some((requests, responses.into_inner())),
+            Err(status) => {
+                // With TLS, a node denies the calls that it does not know.
+                self.is_old = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! Sends Raft messages over gRPC. Each peer has one channel for heartbeats and one for entries, and each call has a
+//! timeout. All heartbeats to a peer share one stream: separate calls, fifty times a second, would be the main cost of
+//! an idle cluster.
+
+use super::beats::{Beats, MAX_WAITING};
+use super::dialling::{self, Dialler};
+use super::wire_raft;
+use crate::net::incarnations::{Incarnation, Incarnations};
+use crate::net::raft_transport::{AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane};
+use crate::net::raft_transport::{PeerError, RaftTransport, Reply, Target};
+use crate::proto;
+use crate::proto::peer_service_client::PeerServiceClient;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream, StreamExt, future};
+use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::ids::{ClusterId, NodeId, Term};
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::io::ErrorKind;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Status};
+
+/// HTTP/2 window of one stream in bytes.
+const STREAM_WINDOW: u32 = 4 << 20;
+/// Maximum number of channels. Beyond it, the first one in the map is closed; it reopens when it is needed.
+const MAX_CHANNELS: usize = 256;
+
+/// Maximum number of address changes to follow for one node.
+const MAX_MOVES: usize = 64;
+
+/// Calls the `PeerService` of other nodes.
+pub struct GrpcRaftTransport {
+    me: NodeId,
+    message_bytes: usize,
+    dialler: Dialler,
+    cluster: OnceLock<ClusterId>,
+    life: OnceLock<Incarnation>,
+    lives: Mutex<Incarnations>,
+    moved: Mutex<BTreeMap<Target, String>>,
+    channels: Mutex<BTreeMap<(Target, Lane), Channel>>,
+    beats: Mutex<BTreeMap<Target, Arc<Beats>>>,
+}
+
+impl GrpcRaftTransport {
+    /// `message_bytes` is the maximum size of a message.
+    pub fn new(me: NodeId, message_bytes: usize, dialler: Dialler) -> Self {
+        GrpcRaftTransport {
+            me,
+            message_bytes,
+            dialler,
+            cluster: OnceLock::new(),
+            life: OnceLock::new(),
+            lives: Mutex::default(),
+            moved: Mutex::default(),
+            channels: Mutex::default(),
+            beats: Mutex::default(),
+        }
+    }
+
+    /// Adds the cluster's id to all envelopes. Only the first call has an effect.
+    pub fn set_cluster(&self, cluster: ClusterId) {
+        let _ = self.cluster.set(cluster);
+    }
+
+    /// Adds this node's incarnation to all envelopes.
+    pub fn set_life(&self, life: Incarnation) {
+        let _ = self.life.set(life);
+    }
+
+    /// The known incarnations of other nodes.
+    pub fn lives(&self) -> MutexGuard<'_, Incarnations> {
+        self.lives.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends calls for `target`, the node with its address in the log, to the address `there` from now on.
+    pub fn redirect(&self, target: Target, there: String) {
+        let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        // The node may have returned to an earlier address. Remove that entry, or the addresses would form a cycle.
+        moved.remove(&Target { node: target.node, address: there.clone() });
+        if moved.len() < MAX_CHANNELS || moved.contains_key(&target) {
+            moved.insert(target, there);
+        }
+    }
+
+    /// The present address of `target`, which may have moved more than once.
+    fn place(&self, target: &Target) -> Target {
+        let moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut place = target.clone();
+        for _ in 0..MAX_MOVES {
+            match moved.get(&place) {
+                Some(there) => place.address.clone_from(there),
+                None => break,
+            }
+        }
+        place
+    }
+
+    /// Closes the connections to all nodes for which `kept` returns false.
+    pub fn retain(&self, kept: impl Fn(NodeId) -> bool) {
+        self.lock().retain(|(target, _), _| kept(target.node));
+        self.lock_beats().retain(|target, _| kept(target.node));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Target, Lane), Channel>> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_beats(&self) -> MutexGuard<'_, BTreeMap<Target, Arc<Beats>>> {
+        self.beats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn envelope(&self, to: &Target) -> proto::Envelope {
+        let life = self.life.get().copied().unwrap_or_default();
+        let meant = self.lives().of(to.node);
+        proto::Envelope {
+            incarnation: life.incarnation,
+            life: life.number,
+            to_incarnation: meant.incarnation,
+            to_life: meant.number,
+            ..wire_raft::envelope(self.cluster.get().copied(), self.me, to.node)
+        }
+    }
+
+    fn client(&self, to: &Target, lane: Lane) -> Result<PeerServiceClient<Channel>, PeerError> {
+        let to = &self.place(to);
+        let mut channels = self.lock();
+        let key = (to.clone(), lane);
+        let channel = match channels.get(&key) {
+            Some(channel) => channel.clone(),
+            None => {
+                if channels.len() >= MAX_CHANNELS {
+                    channels.pop_first();
+                }
+                let channel = self.connect(&to.address).map_err(|e| unreachable(to, &e))?;
+                channels.insert(key, channel.clone());
+                channel
+            }
+        };
+        Ok(PeerServiceClient::new(channel)
+            .max_decoding_message_size(self.message_bytes)
+            .max_encoding_message_size(self.message_bytes))
+    }
+
+    /// A channel to `address` that connects on first use.
+    fn connect(&self, address: &str) -> Result<Channel, String> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let endpoint = endpoint.map_err(|e| e.to_string())?;
+        let endpoint = dialling::tune(endpoint, STREAM_WINDOW);
+        Ok(self.dialler.between_nodes(&endpoint))
+    }
+
+    /// Sends heartbeats over the peer's shared stream, even if openraft opens several streams.
+    fn beat(
+        &self,
+        to: &Target,
+        requests: BoxStream<'static, proto::AppendEntries>,
+    ) -> Reply<AppendReplies> {
+        let beats = {
+            let mut all = self.lock_beats();
+            if all.len() >= MAX_CHANNELS && !all.contains_key(to) {
+                all.pop_first();
+            }
+            all.entry(to.clone()).or_insert_with(|| Arc::new(Beats::new(to.clone()))).clone()
+        };
+        let call = AppendCall::new(self, to, Lane::Heartbeat);
+        let replies = requests.map(move |beat| {
+            let (beats, call) = (beats.clone(), call.clone());
+            async move { beats.ask(beat, |requests| call.open(requests)).await }
+        });
+        future::ready(Ok(replies.buffered(MAX_WAITING).boxed())).boxed()
+    }
+
+    /// Sends one request and waits at most `ttl` for the answer.
+    fn unary<M, A, T, F>(
+        &self,
+        to: &Target,
+        message: M,
+        ttl: Duration,
+        call: impl FnOnce(PeerServiceClient<Channel>, Request<M>) -> F + Send + 'static,
+        read: impl FnOnce(A) -> Option<T> + Send + 'static,
+    ) -> Reply<T>
+    where
+        M: Send + 'static,
+        A: Send + 'static,
+        T: Send + 'static,
+        F: Future<Output = Result<tonic::Response<A>, Status>> + Send + 'static,
+    {
+        let (to, client) = (to.clone(), self.client(to, Lane::Heartbeat));
+        async move {
+            let mut request = Request::new(message);
+            request.set_timeout(ttl);
+            match tokio::time::timeout(ttl, call(client?, request)).await {
+                Ok(Ok(answer)) => told(&to, read(answer.into_inner())),
+                Ok(Err(status)) => Err(failure(&to, &status)),
+                Err(_) => Err(unreachable(&to, &format!("no answer within {ttl:?}"))),
+            }
+        }
+        .boxed()
+    }
+}
+
+pub(super) fn unreachable(to: &Target, reason: &str) -> PeerError {
+    PeerError::Unreachable { address: to.address.clone(), reason: reason.to_owned() }
+}
+
+/// Returns an error if the answer is empty.
+fn told<T>(to: &Target, answer: Option<T>) -> Result<T, PeerError> {
+    answer.ok_or_else(|| PeerError::Refused {
+        address: to.address.clone(),
+        reason: "its answer says nothing; does it run another version?".into(),
+    })
+}
+
+fn failure(to: &Target, status: &Status) -> PeerError {
+    let (address, reason) = (to.address.clone(), status.message().to_owned());
+    match status.code() {
+        Code::FailedPrecondition | Code::InvalidArgument | Code::Internal => {
+            PeerError::Refused { address, reason }
+        }
+        _ => PeerError::Unreachable { address, reason },
+    }
+}
+
+/// Everything that is needed to open an Append stream.
+#[derive(Clone)]
+struct AppendCall {
+    to: Target,
+    lane: Lane,
+    client: Result<PeerServiceClient<Channel>, PeerError>,
+    envelope: proto::Envelope,
+}
+
+impl AppendCall {
+    fn new(peers: &GrpcRaftTransport, to: &Target, lane: Lane) -> Self {
+        let (client, envelope) = (peers.client(to, lane), peers.envelope(to));
+        AppendCall { to: to.clone(), lane, client, envelope }
+    }
+
+    fn open(self, requests: BoxStream<'static, proto::AppendEntries>) -> Reply<AppendReplies> {
+        let AppendCall { to, lane, client, envelope } = self;
+        let (mut envelope, mut heartbeat) = (Some(envelope), lane == Lane::Heartbeat);
+        let requests = requests.map(move |append| {
+            let heartbeat = std::mem::take(&mut heartbeat);
+            proto::AppendRequest { envelope: envelope.take(), heartbeat, append: Some(append) }
+        });
+        let requests = Requests(requests.boxed());
+        async move {
+            let answers = client?.append(requests).await.map_err(|s| failure(&to, &s))?;
+            let replies = answers.into_inner().map(move |answer| match answer {
+                Ok(answer) => told(&to, answer.result),
+                Err(status) => Err(failure(&to, &status)),
+            });
+            Ok(replies.boxed())
+        }
+        .boxed()
+    }
+}
+
+/// Wraps a boxed stream in a named type; the compiler cannot prove otherwise that it is `Send` across an await.
+struct Requests<T>(BoxStream<'static, T>);
+
+impl<T> Stream for Requests<T> {
+    type Item = T;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
+impl RaftTransport for GrpcRaftTransport {
+    fn request_vote(
+        &self,
+        to: &Target,
+        request: proto::VoteRequest,
+        ttl: Duration,
+    ) -> Reply<proto::VoteResponse> {
+        let (envelope, vote) = (Some(self.envelope(to)), Some(request));
+        let message = proto::RequestVoteRequest { envelope, vote };
+        let call = |mut client: PeerServiceClient<Channel>, request| async move {
+            client.request_vote(request).await
+        };
+        self.unary(to, message, ttl, call, |answer: proto::RequestVoteResponse| answer.vote)
+    }
+
+    fn poll(
+        &self,
+        to: &Target,
+        question: PreVoteRequest,
+        ttl: Duration,
+    ) -> Reply<(Term, PreVoteResponse)> {
+        let message = wire_raft::poll_request(self.envelope(to), &question);
+        let call = |mut client: PeerServiceClient<Channel>, request| async move {
+            client.poll(request).await
+        };
+        self.unary(to, message, ttl, call, |answer| Some(wire_raft::poll_answer(&answer)))
+    }
+
+    fn append(
+        &self,
+        to: &Target,
+        lane: Lane,
+        requests: BoxStream<'static, proto::AppendEntries>,
+    ) -> Reply<AppendReplies> {
+        if lane == Lane::Heartbeat {
+            return self.beat(to, requests);
+        }
+        AppendCall::new(self, to, lane).open(requests)
+    }
+
+    fn install_snapshot(
+        &self,
+        to: &Target,
+        head: proto::SnapshotHead,
+        pieces: BoxStream<'static, Bytes>,
+        ttl: Duration,
+    ) -> Reply<proto::Vote> {
+        let head = proto::InstallSnapshotRequest {
+            envelope: Some(self.envelope(to)),
+            head: Some(head),
+            data: Bytes::new(),
+        };
+        let pieces =
+            pieces.map(|data| proto::InstallSnapshotRequest { data, ..Default::default() });
+        let stream = Requests(futures::stream::once(future::ready(head)).chain(pieces).boxed());
+        let (to, client) = (to.clone(), self.client(to, Lane::Replication));
+        async move {
+            let mut client = client?;
+            match tokio::time::timeout(ttl, client.install_snapshot(stream)).await {
+                Ok(Ok(answer)) => told(&to, answer.into_inner().vote),
+                Ok(Err(status)) => Err(failure(&to, &status)),
+                Err(_) => Err(unreachable(&to, &format!("snapshot not taken within {ttl:?}"))),
+            }
+        }
+        .boxed()
+    }
+
+    fn transfer_leader(
+        &self,
+        to: &Target,
+        transfer: proto::LeaderTransfer,
+        ttl: Duration,
+    ) -> Reply<proto::LeaderTransferResult> {
+        let (envelope, transfer) = (Some(self.envelope(to)), Some(transfer));
+        let message = proto::TransferLeaderRequest { envelope, transfer };
+        let call = |mut client: PeerServiceClient<Channel>, request| async move {
+            client.transfer_leader(request).await
+        };
+        self.unary(to, message, ttl, call, |answer: proto::TransferLeaderResponse| answer.result)
+    }
+
+    fn heartbeat(&self, to: &Target, heartbeat: Heartbeat, ttl: Duration) -> Reply<HeartbeatReply> {
+        let message = wire_raft::heartbeat_request(self.envelope(to), &heartbeat);
+        let call = |mut client: PeerServiceClient<Channel>, request| async move {
+            client.heartbeat(request).await
+        };
+        self.unary(to, message, ttl, call, |answer| Some(wire_raft::heartbeat_reply(&answer)))
+    }
+
+    /// Opens a tether on both lanes, so that a new leader finds its replication channel connected.
+    fn tether(&self, to: &Target) -> Reply<()> {
+        let tie = |lane| {
+            let request = proto::TetherRequest { envelope: Some(self.envelope(to)) };
+            let (to, client) = (to.clone(), self.client(to, lane));
+            async move {
+                let answer = client?.tether(request).await.map_err(|s| failure(&to, &s))?;
+                let mut stream = answer.into_inner();
+                // A tether carries no messages; an error counts as its end.
+                while let Ok(Some(_)) = stream.message().await {}
+                Ok(())
+            }
+            .boxed()
+        };
+        let (heartbeat, replication) = (tie(Lane::Heartbeat), tie(Lane::Replication));
+        async move { future::select(heartbeat, replication).await.factor_first().0 }.boxed()
+    }
+
+    fn dial(&self, to: &Target, ttl: Duration) -> BoxFuture<'static, Dialled> {
+        let address = self.place(to).address;
+        async move {
+            match tokio::time::timeout(ttl, tokio::net::TcpStream::connect(&address)).await {
+                Ok(Ok(_)) => Dialled::Accepted,
+                Ok(Err(e)) if e.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
+                Ok(Err(_)) | Err(_) => Dialled::Silent,
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,50 @@
+//! Connections between nodes and from clients: dialling, listening, access rules, injected faults, and the encoding of
+//! messages. `RaftTransport`, `WorkerTransport` and `ValueTransport` are implemented with gRPC and by the simulation.
+
+pub mod acceptor;
+pub mod access;
+pub mod address;
+mod beats;
+pub mod blob_calls;
+pub mod blob_connection;
+pub mod blob_wire;
+pub mod delayed_stream;
+pub mod dialling;
+pub mod enrolling;
+pub mod fault_injector;
+pub mod faults;
+pub mod faulty_raft_transport;
+pub mod grpc_raft_transport;
+pub mod incarnations;
+pub mod listen;
+pub mod local_socket;
+pub mod raft_transport;
+pub mod socket;
+mod spare_channels;
+pub mod succession;
+pub mod value_transport;
+pub mod wire;
+pub mod wire_raft;
+pub mod worker_transport;
+
+use hustings_core::config::Limits;
+
+/// Smallest limit for messages between nodes. A log entry of 1 MiB must fit, even if `limits.message_bytes` is lower.
+const MIN_PEER_MESSAGE: usize = 8 << 20;
+
+/// The maximum size of a message between nodes.
+pub fn peer_message_bytes(limits: &Limits) -> usize {
+    (limits.message_bytes as usize).max(MIN_PEER_MESSAGE)
+}
+
+/// The innermost cause of an error, such as "Connection refused"; it is the one that helps the user.
+pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut inner = error;
+    while let Some(source) = inner.source() {
+        inner = source;
+    }
+    match error.downcast_ref::<tonic::Status>() {
+        Some(status) if std::ptr::addr_eq(inner, error) => status.message().to_string(),
+        _ => inner.to_string(),
+    }
+}

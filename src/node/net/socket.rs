@@ -1,0 +1,252 @@
+//! One connection, with or without TLS: identifies the other end, limits the wait for its first data, and explains
+//! connection errors.
+
+use super::access::Caller;
+use crate::tls::verify::{End, explain};
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Sleep;
+use tokio_rustls::TlsStream;
+use tonic::transport::server::Connected;
+
+/// Prefix of all errors about a connection that one end did not trust.
+pub const DISTRUSTED: &str = "TLS: ";
+/// Length in bytes of the HTTP/2 preface, which every client sends first.
+const PREFACE: usize = 24;
+/// The first byte of a TLS alert and of a TLS handshake.
+const TLS_ALERT: u8 = 0x15;
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// The error for a connection that one end did not trust.
+pub fn distrusted(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, format!("{DISTRUSTED}{why}"))
+}
+
+/// Finds the reason in the text of such an error. tonic keeps only the text of an error, not its kind.
+pub fn distrust_in(text: &str) -> Option<&str> {
+    text.split_once(DISTRUSTED).map(|(_, why)| why)
+}
+
+/// The stream below a connection.
+pub enum Wire {
+    /// TCP without encryption.
+    Plain(TcpStream),
+    /// TLS.
+    Secret(Box<TlsStream<TcpStream>>),
+    /// A Unix socket.
+    Local(UnixStream),
+}
+
+impl From<TcpStream> for Wire {
+    fn from(tcp: TcpStream) -> Self {
+        Wire::Plain(tcp)
+    }
+}
+
+impl From<TlsStream<TcpStream>> for Wire {
+    fn from(stream: TlsStream<TcpStream>) -> Self {
+        Wire::Secret(Box::new(stream))
+    }
+}
+
+pub struct Socket {
+    wire: Wire,
+    caller: Caller,
+    /// Set until the other end has sent its first data.
+    first: Option<First>,
+    /// Data that was read too early and is returned first.
+    ahead: Vec<u8>,
+    /// Counts this connection against the limit.
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+/// The first data that the other end must send.
+struct First {
+    end: End,
+    bytes: usize,
+    late: Option<Pin<Box<Sleep>>>,
+}
+
+impl Socket {
+    /// A connection that this node opened.
+    pub fn dialled(wire: Wire) -> Self {
+        let first = Some(First { end: End::Caller, bytes: 0, late: None });
+        Socket { wire, caller: Caller::Local, first, ahead: Vec::new(), _place: None }
+    }
+
+    /// A connection that this node accepted. The caller must send its first data within `patience`.
+    pub fn accepted(
+        wire: Wire,
+        caller: Caller,
+        patience: Duration,
+        place: OwnedSemaphorePermit,
+    ) -> Self {
+        let late = Some(Box::pin(tokio::time::sleep(patience)));
+        let first = Some(First { end: End::Called, bytes: 0, late });
+        Socket { wire, caller, first, ahead: Vec::new(), _place: Some(place) }
+    }
+
+    /// Returns a first byte that was read already to the connection.
+    pub fn after(self, first: u8) -> Self {
+        Socket { ahead: vec![first], ..self }
+    }
+
+    /// Waits for the server's first data; an HTTP/2 server sends it at once. With TLS 1.3, a refused client learns of
+    /// the refusal only now. If it came later, tonic would lose the reason.
+    pub async fn await_word(&mut self) -> io::Result<()> {
+        let mut bytes = [0; 16];
+        let read = self.read(&mut bytes).await?;
+        if read == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.ahead = bytes.into_iter().take(read).collect();
+        Ok(())
+    }
+
+    /// Checks the first data from the other end and its time limit.
+    fn look(&mut self, context: &mut Context<'_>, news: &[u8]) -> io::Result<()> {
+        let Some(first) = &mut self.first else { return Ok(()) };
+        if first.bytes == 0 && !news.is_empty() && matches!(self.wire, Wire::Plain(_)) {
+            match (first.end, news[0]) {
+                (End::Caller, TLS_ALERT | TLS_HANDSHAKE) => {
+                    return Err(distrusted(
+                        "the node speaks TLS only; give tls=DIR (--tls DIR, HUSTINGS_TLS)",
+                    ));
+                }
+                (End::Called, TLS_HANDSHAKE) => {
+                    tracing::warn!(
+                        "refused a connection: the caller speaks TLS, this node was started without --tls"
+                    );
+                    return Err(distrusted("this node was started without TLS"));
+                }
+                _ => {}
+            }
+        }
+        first.bytes += news.len();
+        if first.end == End::Called && first.bytes < PREFACE {
+            if let Some(late) = &mut first.late
+                && late.as_mut().poll(context).is_ready()
+            {
+                tracing::warn!("closed a connection whose caller said nothing");
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            return Ok(());
+        }
+        // There is no limit for a client that waits for a server; its call has a timeout.
+        if first.bytes > 0 {
+            self.first = None;
+        }
+        Ok(())
+    }
+}
+
+/// Explains a TLS error to the user.
+fn in_words(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(told) => distrusted(&explain(told, End::Caller)),
+        None => error,
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !self.ahead.is_empty() {
+            let now = self.ahead.len().min(into.remaining());
+            into.put_slice(&self.ahead[..now]);
+            self.ahead.drain(..now);
+            return Poll::Ready(Ok(()));
+        }
+        let before = into.filled().len();
+        let polled = match &mut self.wire {
+            Wire::Plain(tcp) => Pin::new(tcp).poll_read(context, into),
+            Wire::Secret(tls) => Pin::new(tls).poll_read(context, into),
+            Wire::Local(local) => Pin::new(local).poll_read(context, into),
+        };
+        if self.first.is_none() {
+            return polled;
+        }
+        match polled {
+            Poll::Pending => {
+                self.look(context, &[])?;
+                Poll::Pending
+            }
+            Poll::Ready(Ok(())) => {
+                let news = into.filled().get(before..).unwrap_or_default();
+                Poll::Ready(self.look(context, news))
+            }
+            // With TLS 1.3, a refused client learns of the refusal after the handshake, on its first read.
+            Poll::Ready(Err(error)) => Poll::Ready(Err(in_words(error))),
+        }
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.wire {
+            Wire::Plain(tcp) => Pin::new(tcp).poll_write(context, bytes),
+            Wire::Secret(tls) => Pin::new(tls).poll_write(context, bytes),
+            Wire::Local(local) => Pin::new(local).poll_write(context, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.wire {
+            Wire::Plain(tcp) => Pin::new(tcp).poll_write_vectored(context, pieces),
+            Wire::Secret(tls) => Pin::new(tls).poll_write_vectored(context, pieces),
+            Wire::Local(local) => Pin::new(local).poll_write_vectored(context, pieces),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match &self.wire {
+            Wire::Plain(tcp) => tcp.is_write_vectored(),
+            Wire::Secret(tls) => tls.is_write_vectored(),
+            Wire::Local(local) => local.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.wire {
+            Wire::Plain(tcp) => Pin::new(tcp).poll_flush(context),
+            Wire::Secret(tls) => Pin::new(tls).poll_flush(context),
+            Wire::Local(local) => Pin::new(local).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.wire {
+            Wire::Plain(tcp) => Pin::new(tcp).poll_shutdown(context),
+            Wire::Secret(tls) => {
+                ready!(Pin::new(tls).poll_shutdown(context))?;
+                Poll::Ready(Ok(()))
+            }
+            Wire::Local(local) => Pin::new(local).poll_shutdown(context),
+        }
+    }
+}
+
+impl Connected for Socket {
+    type ConnectInfo = Caller;
+
+    fn connect_info(&self) -> Caller {
+        self.caller.clone()
+    }
+}

@@ -1,0 +1,66 @@
+//! The interface for moving large values between nodes. gRPC and the simulation implement it.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use hustings_core::ids::{BlobRef, LogIndex, NodeId};
+use hustings_core::values::uploads::{Denial, Purpose};
+use hustings_core::values::{Lease, Stamp};
+
+/// Another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub id: NodeId,
+    pub address: String,
+}
+
+/// The kind of a transfer: an upload to the leader, or a copy for a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Put {
+    /// The leader stores it on a majority and lists it.
+    Upload(Purpose, Lease),
+    /// A voter keeps a copy for this upload.
+    Copy(Stamp),
+}
+
+/// The answer to a [`Put`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// Voters that are known to have the value.
+    pub holders: u32,
+    /// False for a copy, and below feature level 3.
+    pub is_listed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransferError {
+    Denied(Denial),
+    /// The value was only offered, and the receiver does not have it.
+    NeedsContent,
+    /// The node that was asked has no copy.
+    NotHere,
+    /// A leader with a quorum says that the value is not listed.
+    Unlisted,
+    /// A leader with a quorum says that no voter has the value.
+    Lost,
+    /// No answer, or the node cannot serve now.
+    Unavailable(String),
+}
+
+pub type Transfer<T> = Result<T, TransferError>;
+
+pub trait ValueTransport: Send + Sync {
+    /// Sends a value. Without `content` it is only offered.
+    fn put(
+        &self,
+        to: &Peer,
+        blob: BlobRef,
+        content: Option<Bytes>,
+        put: Put,
+    ) -> BoxFuture<'static, Transfer<Receipt>>;
+
+    /// Fetches a voter's own copy, checked against its id.
+    fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>>;
+
+    /// Asks whether a voter holds all values up to the entry `index`. `None`: no answer.
+    fn is_complete(&self, voter: &Peer, index: LogIndex) -> BoxFuture<'static, Option<bool>>;
+}

@@ -1,0 +1,258 @@
+//! Converts between protobuf and core types for tasks, and checks received values.
+
+use crate::proto as pb;
+use bytes::Bytes;
+use hustings_core::error::Error;
+use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use hustings_core::load::Load;
+use hustings_core::messages::{NodeStatus, Progress, Refusal};
+use hustings_core::registry::{OwnOptions, Registry};
+use hustings_core::state::command::Member;
+use hustings_core::state::needs;
+pub use hustings_core::state::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
+use hustings_core::state::schedules::Schedule;
+use hustings_core::task;
+pub use hustings_core::task::id_bytes;
+use hustings_core::values::ValueStatus;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+
+/// Maximum length of a progress note in bytes.
+pub const MAX_NOTE: usize = 1_024;
+
+pub fn task_id(bytes: &[u8]) -> Result<TaskId, Status> {
+    task::task_id(bytes).map_err(Status::invalid_argument)
+}
+
+pub fn task_ids(list: &[Bytes]) -> Result<Vec<TaskId>, Status> {
+    list.iter().map(|bytes| task_id(bytes)).collect()
+}
+
+pub fn task_ids_out(list: &[TaskId]) -> Vec<Bytes> {
+    list.iter().map(|id| id_bytes(id.to_bytes())).collect()
+}
+
+pub fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
+    match SessionId::from_bytes(bytes) {
+        Some(SessionId(0)) | None => Err(Status::invalid_argument(format!(
+            "session_id: {} bytes; it must be 16 bytes, chosen at random, not all zero",
+            bytes.len()
+        ))),
+        Some(id) => Ok(id),
+    }
+}
+
+pub fn registry_out(registry: &Registry) -> pb::Registry {
+    let functions = (registry.functions().iter()).map(|(name, hash)| {
+        registry.own_options(name).to_proto(name.clone(), id_bytes(hash.to_bytes()))
+    });
+    pb::Registry {
+        functions: functions.collect(),
+        allow_pickle: registry.allows_pickle(),
+        schedules: registry.schedules().iter().map(|schedule| schedule.to_proto()).collect(),
+        // Without schedules its bytes would differ from run to run of a simulation for nothing.
+        declared_ms: if registry.schedules().is_empty() { 0 } else { registry.declared_ms() },
+    }
+}
+
+pub fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
+    let options = registry.functions.iter().map(|function| {
+        let own = OwnOptions::from_proto(function.clone()).map_err(Status::invalid_argument)?;
+        Ok((function.name.clone(), own))
+    });
+    let mut options: BTreeMap<_, _> = options.collect::<Result<_, Status>>()?;
+    options.retain(|_, own| *own != OwnOptions::default());
+    let functions = registry.functions.into_iter().map(|function| {
+        check_name("registry.name", &function.name).map_err(Status::invalid_argument)?;
+        let hash = FunctionHash::from_bytes(&function.hash)
+            .ok_or_else(|| Status::invalid_argument("registry.hash: it must be 16 bytes"))?;
+        Ok((function.name, hash))
+    });
+    let schedules = registry.schedules.into_iter().map(|schedule| {
+        let schedule = Schedule::from_proto(schedule).map_err(Status::invalid_argument)?;
+        schedule.check().map_err(Status::invalid_argument)?;
+        Ok(Arc::new(schedule))
+    });
+    let schedules = schedules.collect::<Result<_, Status>>()?;
+    let functions = functions.collect::<Result<_, Status>>()?;
+    let known = Registry::new(functions, registry.allow_pickle);
+    Ok(known.declaring(schedules, registry.declared_ms).with_options(options))
+}
+
+pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
+    let (mut retry_after_ms, mut existing) = (0, Bytes::new());
+    let (refusal, message) = match refusal {
+        Refusal::NotLeader => {
+            (pb::Refusal::NotLeader, "this node does not lead; ask the leader".to_owned())
+        }
+        Refusal::Unknown => (
+            pb::Refusal::NotLeader,
+            "leadership moved; send the same id again, it is safe".to_owned(),
+        ),
+        Refusal::Gathering => (
+            pb::Refusal::Gathering,
+            "the cluster begins and not every voter brought its functions; send the same id again"
+                .to_owned(),
+        ),
+        Refusal::QueueFull { detail, retry_after } => {
+            retry_after_ms = retry_after.as_millis() as u32;
+            (pb::Refusal::QueueFull, detail.clone())
+        }
+        Refusal::BelowLevel { what, needs, level } => {
+            let remedy = "run a version that knows it on every node, see `hustings status`";
+            let text =
+                format!("{what} needs feature level {needs}, the cluster is at {level}: {remedy}");
+            (pb::Refusal::Invalid, text)
+        }
+        Refusal::MissingValue => {
+            let text = "a large value of the task is not stored; upload it and submit again";
+            (pb::Refusal::MissingBlob, text.to_owned())
+        }
+        Refusal::ValuesTooLarge { bytes, limit } => {
+            let text = format!(
+                "its large values are {bytes} bytes, the limit is {limit} (limits.blobs_bytes)"
+            );
+            (pb::Refusal::PayloadTooLarge, text)
+        }
+        Refusal::Conflict => {
+            (pb::Refusal::IdConflict, "the id exists with another function or payload".to_owned())
+        }
+        Refusal::IdExpired => {
+            let problem = "is older than what the cluster remembers (limits.id_memory_s, \
+                           limits.remembered_ids): whether it ran cannot be said any more";
+            (pb::Refusal::IdExpired, format!("task {task} {problem}"))
+        }
+        Refusal::OutcomeDropped => {
+            let problem = "has run, and its outcome is not kept any more (limits.outcome_ttl_s, \
+                           limits.outcomes, limits.outcome_bytes)";
+            (pb::Refusal::IdExpired, format!("task {task} {problem}"))
+        }
+        Refusal::Duplicate { existing: holder, detail } => {
+            existing = id_bytes(holder.to_bytes());
+            (pb::Refusal::DuplicateKey, detail.clone())
+        }
+        Refusal::UnknownInput { task } => {
+            existing = id_bytes(task.to_bytes());
+            let text = format!(
+                "it waits for task {task}, which was refused, or has no value any more; submit that one again, or give \
+                 it keep="
+            );
+            (pb::Refusal::UnknownInput, text)
+        }
+        Refusal::UnknownFunction { name, hint } => {
+            let hint = if hint.is_empty() {
+                "; start the nodes with --tasks MODULE, or register it with Node.register"
+            } else {
+                hint
+            };
+            let error = Error::TaskNotRegistered { name: name.clone(), hint: hint.to_owned() };
+            (pb::Refusal::UnknownFunction, error.to_string())
+        }
+    };
+    pb::Rejection {
+        task_id: id_bytes(task.to_bytes()),
+        refusal: refusal as i32,
+        message,
+        retry_after_ms,
+        existing,
+    }
+}
+
+/// A member for clients: its address is the one that clients can use.
+pub fn member_for_clients(member: &Member) -> pb::Member {
+    let address = member.address_for_clients().to_owned();
+    pb::Member { address, client_address: String::new(), ..member.to_proto() }
+}
+
+/// Reads a member from a message and checks it.
+pub fn member_in(member: pb::Member) -> Result<Member, Status> {
+    let member = Member::from_proto(member);
+    let check = || {
+        check_name("member.name", &member.name)?;
+        check_name("member.address", &member.address)?;
+        if !member.client_address.is_empty() {
+            check_name("member.client_address", &member.client_address)?;
+        }
+        if member.id == NodeId(0) {
+            return Err("member.id: it must not be 0".to_owned());
+        }
+        member.position.check()?;
+        needs::check_slots(member.slots)?;
+        needs::check_labels(&member.labels)?;
+        needs::check_resources(&member.resources)
+    };
+    check().map_err(Status::invalid_argument)?;
+    Ok(member)
+}
+
+pub fn load_out(load: &Load) -> pb::Load {
+    pb::Load {
+        cpu_available: load.cpu_available,
+        memory_available: load.memory_available,
+        uptime_s: load.uptime_s,
+        synthetic: load.synthetic,
+    }
+}
+
+/// Reads a load; invalid ratios become 0.
+pub fn load_in(load: Option<pb::Load>) -> Load {
+    let load = load.unwrap_or_default();
+    let ratio = |x: f64| if x.is_finite() { x.clamp(0.0, 1.0) } else { 0.0 };
+    Load {
+        cpu_available: ratio(load.cpu_available),
+        memory_available: ratio(load.memory_available),
+        uptime_s: if load.uptime_s.is_finite() { load.uptime_s.max(0.0) } else { 0.0 },
+        synthetic: load.synthetic,
+        ..Load::default()
+    }
+}
+
+pub fn status_out(status: &NodeStatus) -> pb::NodeStatus {
+    pb::NodeStatus {
+        score: status.score,
+        load: Some(load_out(&status.load)),
+        queued: status.queued,
+        runners: status.runners,
+        running: task_ids_out(&status.running),
+        paused: task_ids_out(&status.paused),
+        draining: status.draining,
+        progress: status.progress.iter().map(progress_out).collect(),
+        values: (status.values != ValueStatus::default()).then(|| status.values.to_proto()),
+    }
+}
+
+pub fn status_in(status: pb::NodeStatus) -> Result<NodeStatus, Status> {
+    Ok(NodeStatus {
+        score: if status.score.is_finite() { status.score } else { 0.0 },
+        load: load_in(status.load),
+        queued: status.queued,
+        runners: status.runners,
+        running: task_ids(&status.running)?,
+        paused: task_ids(&status.paused)?,
+        draining: status.draining,
+        round_trip: Duration::ZERO,
+        values: ValueStatus::from_proto(status.values.unwrap_or_default())
+            .map_err(Status::invalid_argument)?,
+        progress: status.progress.into_iter().map(progress_in).collect::<Result<_, Status>>()?,
+    })
+}
+
+fn progress_out((task, token, progress): &(TaskId, FencingToken, Progress)) -> pb::Progress {
+    let Progress { done, total, note } = progress.clone();
+    pb::Progress { task_id: id_bytes(task.to_bytes()), token: token.0, done, total, note }
+}
+
+/// Reads the progress of an attempt. Invalid numbers become 0, and a long note is cut.
+pub fn progress_in(told: pb::Progress) -> Result<(TaskId, FencingToken, Progress), Status> {
+    let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
+    let mut note = told.note;
+    note.truncate((0..=MAX_NOTE).rev().find(|at| note.is_char_boundary(*at)).unwrap_or(0));
+    let progress = Progress { done: number(told.done), total: number(told.total), note };
+    Ok((task_id(&told.task_id)?, FencingToken(told.token), progress))
+}
+
+pub fn client_progress_out(task: TaskId, progress: Progress) -> pb::Progress {
+    progress_out(&(task, FencingToken(0), progress))
+}

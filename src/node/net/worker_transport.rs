@@ -1,0 +1,170 @@
+//! The interface for assigning tasks: how a leader opens AssignTask streams and how a worker asks it for work. gRPC and
+//! the simulation implement it.
+
+use super::dialling::{self, Dialler};
+use crate::net::fault_injector::FaultInjector;
+use crate::proto as pb;
+use crate::proto::peer_service_client::PeerServiceClient;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use hustings_core::ids::NodeId;
+use hustings_core::state::command::Member;
+use std::time::Duration;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+
+/// How long a connection attempt over a cut link takes until it fails.
+const CONNECT: Duration = Duration::from_millis(500);
+/// HTTP/2 window of one stream in bytes.
+const WINDOW: u32 = 2 << 20;
+/// Timeout of a request for work. The next request follows soon.
+const ASK: Duration = Duration::from_secs(1);
+
+pub type LeaderMessage = pb::AssignTaskRequest;
+pub type WorkerMessage = pb::AssignTaskResponse;
+pub type LeaderMessages = tokio_stream::wrappers::UnboundedReceiverStream<LeaderMessage>;
+/// A node's answers; the last item is the reason for the stream's end.
+pub type Answers = BoxStream<'static, Result<WorkerMessage, End>>;
+
+/// Why a stream ended or did not open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The leader closed the link.
+    Closed,
+    /// No process listens at the address.
+    Refused,
+    /// Another node or a node of another cluster listens at the address.
+    Gone,
+    /// Another error; connect again.
+    Broken,
+}
+
+/// Opens streams from the leader to the members.
+pub trait WorkerTransport: Send + Sync {
+    /// Opens the stream to a member. The first message of `said` is the greeting.
+    fn open(&self, to: &Member, said: LeaderMessages) -> BoxFuture<'static, Result<Answers, End>>;
+
+    /// The measured round trip to a member; 0 if unknown.
+    fn round_trip(&self, _to: &Member) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// An idle node's request for work.
+#[derive(Clone, Debug)]
+pub struct WorkAsked {
+    /// The idle node.
+    pub thief: NodeId,
+    pub leader: NodeId,
+    pub cluster_id: Bytes,
+    pub free_slots: u32,
+    /// Available CPU of the idle node, from 0 to 1.
+    pub cpu_available: f64,
+}
+
+/// Sends requests to the leader that opened the AssignTask stream.
+pub trait LeaderTransport: Send + Sync {
+    /// Sends one request without waiting for an answer.
+    fn ask_for_work(&self, asked: WorkAsked);
+}
+
+/// Opens the streams over gRPC.
+pub struct GrpcWorkerTransport {
+    injector: FaultInjector,
+    message_bytes: usize,
+    dialler: Dialler,
+}
+
+impl GrpcWorkerTransport {
+    /// `message_bytes` is the maximum size of a message.
+    pub fn new(injector: FaultInjector, message_bytes: usize, dialler: Dialler) -> Self {
+        GrpcWorkerTransport { injector, message_bytes, dialler }
+    }
+}
+
+impl WorkerTransport for GrpcWorkerTransport {
+    fn open(&self, to: &Member, said: LeaderMessages) -> BoxFuture<'static, Result<Answers, End>> {
+        let (injector, bytes) = (self.injector.clone(), self.message_bytes);
+        let dialler = self.dialler.clone();
+        let (node, address) = (to.id, to.address.clone());
+        async move {
+            if injector.is_cut(node) {
+                tokio::time::sleep(CONNECT).await;
+                return Err(End::Broken);
+            }
+            let channel = dial(&dialler, &address).await?;
+            let mut client = PeerServiceClient::new(channel)
+                .max_decoding_message_size(bytes)
+                .max_encoding_message_size(bytes);
+            let opened = client.assign_task(injector.spoken(node, said)).await;
+            let answers = opened.map_err(|status| end_of(&status))?.into_inner();
+            Ok(answers.map(|answer| answer.map_err(|status| end_of(&status))).boxed())
+        }
+        .boxed()
+    }
+
+    fn round_trip(&self, to: &Member) -> Duration {
+        self.dialler.round_trip(&to.address).unwrap_or_default()
+    }
+}
+
+/// Sends requests to the leader over gRPC.
+pub struct GrpcLeaderTransport {
+    pub channel: Channel,
+    pub injector: FaultInjector,
+}
+
+impl LeaderTransport for GrpcLeaderTransport {
+    fn ask_for_work(&self, asked: WorkAsked) {
+        let request = pb::WorkRequestRequest {
+            envelope: Some(pb::Envelope {
+                cluster_id: asked.cluster_id,
+                from_node: asked.thief.0,
+                to_node: asked.leader.0,
+                ..Default::default()
+            }),
+            free_slots: asked.free_slots,
+            cpu_available: asked.cpu_available,
+        };
+        let (mut client, injector) =
+            (PeerServiceClient::new(self.channel.clone()), self.injector.clone());
+        tokio::spawn(async move {
+            if injector.speak(asked.leader).await {
+                let _ = tokio::time::timeout(ASK, client.work_request(request)).await;
+            }
+        });
+    }
+}
+
+/// A hash of a message.
+pub fn digest(message: &impl prost::Message) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&message.encode_to_vec())
+}
+
+/// Converts the status of a broken stream.
+pub fn end_of(status: &Status) -> End {
+    if status.code() == Code::FailedPrecondition { End::Gone } else { End::Broken }
+}
+
+/// Opens a connection. A refused one means that no process listens at the address.
+async fn dial(dialler: &Dialler, address: &str) -> Result<Channel, End> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"));
+    let endpoint = dialling::tune(endpoint.map_err(|_| End::Refused)?, WINDOW);
+    dialler.connect_nodes(&endpoint).await.map_err(|error| match was_refused(&error) {
+        true => End::Refused,
+        false => End::Broken,
+    })
+}
+
+fn was_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut cause = Some(error);
+    while let Some(error) = cause {
+        if let Some(io) = error.downcast_ref::<std::io::Error>() {
+            return io.kind() == std::io::ErrorKind::ConnectionRefused;
+        }
+        cause = error.source();
+    }
+    false
+}

@@ -1,0 +1,387 @@
+//! A running node: its start, its requests from the owning process, and its stop.
+
+use crate::log::history;
+use crate::membership::Entry;
+use crate::net::{address, wire};
+use crate::options::NodeOptions;
+use crate::platform::freeze::Freeze;
+use crate::runner::Pool;
+use crate::services::status;
+use crate::shared::Shared;
+use crate::{dashboard, membership, shutdown, startup};
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
+use hustings_core::proto;
+use hustings_core::record::{Record, RecordKind};
+use hustings_core::registry::OwnOptions;
+use hustings_core::state::command::FunctionSource;
+use hustings_core::state::needs;
+use hustings_core::state::schedules::Schedule;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+const MAX_THREADS: usize = 2;
+
+/// Number of runtime threads of one node. With few cores, a second thread only adds wake-ups.
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, MAX_THREADS)
+}
+
+pub struct Node {
+    shared: Arc<Shared>,
+    pool: Arc<Pool>,
+    served: dashboard::Served,
+    runtime: Mutex<Option<Runtime>>,
+    failure: OnceLock<Error>,
+    on_failure: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+    still: Mutex<Option<Freeze>>,
+}
+
+impl Node {
+    /// Starts a node that listens but belongs to no cluster yet.
+    pub async fn bind(options: NodeOptions) -> Result<Arc<Self>> {
+        options.config.validate()?;
+        wire::check_name("name", &options.name)
+            .map_err(|problem| Error::config("name", problem))?;
+        check_offer(&options)?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads())
+            .thread_name(format!("hustings-{}", options.name))
+            .enable_all()
+            .build()
+            .map_err(|e| Error::Runner { problem: format!("no threads: {e}") })?;
+        let started = runtime.spawn(startup::start(options)).await;
+        match started {
+            Ok(Ok((shared, pool, served))) => {
+                let handle = runtime.handle().clone();
+                let node = Arc::new(Node {
+                    shared,
+                    pool,
+                    served,
+                    runtime: Mutex::new(Some(runtime)),
+                    still: Mutex::default(),
+                    failure: OnceLock::new(),
+                    on_failure: Mutex::default(),
+                });
+                handle.spawn(end_when_broken(Arc::downgrade(&node), node.shared.clone()));
+                Ok(node)
+            }
+            Ok(Err(error)) => {
+                runtime.shutdown_background();
+                Err(error)
+            }
+            Err(join) => {
+                runtime.shutdown_background();
+                Err(Error::Consensus { problem: join.to_string() })
+            }
+        }
+    }
+
+    /// Founds or joins a cluster in the background. [`Node::wait_ready`] reports the outcome.
+    pub fn enter(&self, mut entry: Entry) -> Result<()> {
+        entry.founders.sort();
+        entry.founders.dedup();
+        let me = &self.shared.me.address;
+        if !entry.founders.is_empty() && !entry.founders.contains(me) {
+            let problem =
+                format!("the founders' list [{}] lacks this node, {me}", entry.founders.join(", "));
+            return Err(Error::InvalidPeers { problem });
+        }
+        for address in entry.founders.iter().chain(&entry.join) {
+            address::check(address)?;
+        }
+        let votes = !entry.founders.is_empty() || entry.join.is_empty() || entry.voter;
+        if self.shared.consensus.is_none() && votes {
+            let problem = "this node was made a worker (may_vote=False), it cannot vote".to_owned();
+            return Err(Error::InvalidPeers { problem });
+        }
+        self.shared.seated.store(votes, Ordering::Release);
+        self.spawn(membership::enter(self.shared.clone(), entry))
+    }
+
+    /// Waits until the leader has admitted this node.
+    pub async fn wait_ready(&self, timeout: Duration) -> Result<()> {
+        let ready = async {
+            loop {
+                if self.shared.connected.load(Ordering::Acquire) {
+                    return Ok(());
+                }
+                let fatal = self.shared.standing().fatal.clone();
+                if let Some(error) = self.failure.get().cloned().or(fatal) {
+                    return Err(error);
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        match tokio::time::timeout(timeout, ready).await {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                let trouble = self.shared.standing().trouble.clone();
+                let last = if trouble.is_empty() { trouble } else { format!("; last: {trouble}") };
+                let what = format!("node {} to be admitted by a leader{last}", self.shared.me.name);
+                Err(Error::WaitTimeout { what, waited: timeout })
+            }
+        }
+    }
+
+    /// Registers a function under a name and tells the leader at once.
+    pub fn register(&self, name: String, source: FunctionSource) -> Result<()> {
+        wire::check_name("name", &name).map_err(|p| Error::config("name", p))?;
+        self.shared.functions.register(name, source, &self.shared.config.limits)?;
+        self.shared.look(|task_loop| task_loop.tell_registry());
+        Ok(())
+    }
+
+    /// Declares a schedule in this node's code.
+    pub fn declare(&self, schedule: Schedule) -> Result<()> {
+        self.shared.functions.declare(schedule)?;
+        self.shared.look(|task_loop| task_loop.tell_registry());
+        Ok(())
+    }
+
+    /// Registers a function together with its own task options.
+    pub fn register_with(
+        &self,
+        name: String,
+        source: FunctionSource,
+        options: OwnOptions,
+    ) -> Result<()> {
+        self.shared.functions.set_options(name.clone(), options);
+        self.register(name, source)
+    }
+
+    /// Stops the node: refuses new work, hands leadership and queued tasks over, and waits up to `grace` for running
+    /// tasks. Returns true if no task was interrupted.
+    pub async fn stop(&self, grace: Duration) -> bool {
+        if self.runtime.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+            return true;
+        }
+        self.shared.stopping.store(true, Ordering::Release);
+        let shared = self.shared.clone();
+        let drained = match self.handle() {
+            Some(handle) => {
+                let draining = handle.spawn(async move { shutdown::drain(&shared, grace).await });
+                draining.await.unwrap_or(false)
+            }
+            None => true,
+        };
+        self.shared.record(Record::new(RecordKind::NodeStopped));
+        if let Some(consensus) = &self.shared.consensus {
+            consensus.shutdown().await;
+        }
+        if let Some(storage) = &self.shared.storage {
+            storage.close().await;
+        }
+        self.abort();
+        drained
+    }
+
+    /// Ends the grace period of the current or the next stop: running tasks are handed back at once.
+    pub fn hurry(&self) {
+        self.shared.hurry.notify_one();
+    }
+
+    /// Stops at once like a crash and kills the runners. With a data directory, waits for the sync in progress.
+    pub fn abort(&self) {
+        self.pool.abort();
+        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(runtime) = runtime {
+            runtime.shutdown_background();
+        }
+        if let Some(storage) = &self.shared.storage {
+            storage.halt();
+        }
+        self.shared.values.clear();
+        // A frozen node must not send anything when it is aborted, so it resumes only after its runtime is shut down.
+        self.resume();
+    }
+
+    /// The error that stopped the node: its disk or Raft failed, another process uses its id, or no cluster accepts it.
+    pub fn failure(&self) -> Option<&Error> {
+        self.failure.get()
+    }
+
+    /// Calls `told` when the node stops because of an error; at once if it has already.
+    pub fn on_failure(&self, told: impl FnOnce() + Send + 'static) {
+        let mut waiting = self.on_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.failure.get().is_none() {
+            *waiting = Some(Box::new(told));
+            return;
+        }
+        drop(waiting);
+        told();
+    }
+
+    fn fail(&self, error: Error) {
+        let told = {
+            let mut waiting = self.on_failure.lock().unwrap_or_else(PoisonError::into_inner);
+            let _ = self.failure.set(error);
+            waiting.take()
+        };
+        self.abort();
+        if let Some(told) = told {
+            told();
+        }
+    }
+
+    /// Stops all threads of the node, but not its runners, as SIGSTOP stops a process. Blocks briefly. A second call
+    /// has no effect.
+    pub fn freeze(&self) -> Result<()> {
+        let handle = self.handle().ok_or_else(|| self.stopped())?;
+        let mut still = self.still.lock().unwrap_or_else(PoisonError::into_inner);
+        if still.is_none() {
+            let begun = Freeze::begin(&handle, handle.metrics().num_workers());
+            let problem = format!("node {} did not come to a halt; freeze it again", self.name());
+            *still = Some(begun.ok_or(Error::Runner { problem })?);
+        }
+        Ok(())
+    }
+
+    pub fn resume(&self) {
+        self.still.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+
+    /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
+    pub async fn drain(&self, timeout: Duration) -> Result<bool> {
+        let shared = self.shared.clone();
+        let Some(handle) = self.handle() else { return Err(self.stopped()) };
+        let drained = handle.spawn(async move { shutdown::drain(&shared, timeout).await });
+        drained.await.map_err(|_| self.stopped())
+    }
+
+    /// The cluster as this node sees it.
+    pub async fn status(&self) -> Result<proto::StatusResponse> {
+        if self.handle().is_none() {
+            return Err(self.stopped());
+        }
+        status::of(&self.shared).await.map_err(|_| self.stopped())
+    }
+
+    /// At most `limit` tasks that this node knows, in one state or in all.
+    pub async fn tasks(
+        &self,
+        state: Option<proto::TaskState>,
+        limit: usize,
+    ) -> Result<proto::ListTasksResponse> {
+        let filter = state.unwrap_or(proto::TaskState::Unspecified);
+        self.shared.ask(move |l| status::tasks(l, filter, &[], None, limit)).await
+    }
+
+    /// History records after `seq`, oldest first, at most [`history::MAX_READ`].
+    pub fn records_after(&self, seq: u64) -> Vec<proto::Record> {
+        let (rows, _) = self.shared.history.after(seq, history::MAX_READ);
+        rows.iter().map(|row| status::record_out(row)).collect()
+    }
+
+    /// True if the log contains the voters. After `bind`, true means that the node restarted with its data.
+    pub fn is_founded(&self) -> bool {
+        self.shared.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
+    }
+
+    /// The address for other nodes.
+    pub fn address(&self) -> &str {
+        &self.shared.me.address
+    }
+
+    /// The address for clients.
+    pub fn client_address(&self) -> &str {
+        self.shared.me.address_for_clients()
+    }
+
+    /// The HTTP endpoints of this node.
+    pub fn served(&self) -> &dashboard::Served {
+        &self.served
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.shared.me.id
+    }
+
+    pub fn name(&self) -> &str {
+        &self.shared.me.name
+    }
+
+    /// True after a stop or an abort.
+    pub fn is_stopped(&self) -> bool {
+        self.handle().is_none()
+    }
+
+    fn stopped(&self) -> Error {
+        if let Some(error) = self.failure.get() {
+            return error.clone();
+        }
+        Error::Stopped { what: format!("node {}", self.shared.me.name) }
+    }
+
+    fn handle(&self) -> Option<tokio::runtime::Handle> {
+        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
+        runtime.as_ref().map(|runtime| runtime.handle().clone())
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<()> {
+        let handle = self.handle().ok_or_else(|| self.stopped())?;
+        handle.spawn(task);
+        Ok(())
+    }
+}
+
+/// Checks the slots, labels, resources and position that the node offers.
+fn check_offer(options: &NodeOptions) -> Result<()> {
+    let checked = [
+        ("slots", needs::check_slots(options.slots)),
+        ("labels", needs::check_labels(&options.labels)),
+        ("resources", needs::check_resources(&options.resources)),
+        ("position", options.position.check()),
+    ];
+    for (field, checked) in checked {
+        checked.map_err(|problem| {
+            // `Error::config` adds the field name; the problem has it already.
+            let problem =
+                problem.strip_prefix(&format!("{field}: ")).unwrap_or(&problem).to_owned();
+            Error::config(field, problem)
+        })?;
+    }
+    Ok(())
+}
+
+/// Stops the node when its storage or Raft fails: it must not vote or confirm anything afterwards.
+async fn end_when_broken(node: Weak<Node>, shared: Arc<Shared>) {
+    let storage = async {
+        match &shared.storage {
+            Some(storage) => storage.health().wait().await,
+            None => std::future::pending().await,
+        }
+    };
+    let raft = async {
+        match &shared.consensus {
+            Some(consensus) => consensus.ended().await,
+            None => std::future::pending().await,
+        }
+    };
+    let error = tokio::select! {
+        biased;
+        error = storage => error,
+        error = raft => {
+            // Raft also ends if its stores fail. The storage error is then the more precise one.
+            shared.storage.as_ref().and_then(|s| s.health().failure().cloned()).unwrap_or(error)
+        }
+        error = shared.hopeless.wait() => error,
+    };
+    if shared.stopping.load(Ordering::Acquire) || shared.removed.load(Ordering::Acquire) {
+        return;
+    }
+    if shared.storage.as_ref().is_some_and(|storage| storage.health().failure().is_some()) {
+        shared.record(Record::new(RecordKind::StorageFailed).detail(error.to_string()));
+    }
+    if let Some(node) = node.upgrade() {
+        node.fail(error);
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}

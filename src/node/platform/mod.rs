@@ -1,0 +1,15 @@
+//! The process that a node runs in: memory, threads, locks and random numbers.
+
+pub mod allocator;
+pub mod async_runtime;
+pub mod background;
+pub mod freeze;
+pub mod random;
+pub mod watch;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex even after a panic. Every change is a single step, so the value is valid.
+pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,79 @@
+//! The interface with which the driver runs attempts, and its implementation by the pool of runners.
+
+use super::Pool;
+use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::messages::{Assignment, Progress};
+use hustings_core::state::command::Function;
+use std::sync::Arc;
+
+/// How many attempts may wait in the pool, so that a runner with short tasks need not wait for the task loop.
+const STAGE: usize = 192;
+
+/// Runs attempts; implemented by the pool of runners.
+pub trait TaskExecutor: Send + Sync {
+    /// Starts attempts. The end of each arrives as `Event::AttemptEnded`. The attempts of one step are passed
+    /// together, which saves wake-ups.
+    fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>);
+    /// Kills an attempt.
+    fn kill(&self, task: TaskId, token: FencingToken);
+    /// Takes back an attempt that waits for a runner. Returns false if the attempt has begun or is unknown.
+    fn take_back(&self, _task: TaskId, _token: FencingToken) -> bool {
+        false
+    }
+    /// The attempts that runners work on, if that may differ from the order in which they were passed.
+    fn begun(&self) -> Vec<(TaskId, FencingToken)> {
+        Vec::new()
+    }
+    /// Kills all attempts because the node stops; each ends as `Report::Stopped`.
+    fn hand_back(&self) {}
+    /// Number of started runners, busy or idle.
+    fn runners(&self) -> usize {
+        0
+    }
+    /// How many attempts may wait here for a runner.
+    fn stage(&self) -> usize {
+        0
+    }
+    /// The attempts whose results wait for room in the store of large values, with their sizes.
+    fn waiting_results(&self) -> Vec<(TaskId, u64)> {
+        Vec::new()
+    }
+    /// Progress that attempts reported since the last call.
+    fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
+        Vec::new()
+    }
+}
+
+impl TaskExecutor for Pool {
+    fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
+        Pool::run(self, attempts);
+    }
+
+    fn kill(&self, task: TaskId, token: FencingToken) {
+        Pool::kill(self, task, token);
+    }
+
+    fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
+        Pool::take_back(self, task, token)
+    }
+
+    fn begun(&self) -> Vec<(TaskId, FencingToken)> {
+        Pool::begun(self)
+    }
+
+    fn hand_back(&self) {
+        Pool::hand_back(self);
+    }
+
+    fn runners(&self) -> usize {
+        self.started()
+    }
+
+    fn stage(&self) -> usize {
+        STAGE
+    }
+
+    fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
+        Pool::take_progress(self)
+    }
+}

@@ -1,0 +1,299 @@
+//! Reads everything from a runner: frames on its socket, and the output and logs of its task on two pipes.
+//!
+//! One thread reads all three. A runner writes its output before it sends `Done`. So when that frame arrives, the whole
+//! output is in the pipes, and they are emptied first.
+//!
+//! A line on stderr that starts with [`MARK`] comes from `hustings._runner` itself. `MARK L level FIELD logger FIELD
+//! text` is a `logging` record, whose line breaks are [`BREAK`]. `MARK P done FIELD total FIELD note` is the task's
+//! progress. If a task forges such a line, it affects only itself.
+
+use crate::log::lines::{LOGBOOK, Line, Speaker, level, one_record};
+use bytes::Bytes;
+use hustings_core::ids::TaskId;
+use hustings_core::messages::Progress;
+use std::collections::VecDeque;
+use std::io::{self, Read};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+/// Maximum length of a line in bytes. A longer one is split.
+pub const MAX_LINE: usize = 8 << 10;
+/// Starts a line that `hustings._runner` writes.
+pub const MARK: char = '\u{1e}';
+/// Ends a field of such a line.
+pub const FIELD: char = '\u{1f}';
+/// A line break within a field.
+pub const BREAK: char = '\u{1d}';
+/// Maximum number of bytes to read at once.
+const PIECE: usize = 16 << 10;
+/// Maximum number of bytes to read from one pipe before the socket is checked again. A pipe holds less.
+const TURN: usize = 128 << 10;
+const STREAMS: [&str; 2] = ["stdout", "stderr"];
+
+/// The attempt that a runner works on.
+#[derive(Clone, Debug)]
+pub(super) struct AtWork {
+    /// The function's registered name.
+    pub(super) function: Arc<str>,
+    pub(super) task: TaskId,
+    pub(super) attempt: u32,
+}
+
+/// Knows which attempt a runner works on.
+pub(super) trait Whereabouts {
+    /// Output is about to be read. From then on the runner must not go on to another attempt by itself.
+    fn before_output(&self) {}
+    /// The present attempt, if there is one.
+    fn at_work(&self) -> Option<AtWork>;
+    /// Stores the attempt's progress.
+    fn progressed(&self, progress: Progress);
+}
+
+/// The reading ends of a runner's stdout and stderr.
+pub(super) type Pipes = [OwnedFd; 2];
+
+/// A runner's socket and pipes as one source of frames.
+pub(super) struct RunnerOutput<'a, W> {
+    socket: &'a UnixStream,
+    pipes: [Option<OwnedFd>; 2],
+    /// Incomplete lines.
+    open: [Vec<u8>; 2],
+    tail: Tail,
+    node: Arc<str>,
+    whereabouts: W,
+    /// The present attempt, once it was needed.
+    at_work: Option<AtWork>,
+    /// Timeout of a read in milliseconds; negative: none.
+    patience_ms: libc::c_int,
+}
+
+/// The last bytes of the output, up to a limit.
+struct Tail {
+    bytes: VecDeque<u8>,
+    limit: usize,
+    skipped: usize,
+}
+
+impl<'a, W: Whereabouts> RunnerOutput<'a, W> {
+    /// Keeps the last `limit` bytes of each attempt's output.
+    pub(super) fn new(
+        socket: &'a UnixStream,
+        pipes: Option<Pipes>,
+        limit: usize,
+        node: Arc<str>,
+        whereabouts: W,
+    ) -> Self {
+        let pipes = pipes.map_or([None, None], |pipes| pipes.map(Some));
+        let tail = Tail { bytes: VecDeque::new(), limit, skipped: 0 };
+        let (open, at_work, patience_ms) = (Default::default(), None, -1);
+        RunnerOutput { socket, pipes, open, tail, node, whereabouts, at_work, patience_ms }
+    }
+
+    /// Sets the timeout of reads; they fail as `TimedOut`. `None`: no timeout.
+    pub(super) fn set_patience(&mut self, milliseconds: Option<u16>) {
+        self.patience_ms = milliseconds.map_or(-1, libc::c_int::from);
+    }
+
+    /// Returns the end of the output after an attempt has ended.
+    pub(super) fn take_output(&mut self) -> Bytes {
+        (0..2).for_each(|stream| self.end_line(stream));
+        self.at_work = None;
+        self.tail.take()
+    }
+
+    /// Reads the rest after the runner has ended, and returns the end of the output.
+    pub(super) fn finish(mut self) -> Bytes {
+        (0..2).for_each(|stream| self.drain(stream));
+        self.take_output()
+    }
+
+    /// Waits until there is data; returns which sources have some.
+    fn wait(&self) -> io::Result<[bool; 3]> {
+        let of = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
+        let pipe = |at: usize| of(self.pipes[at].as_ref().map_or(-1, AsRawFd::as_raw_fd));
+        // The kernel checks the sources in this order. So output that was written before a frame is seen together with
+        // the frame.
+        let mut sources = [of(self.socket.as_raw_fd()), pipe(0), pipe(1)];
+        // SAFETY: pointer and length belong to a live array; negative descriptors are ignored.
+        let count = unsafe {
+            libc::poll(sources.as_mut_ptr(), sources.len() as libc::nfds_t, self.patience_ms)
+        };
+        match count {
+            count if count < 0 => Err(io::Error::last_os_error()),
+            0 => Err(io::ErrorKind::TimedOut.into()),
+            _ => Ok(sources.map(|source| source.revents != 0)),
+        }
+    }
+
+    /// Reads what is in a pipe, up to [`TURN`] bytes. Never blocks.
+    fn drain(&mut self, stream: usize) {
+        self.whereabouts.before_output();
+        let mut piece = [0; PIECE];
+        let mut taken = 0;
+        while taken < TURN {
+            let Some(pipe) = &self.pipes[stream] else { return };
+            // SAFETY: pointer and length belong to a live array, and the descriptor is owned.
+            let count =
+                unsafe { libc::read(pipe.as_raw_fd(), piece.as_mut_ptr().cast(), piece.len()) };
+            match usize::try_from(count) {
+                Ok(0) => self.pipes[stream] = None,
+                Ok(count) => {
+                    taken += count;
+                    self.hear(stream, &piece[..count]);
+                    if count < PIECE {
+                        return;
+                    }
+                }
+                Err(_) => match io::Error::last_os_error().kind() {
+                    io::ErrorKind::Interrupted => {}
+                    io::ErrorKind::WouldBlock => return,
+                    _ => self.pipes[stream] = None,
+                },
+            }
+        }
+    }
+
+    fn hear(&mut self, stream: usize, mut bytes: &[u8]) {
+        while let Some(at) = bytes.iter().position(|byte| *byte == b'\n') {
+            self.open[stream].extend_from_slice(&bytes[..at]);
+            self.end_line(stream);
+            bytes = &bytes[at + 1..];
+        }
+        let open = &mut self.open[stream];
+        open.extend_from_slice(bytes);
+        // A progress bar redraws its line after `\r`; keep only the last version.
+        if let Some(at) = open.iter().rposition(|byte| *byte == b'\r')
+            && at + 1 < open.len()
+        {
+            open.drain(..=at);
+        }
+        if open.len() > MAX_LINE {
+            self.end_line(stream);
+        }
+    }
+
+    /// Passes on a completed line.
+    fn end_line(&mut self, stream: usize) {
+        let bytes = std::mem::take(&mut self.open[stream]);
+        let text = String::from_utf8_lossy(&bytes);
+        let text = text.trim_end_matches('\r');
+        let text = text.rsplit('\r').next().unwrap_or(text);
+        // A logging record may start in the middle of an unfinished line.
+        let at = if stream == 1 { text.find(MARK).unwrap_or(0) } else { 0 };
+        let parts = text.split_at(at);
+        [parts.0, parts.1].into_iter().for_each(|part| self.pass_on(stream, part));
+    }
+
+    fn pass_on(&mut self, stream: usize, text: &str) {
+        if text.is_empty() {
+            return;
+        }
+        if let Some(progress) = (stream == 1).then(|| progress(text)).flatten() {
+            return self.whereabouts.progressed(progress);
+        }
+        match (stream == 1).then(|| record(text)).flatten() {
+            Some((level, logger, text)) => {
+                self.tail.add(&format!("{} {logger}: {text}", level_name(level)));
+                self.tell(level, "log", format!("{logger}: {text}"));
+            }
+            None => {
+                self.tail.add(text);
+                self.tell(level::INFO, STREAMS[stream], text.to_owned());
+            }
+        }
+    }
+
+    fn tell(&mut self, level: u8, stream: &'static str, text: String) {
+        if !LOGBOOK.is_open() {
+            return;
+        }
+        if self.at_work.is_none() {
+            self.at_work = self.whereabouts.at_work();
+        }
+        let (logger, task, attempt) = match &self.at_work {
+            Some(at) => (format!("hustings.task.{}", at.function), at.task, at.attempt),
+            None => ("hustings.runner".to_owned(), TaskId(0), 0),
+        };
+        let said_by = Some(Speaker { node: self.node.clone(), task, attempt, stream });
+        LOGBOOK.write(Line { said_by, ..Line::new(level, logger, one_record(text)) });
+    }
+}
+
+impl<W: Whereabouts> Read for RunnerOutput<'_, W> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let [frames, printed, erred] = self.wait()?;
+            if printed {
+                self.drain(0);
+            }
+            if erred {
+                self.drain(1);
+            }
+            if frames {
+                return (&mut &*self.socket).read(into);
+            }
+        }
+    }
+}
+
+impl Tail {
+    fn add(&mut self, line: &str) {
+        if self.limit == 0 {
+            return;
+        }
+        self.bytes.extend(line.as_bytes());
+        self.bytes.push_back(b'\n');
+        let excess = self.bytes.len().saturating_sub(self.limit);
+        self.bytes.drain(..excess);
+        self.skipped += excess;
+    }
+
+    fn take(&mut self) -> Bytes {
+        let skipped = std::mem::take(&mut self.skipped);
+        let mut bytes = Vec::from(std::mem::take(&mut self.bytes));
+        if skipped > 0 {
+            // The kept output starts with a whole line, or at least with a whole character.
+            let whole = bytes.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let cut = if whole < bytes.len() { whole } else { 0 };
+            bytes.drain(..cut);
+            bytes = String::from_utf8_lossy(&bytes).into_owned().into_bytes();
+        }
+        Bytes::from(bytes)
+    }
+}
+
+/// Reads level, logger and text of a `logging` record.
+fn record(line: &str) -> Option<(u8, &str, String)> {
+    let mut fields = line.strip_prefix(MARK)?.strip_prefix('L')?.splitn(3, FIELD);
+    let level = fields.next()?.parse().ok()?;
+    let (logger, text) = (fields.next()?, fields.next()?);
+    Some((level, logger, text.replace(BREAK, "\n")))
+}
+
+/// Reads the task's progress.
+fn progress(line: &str) -> Option<Progress> {
+    let mut fields = line.strip_prefix(MARK)?.strip_prefix('P')?.splitn(3, FIELD);
+    let (done, total) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    Some(Progress { done, total, note: fields.next()?.to_owned() })
+}
+
+fn level_name(level: u8) -> &'static str {
+    match level {
+        0..=19 => "DEBUG",
+        20..=29 => "INFO",
+        30..=39 => "WARNING",
+        40..=49 => "ERROR",
+        _ => "CRITICAL",
+    }
+}
+
+/// The last non-empty line of a runner's output.
+pub(super) fn last_line(output: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(output);
+    text.lines().rev().find(|line| !line.trim().is_empty()).map(|line| line.trim().to_owned())
+}
+
+#[cfg(test)]
+#[path = "output_tests.rs"]
+mod tests;

@@ -1,0 +1,208 @@
+//! Checks batches step by step: the test plays the runner on real shared memory, and sets the time.
+
+use super::*;
+use crate::runner::PoolOptions;
+use crate::runner::batch::RunnerEnd;
+use crate::runner::frame::{self, PROTOCOL, RunResult};
+use crate::runner::runner::Runner;
+use crate::runner::streams::StreamLimits;
+use crate::runner::turns::Turn;
+use hustings_core::ids::SessionId;
+use hustings_core::messages::Assignment;
+use hustings_core::state::command::{Function, FunctionSource};
+use hustings_core::task::{Codec, Payload, Report, TaskSpec};
+use std::io::{PipeReader, PipeWriter, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Weak};
+
+const ID: RunnerId = 1;
+const NOW: MonotonicTime = MonotonicTime(1_000_000);
+
+/// A roster with one slot. Task 0 has ended at once, and task 1 begins a batch.
+struct Bench {
+    roster: PoolState,
+    acts: Vec<Act>,
+    runner: RunnerEnd,
+    output: (PipeReader, PipeWriter),
+    /// The run that the runner works on.
+    seq: u64,
+}
+
+impl Bench {
+    fn new() -> Self {
+        Bench::with(0, |_| {})
+    }
+
+    /// Tasks 0 to 5, of which `change` changes task 3.
+    fn with(max_tasks: u64, change: impl Fn(&mut TaskSpec)) -> Self {
+        let options = PoolOptions {
+            slots: 1,
+            argv: Vec::new(),
+            env: Vec::new(),
+            allow_pickle: false,
+            payload_limit: 1 << 20,
+            nice: 0,
+            node: "n1".into(),
+            output_limit: 0,
+            stream: StreamLimits { items: 1, bytes: 1, idle: Duration::ZERO },
+            max_tasks,
+            memory: 0,
+            gpus: 0,
+            threads: None,
+            waiting_parents: 1,
+            pauses: tokio::sync::mpsc::unbounded_channel().0,
+        };
+        let (mut roster, mut acts) = (PoolState::new(&options, Weak::new()), Vec::new());
+        let function = Arc::new(Function::new("f".into(), FunctionSource::Reference("m:f".into())));
+        let attempts = (0..6).map(|id| {
+            let mut spec = TaskSpec::new(TaskId(id), SessionId(1), function.to_ref());
+            if id == 3 {
+                change(&mut spec);
+            }
+            (
+                Assignment {
+                    spec: Arc::new(spec),
+                    token: FencingToken(7),
+                    attempt: 1,
+                    end_by_ms: 0,
+                },
+                function.clone(),
+            )
+        });
+        roster.accept(NOW, attempts.collect(), &mut acts);
+        let process = Runner::without_process(UnixStream::pair().unwrap().0);
+        roster.on_spawned(NOW, ID, (process, Turn::take()), &mut acts);
+        roster.on_ready(NOW, ID, PROTOCOL, &mut acts);
+        let output = std::io::pipe().unwrap();
+        let runner = RunnerEnd::new([&output.1, &output.1]).unwrap();
+        let Frame::CanBatch { descriptor } = runner.announcement() else { panic!() };
+        roster.on_can_batch(ID, NodeEnd::map(std::process::id(), descriptor));
+        let seq = roster.last_number;
+        let mut bench = Bench { roster, acts, runner, output, seq };
+        assert!(bench.send_result(NOW));
+        bench.acts.clear();
+        bench
+    }
+
+    /// The result comes over the socket. Returns true if another batch follows.
+    fn send_result(&mut self, now: MonotonicTime) -> bool {
+        let heard = (Report::Value(Payload::inline(Codec::Json, "sent".into())), Bytes::new());
+        self.roster.on_done(now, ID, self.seq, heard, &mut self.acts);
+        self.seq = self.roster.runners[&ID].busy.as_ref().map_or(0, |busy| busy.seq);
+        self.roster.open_batch(ID)
+    }
+
+    /// The runner has this result. Returns the task that it goes on to.
+    fn advance(&mut self, result: &str) -> Option<u128> {
+        let result = RunResult::Value { codec: Codec::Json, body: result.as_bytes() };
+        let body = self.runner.advance(self.seq, result)?;
+        let Ok(Frame::Run(run)) = frame::decode(&body) else { panic!("no run") };
+        self.seq = run.seq;
+        Some(run.assignment().unwrap().spec.id.0)
+    }
+
+    fn advance_to_3(mut self) -> Self {
+        assert_eq!([self.advance("one"), self.advance("two")], [Some(2), Some(3)]);
+        self
+    }
+
+    /// The ends that were reported.
+    fn ended(&self) -> Vec<String> {
+        let ended = self.acts.iter().filter_map(|act| match act {
+            Act::End(ended) => Some((ended.task.0, &ended.report)),
+            _ => None,
+        });
+        let words = |(task, report): (u128, &Report)| match report {
+            Report::Value(value) => format!("{task}: {}", String::from_utf8_lossy(&value.body)),
+            other => format!("{task}: {other:?}"),
+        };
+        ended.map(words).collect()
+    }
+
+    fn waiting(&self) -> Vec<u128> {
+        self.roster.waiting.iter().map(|job| job.assignment.spec.id.0).collect()
+    }
+}
+
+#[test]
+fn each_attempt_of_a_batch_ends_once_with_its_own_result() {
+    let mut bench = Bench::new().advance_to_3();
+    assert!(bench.send_result(NOW), "the rest is the next batch");
+    assert_eq!([bench.advance("four"), bench.advance("five")], [Some(5), None]);
+    assert!(!bench.send_result(NOW));
+    assert_eq!(bench.ended(), ["1: one", "2: two", "3: sent", "4: four", "5: sent"]);
+    assert!(!bench.roster.has_work());
+}
+
+#[test]
+fn a_death_costs_only_the_attempt_that_ran() {
+    let mut bench = Bench::new().advance_to_3();
+    bench.roster.on_dead(NOW, ID, ("died".into(), Bytes::new()), &mut bench.acts);
+    assert_eq!(bench.ended(), ["1: one", "2: two", r#"3: Crashed("died")"#]);
+    assert_eq!(bench.waiting(), [4, 5]);
+}
+
+#[test]
+fn only_what_has_not_started_is_taken_back_and_it_never_starts() {
+    for task in 1..=5 {
+        let mut bench = Bench::new().advance_to_3();
+        assert_eq!(
+            bench.roster.take_back(NOW, TaskId(task), FencingToken(7), &mut bench.acts),
+            task > 3
+        );
+        assert_eq!((bench.advance("three"), bench.roster.running()), (None, vec![TaskId(3)]));
+        assert!(!bench.waiting().contains(&task));
+    }
+}
+
+#[test]
+fn a_kill_hits_no_other_attempt_of_the_batch() {
+    for task in 1..=5 {
+        let mut bench = Bench::new().advance_to_3();
+        bench.roster.kill(NOW, TaskId(task), FencingToken(7), &mut bench.acts);
+        assert_eq!(bench.acts.iter().any(|act| matches!(act, Act::Ask(_))), task == 3);
+        assert_eq!(bench.ended().contains(&format!(r#"{task}: Crashed("cancelled")"#)), task > 3);
+        assert_eq!(bench.advance("three"), None);
+    }
+}
+
+#[test]
+fn output_and_large_results_end_a_batch() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.advance(&"x".repeat(CAPACITY / 2)), Some(2));
+    assert_eq!(bench.advance(&"x".repeat(CAPACITY / 2)), None);
+    let mut bench = Bench::new().advance_to_3();
+    bench.output.1.write_all(b"printed").unwrap();
+    assert_eq!(bench.advance("three"), None);
+}
+
+#[test]
+fn the_attempt_that_runs_is_the_one_that_times_out_or_pauses() {
+    let mut bench = Bench::with(0, |spec| spec.timeout_ms = 10).advance_to_3();
+    assert_eq!(bench.roster.pause(NOW, ID, &mut bench.acts), Ok(()));
+    assert!(bench.acts.iter().any(|act| matches!(act, Act::Pause { task: TaskId(3), .. })));
+    let later = NOW.after(Duration::from_secs(2));
+    bench.roster.expire(later, &mut bench.acts);
+    bench.roster.on_dead(later, ID, ("killed".into(), Bytes::new()), &mut bench.acts);
+    assert_eq!(bench.ended(), ["1: one", "2: two", "3: TimedOut(10)"]);
+}
+
+#[test]
+fn a_node_that_stops_or_renews_its_runners_starts_no_more_of_a_batch() {
+    let mut bench = Bench::new().advance_to_3();
+    bench.roster.hand_back(NOW, &mut bench.acts);
+    assert_eq!(bench.ended(), ["1: one", "2: two", "4: Stopped", "5: Stopped"]);
+    let mut bench = Bench::new().advance_to_3();
+    assert_eq!(bench.roster.close(NOW, false, &mut bench.acts), [4, 5, 3].map(TaskId));
+    let mut bench = Bench::new().advance_to_3();
+    bench.roster.renew(NOW, &mut bench.acts);
+    assert_eq!((bench.advance("three"), bench.waiting()), (None, vec![4, 5]));
+}
+
+#[test]
+fn a_batch_keeps_the_limits_of_its_runner_and_follows_only_short_attempts() {
+    assert_eq!(Bench::with(3, |_| {}).waiting(), [3, 4, 5]);
+    assert_eq!(Bench::with(0, |spec| spec.memory = 1 << 30).waiting(), [3, 4, 5]);
+    assert_eq!(Bench::with(0, |spec| spec.payload = vec![0; CAPACITY].into()).waiting(), [3, 4, 5]);
+    assert!(!Bench::new().send_result(NOW.after(BATCH_TIME)));
+}

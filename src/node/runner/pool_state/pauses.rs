@@ -1,0 +1,130 @@
+//! Attempts that wait for tasks which they submitted. They give back their slot but keep their process. When they want
+//! to continue, they get a slot before new attempts start.
+
+use super::{PoolState, RunnerId, Timer};
+use crate::runner::Act;
+use crate::runner::slot::{KillReason, Slot};
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{FencingToken, TaskId};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Paused attempts can leave more idle processes than slots. Those that are unused for this long are ended.
+const TRIM_AFTER: Duration = Duration::from_secs(10);
+
+/// Tells an attempt that it has a slot again.
+pub(in crate::runner) type Resume = Box<dyn FnOnce() + Send>;
+
+/// The paused attempts.
+pub(super) struct Pauses {
+    /// Number of waiting attempts.
+    pub(super) count: usize,
+    most: usize,
+    /// Attempts that want a slot again, in order.
+    resuming: VecDeque<(RunnerId, u64, Resume)>,
+    /// The lowest number of idle processes since the last trim; `None` if there are not too many.
+    least_idle: Option<usize>,
+}
+
+impl Pauses {
+    pub(super) fn new(most: usize) -> Self {
+        Pauses { count: 0, most, resuming: VecDeque::new(), least_idle: None }
+    }
+}
+
+impl Slot {
+    /// True if the attempt waits for other tasks.
+    pub(super) fn is_paused(&self) -> bool {
+        self.busy.as_ref().is_some_and(|busy| busy.paused)
+    }
+}
+
+impl PoolState {
+    /// The runner with this process id.
+    pub(in crate::runner) fn runner_of(&self, process: u32) -> Option<RunnerId> {
+        let is_it = |slot: &Slot| match &slot.host {
+            Some(super::Host::Process(runner)) => runner.process() == process,
+            _ => false,
+        };
+        self.runners.iter().find(|(_, slot)| is_it(slot)).map(|(id, _)| *id)
+    }
+
+    /// The attempt in a runner starts to wait. The error is the maximum number of waiting attempts.
+    pub(in crate::runner) fn pause(
+        &mut self,
+        now: MonotonicTime,
+        id: RunnerId,
+        acts: &mut Vec<Act>,
+    ) -> Result<(), usize> {
+        self.end_batch(now, id, acts);
+        let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
+        let Some(busy) = busy.filter(|busy| !busy.paused) else { return Ok(()) };
+        if self.pauses.count >= self.pauses.most {
+            return Err(self.pauses.most);
+        }
+        busy.paused = true;
+        acts.push(paused(busy.job.assignment.spec.id, busy.job.assignment.token, true));
+        let in_thread = busy.job.in_thread;
+        self.pauses.count += 1;
+        self.busy -= 1;
+        self.threads.busy -= usize::from(in_thread);
+        self.dispatch(now, acts);
+        Ok(())
+    }
+
+    /// The attempt wants to continue. `resume` is called once there is a slot.
+    pub(in crate::runner) fn resume(&mut self, id: RunnerId, resume: Resume, acts: &mut Vec<Act>) {
+        let busy = self.runners.get(&id).and_then(|slot| slot.busy.as_ref());
+        self.pauses.resuming.push_back((id, busy.map_or(0, |busy| busy.seq), resume));
+        self.let_resume(acts);
+    }
+
+    /// Gives free slots to attempts that want to continue.
+    pub(super) fn let_resume(&mut self, acts: &mut Vec<Act>) {
+        while let Some((id, seq, _)) = self.pauses.resuming.front() {
+            let busy = self.runners.get_mut(id).and_then(|slot| slot.busy.as_mut());
+            // An attempt that has ended meanwhile needs no slot.
+            let busy = busy.filter(|busy| busy.seq == *seq && busy.paused);
+            if busy.is_some() && self.busy >= self.slots {
+                return;
+            }
+            if let Some(busy) = busy {
+                busy.paused = false;
+                acts.push(paused(busy.job.assignment.spec.id, busy.job.assignment.token, false));
+                self.pauses.count -= 1;
+                self.busy += 1;
+                self.threads.busy += usize::from(busy.job.in_thread);
+            }
+            acts.extend(self.pauses.resuming.pop_front().map(|(.., resume)| Act::Resume(resume)));
+        }
+    }
+
+    /// Notes how many idle processes are unused.
+    pub(super) fn watch_idle(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+        let idle = self.idle.len();
+        if let Some(least) = &mut self.pauses.least_idle {
+            *least = idle.min(*least);
+        } else if idle > self.slots + 1 {
+            self.pauses.least_idle = Some(idle);
+            let number = self.number();
+            self.arm(now.after(TRIM_AFTER), number, Timer::Trim, acts);
+        }
+    }
+
+    /// Ends idle processes that were unused lately, but keeps one for each slot and a spare.
+    pub(super) fn trim(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+        let unused = self.pauses.least_idle.take().unwrap_or_default();
+        let excess = self.idle.len().saturating_sub(self.slots + 1).min(unused);
+        // The most recently used ones are at the end.
+        for id in self.idle.drain(..excess) {
+            let Some(slot) = self.runners.get_mut(&id) else { continue };
+            slot.doom = Some(KillReason::Closed);
+            acts.extend(slot.host.clone().map(Act::Close));
+        }
+        self.watch_idle(now, acts);
+    }
+}
+
+fn paused(task: TaskId, token: FencingToken, paused: bool) -> Act {
+    Act::Pause { task, token, paused }
+}

@@ -1,0 +1,146 @@
+//! Replaces runners: after a number of tasks, when their memory is too large, on request, and when their environment
+//! has other GPUs than a task needs.
+
+use super::{PoolState, RunnerId, Timer};
+use crate::runner::slot::{Host, KillReason, Slot};
+use crate::runner::{Act, PoolOptions};
+use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::state::command::{Failure, Report};
+use std::time::Duration;
+
+/// How long a replaced runner may take to exit by itself.
+const RETIRE_LIMIT: Duration = Duration::from_secs(5);
+/// Time between checks of the runners' memory, if it is limited.
+const WEIGH_EVERY: Duration = Duration::from_millis(100);
+
+/// Limits after which a runner is replaced.
+pub(super) struct Rules {
+    /// Maximum number of tasks; 0: no limit.
+    tasks: u64,
+    /// Maximum memory in bytes; 0: no limit.
+    pub(super) memory: u64,
+    is_weighing: bool,
+}
+
+impl Rules {
+    pub(super) fn new(options: &PoolOptions) -> Self {
+        Rules { tasks: options.max_tasks, memory: options.memory, is_weighing: false }
+    }
+
+    pub(super) fn is_spent(&self, begun: u64) -> bool {
+        self.tasks > 0 && begun >= self.tasks
+    }
+}
+
+/// The result of an attempt that took too much memory.
+pub(super) fn too_large(bytes: u64, limit: u64) -> Report {
+    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+    Report::Failure(Failure {
+        type_name: "hustings.errors.TaskMemoryError".into(),
+        message: format!(
+            "the task's process had {:.0} MiB of memory, it may have {:.0}; give it less at once, or raise memory=",
+            mib(bytes),
+            mib(limit)
+        ),
+        traceback: String::new(),
+        pickled: Bytes::new(),
+        retry: Default::default(),
+    })
+}
+
+impl PoolState {
+    /// Lets an idle runner exit; another one replaces it.
+    pub(super) fn retire(&mut self, now: MonotonicTime, id: RunnerId, acts: &mut Vec<Act>) {
+        let Some(slot) = self.runners.get_mut(&id).filter(|slot| slot.doom.is_none()) else {
+            return;
+        };
+        slot.doom = Some(KillReason::Retired);
+        acts.extend(slot.host.clone().map(Act::Close));
+        self.idle.retain(|other| *other != id);
+        // If runners are replaced regularly, a spare one is kept ready.
+        self.spare |= self.renewal.tasks > 0;
+        let number = self.number();
+        self.arm(now.after(RETIRE_LIMIT), number, Timer::Doomed(id), acts);
+    }
+
+    /// Replaces all present runners, each after its attempt. Returns how many there are.
+    pub(in crate::runner) fn renew(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) -> usize {
+        self.close_batches(now, acts);
+        let mut count = 0;
+        for slot in self.runners.values_mut() {
+            if slot.doom.is_none() && !slot.is_thread() {
+                slot.is_old = true;
+                count += 1;
+            }
+        }
+        for id in self.idle.clone() {
+            self.retire(now, id, acts);
+        }
+        self.dispatch(now, acts);
+        count
+    }
+
+    /// If a waiting attempt needs GPUs that no idle runner's environment has, replaces one of the runners.
+    pub(super) fn make_way(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+        let Some(&id) = self.idle.first().filter(|_| self.busy < self.slots) else { return };
+        let waits = self.waiting.iter().any(|job| {
+            let wanted = job.wanted_gpus();
+            wanted > 0 && !job.in_thread && self.gpus.find(wanted).is_some()
+        });
+        let is_coming = |slot: &Slot| !slot.ready && slot.doom.is_none();
+        if waits && !self.runners.values().any(is_coming) {
+            self.retire(now, id, acts);
+        }
+    }
+
+    /// Starts the memory checks when an attempt with a memory limit begins.
+    pub(super) fn weigh_soon(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+        if !std::mem::replace(&mut self.renewal.is_weighing, true) {
+            let number = self.number();
+            self.arm(now.after(WEIGH_EVERY), number, Timer::Weigh, acts);
+        }
+    }
+
+    /// Requests the memory of all runners.
+    pub(super) fn weigh(&mut self, acts: &mut Vec<Act>) {
+        self.renewal.is_weighing = false;
+        let processes = self.runners.iter().filter_map(|(id, slot)| match &slot.host {
+            Some(Host::Process(runner)) if slot.doom.is_none() => Some((*id, runner.process())),
+            _ => None,
+        });
+        acts.push(Act::Weigh(processes.collect()));
+    }
+
+    /// Handles the measured memory of runners, in bytes.
+    pub(in crate::runner) fn on_weighed(
+        &mut self,
+        now: MonotonicTime,
+        weights: &[(RunnerId, u64)],
+        acts: &mut Vec<Act>,
+    ) {
+        let mut goes_on = false;
+        for (id, bytes) in weights {
+            let Some(slot) = self.runners.get_mut(id) else { continue };
+            let busy = slot.busy.as_ref();
+            let limit =
+                busy.map_or(self.renewal.memory, |b| b.job.most_memory(self.renewal.memory));
+            goes_on |= busy.is_some() && limit > 0;
+            if limit == 0 {
+                continue;
+            }
+            // Replace the runner early, so that memory left by one task does not count against the next.
+            slot.is_old |= *bytes > limit / 4 * 3;
+            let (is_busy, is_old) = (busy.is_some(), slot.is_old);
+            if is_busy && *bytes > limit {
+                self.doom(*id, KillReason::TooLarge { bytes: *bytes, limit }, acts);
+            } else if is_old && self.idle.contains(id) {
+                self.retire(now, *id, acts);
+            }
+        }
+        if goes_on {
+            self.weigh_soon(now, acts);
+        }
+        self.dispatch(now, acts);
+    }
+}

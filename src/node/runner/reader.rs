@@ -1,0 +1,218 @@
+//! Reads from one runner on a separate thread: results of attempts, yielded items, output.
+
+use super::batch::NodeEnd;
+use super::frame::{self, Frame, RunResult};
+use super::output::{AtWork, Pipes, RunnerOutput, Whereabouts};
+use super::pool_state::RunnerId;
+use super::runner::Runner;
+use super::stream::FrameReader;
+use super::streams::Outflow;
+use super::values::Handover;
+use super::{Act, Inner};
+use bytes::Bytes;
+use hustings_core::messages::{Ended, Progress};
+use hustings_core::state::command::{Failure, Payload, Report};
+use std::sync::Arc;
+
+/// Maximum number of ended attempts to report together while a runner goes from one waiting attempt to the next.
+const HELD: usize = 32;
+/// How long an ended attempt waits for others then, in milliseconds.
+const HELD_MS: u16 = 1;
+/// After so many milliseconds a batch is closed, so that a long attempt in it holds up neither results nor attempts.
+const BATCH_MS: u16 = 4;
+
+impl Inner {
+    /// Reads from a runner until its stream ends or breaks. Returns the output since its last result.
+    pub(super) fn read(
+        self: &Arc<Self>,
+        id: RunnerId,
+        runner: &Arc<Runner>,
+        pipes: Option<Pipes>,
+    ) -> Bytes {
+        let mut held = Vec::new();
+        let output = self.hear(id, runner, pipes, &mut held);
+        self.tell(&mut held);
+        output
+    }
+
+    fn tell(&self, held: &mut Vec<Ended>) {
+        // The send fails only if the node itself is gone.
+        held.drain(..).for_each(|ended| drop(self.ended.send(ended)));
+    }
+
+    /// Handles the end of an attempt. If the runner continues with another attempt, the report waits a moment for
+    /// others, so that the task loop wakes once for all of them. Returns how long the reader may wait for the runner.
+    fn finish(
+        self: &Arc<Self>,
+        (id, seq): (RunnerId, u64),
+        heard: (Report, Bytes),
+        held: &mut Vec<Ended>,
+    ) -> Option<u16> {
+        let mut acts = Vec::new();
+        let has_batch = {
+            let mut roster = self.lock();
+            roster.on_done(self.clock.now(), id, seq, heard, &mut acts);
+            roster.open_batch(id)
+        };
+        let mut goes_on = false;
+        for act in acts {
+            goes_on |= matches!(act, Act::Send(..));
+            match act {
+                Act::End(ended) => held.push(ended),
+                act => self.perform(act),
+            }
+        }
+        if !goes_on || has_batch || held.len() >= HELD {
+            self.tell(held);
+        }
+        if has_batch { Some(BATCH_MS) } else { (!held.is_empty()).then_some(HELD_MS) }
+    }
+
+    fn end_batch(self: &Arc<Self>, id: RunnerId) {
+        self.update(|roster, now, acts| roster.end_batch(now, id, acts));
+    }
+
+    fn hear(
+        self: &Arc<Self>,
+        id: RunnerId,
+        runner: &Arc<Runner>,
+        pipes: Option<Pipes>,
+        held: &mut Vec<Ended>,
+    ) -> Bytes {
+        let limit = frame::to_node_limit(self.options.payload_limit);
+        let (node, bound) = (self.options.node.clone(), self.options.output_limit);
+        let ear = Ear { inner: Arc::clone(self), id };
+        let hearing = RunnerOutput::new(&runner.socket, pipes, bound, node, ear);
+        let mut frames = FrameReader::new(hearing, limit);
+        let mut outflow = Outflow::new(&self.streams, runner);
+        let mut values = Handover::new(runner, self.options.payload_limit);
+        let problem = loop {
+            let body = match frames.read_body() {
+                Ok(Some(body)) => body,
+                Ok(None) => return frames.into_source().finish(),
+                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                    self.tell(held);
+                    self.end_batch(id);
+                    frames.source_mut().set_patience(None);
+                    continue;
+                }
+                // After an error of the socket, the process has ended too, and its exit status explains more.
+                Err(error) if error.kind() != std::io::ErrorKind::InvalidData => {
+                    return frames.into_source().finish();
+                }
+                Err(error) => break error.to_string(),
+            };
+            let frame = frame::decode(body);
+            if !matches!(frame, Ok(Frame::Done { .. })) {
+                self.end_batch(id);
+            }
+            let ended = match frame {
+                Ok(Frame::Done { seq, result }) => Some((seq, report(&result))),
+                Ok(Frame::Placed { seq, codec, blob, place }) => {
+                    match values.take(seq, codec, blob, place) {
+                        Ok(ended) => ended,
+                        Err(problem) => break problem,
+                    }
+                }
+                Ok(Frame::Piece { body }) => match values.take_piece(body) {
+                    Ok(ended) => ended,
+                    Err(problem) => break problem,
+                },
+                Ok(Frame::Ready { protocol }) => {
+                    self.update(|roster, now, acts| roster.on_ready(now, id, protocol, acts));
+                    None
+                }
+                Ok(Frame::Want { seq, index, in_pieces }) => {
+                    let spec = self.lock().spec_in(id, seq);
+                    if let Err(problem) = values.give(spec.as_deref(), index, in_pieces) {
+                        break problem;
+                    }
+                    None
+                }
+                Ok(Frame::CanBatch { descriptor }) => {
+                    let memory = NodeEnd::map(runner.process(), descriptor);
+                    self.lock().on_can_batch(id, memory);
+                    None
+                }
+                Ok(Frame::Loading { seq, is_over }) => {
+                    self.update(|roster, now, acts| {
+                        roster.on_loading(now, (id, seq), is_over, acts)
+                    });
+                    None
+                }
+                Ok(Frame::Item { seq, index, body }) => {
+                    if let Err(problem) = outflow.add(seq, index, body) {
+                        break problem;
+                    }
+                    None
+                }
+                Ok(Frame::Waiting { seq, next }) => {
+                    let attempt = self.lock().attempt_in(id, seq);
+                    if let Err(problem) = outflow.wait(seq, next, attempt) {
+                        break problem;
+                    }
+                    None
+                }
+                Ok(
+                    Frame::Load(_)
+                    | Frame::Run(_)
+                    | Frame::Taken { .. }
+                    | Frame::Fetched { .. }
+                    | Frame::Place { .. },
+                ) => {
+                    break "it sent a request".to_owned();
+                }
+                Err(error) => break error.to_string(),
+            };
+            if let Some((seq, report)) = ended {
+                outflow.close();
+                values.end_run();
+                let heard = (report, frames.source_mut().take_output());
+                let patience = self.finish((id, seq), heard, held);
+                frames.source_mut().set_patience(patience);
+            }
+        };
+        let words = format!("runner broke its protocol: {problem}");
+        self.update(|roster, _, acts| roster.on_broken(id, words, acts));
+        frames.into_source().finish()
+    }
+}
+
+/// Gives the reader access to the roster's data about its runner.
+struct Ear {
+    inner: Arc<Inner>,
+    id: RunnerId,
+}
+
+impl Whereabouts for Ear {
+    fn before_output(&self) {
+        self.inner.end_batch(self.id);
+    }
+
+    fn at_work(&self) -> Option<AtWork> {
+        self.inner.lock().at_work(self.id)
+    }
+
+    fn progressed(&self, progress: Progress) {
+        self.inner.lock().on_progress(self.id, progress);
+    }
+}
+
+/// Converts a runner's result for the cluster.
+pub fn report(result: &RunResult<'_>) -> Report {
+    match *result {
+        RunResult::Value { codec, body } => {
+            Report::Value(Payload::inline(codec, Bytes::copy_from_slice(body)))
+        }
+        RunResult::Failure { type_name, message, traceback, pickled, loaded, retry } => {
+            let failure = Failure {
+                type_name: type_name.to_owned(),
+                message: message.to_owned(),
+                traceback: traceback.to_owned(),
+                pickled: Bytes::copy_from_slice(pickled),
+                retry,
+            };
+            if loaded { Report::Failure(failure) } else { Report::NotLoaded(failure) }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The state of one runner: its attempt, its loaded functions, and whether it is being killed. Also encodes attempts as
+//! frames.
+
+use super::Act;
+use super::batch::NodeEnd;
+use super::frame::{self, Frame, Kept, Load, Run};
+use super::gpus::{self, Given};
+use super::runner::Runner;
+use super::thread_slot::ThreadSlot;
+use super::turns::Turn;
+use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
+use hustings_core::messages::{Assignment, Ended, Progress};
+use hustings_core::proto::Message;
+use hustings_core::state::command::{Failure, Function, Report};
+use hustings_core::task::TOO_LARGE_CLASSES;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Room in bytes for all of a usual frame but the arguments.
+const FIELDS: usize = 256;
+
+/// An attempt and its function.
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) assignment: Assignment,
+    pub(super) function: Arc<Function>,
+    /// True if it runs in a thread of this process.
+    pub(super) in_thread: bool,
+    /// The attempt's GPUs, set when it begins.
+    pub(super) gpus: Given,
+}
+
+/// Where the attempts of a slot run.
+#[derive(Clone)]
+pub(super) enum Host {
+    Process(Arc<Runner>),
+    Thread(Arc<ThreadSlot>),
+}
+
+/// A running attempt.
+pub(super) struct Busy {
+    pub(super) seq: u64,
+    pub(super) job: Job,
+    pub(super) started: MonotonicTime,
+    /// The timers to interrupt a thread, and to abandon it or kill a process.
+    pub(super) timers: [Option<(MonotonicTime, u64)>; 2],
+    /// The last reported progress, until it is passed on.
+    pub(super) progress: Option<Progress>,
+    /// The attempt waits for tasks that it submitted and takes no slot meanwhile.
+    pub(super) paused: bool,
+}
+
+/// Why a runner is being killed or closed.
+pub(super) enum KillReason {
+    Cancelled,
+    TimedOut(u64),
+    Broken(String),
+    /// Its memory is over the limit, both in bytes.
+    TooLarge {
+        bytes: u64,
+        limit: u64,
+    },
+    /// It is idle, and another runner replaces it.
+    Retired,
+    /// The node stops, and its grace period is over.
+    Stopped,
+    /// The pool closes; nothing is reported.
+    Closed,
+}
+
+/// A runner, from the decision to start it until its process is reaped.
+#[derive(Default)]
+pub(super) struct Slot {
+    /// `None` until the process exists.
+    pub(super) host: Option<Host>,
+    pub(super) ready: bool,
+    /// The permit to start; held until the runner is ready.
+    pub(super) turn: Option<Turn>,
+    pub(super) busy: Option<Busy>,
+    /// `None` if the runner takes no batches.
+    pub(super) batch_memory: Option<NodeEnd>,
+    /// The attempts that follow `busy` in an open batch, with the numbers of their runs.
+    pub(super) following: VecDeque<(u64, Job)>,
+    /// How long the last attempt took.
+    pub(super) took: Duration,
+    pub(super) doom: Option<KillReason>,
+    /// True after its first attempt has ended, which shows that it started properly.
+    pub(super) served: bool,
+    /// Number of attempts that it has begun.
+    pub(super) begun: u64,
+    /// It must be replaced after its present attempt.
+    pub(super) is_old: bool,
+    /// The GPUs in the environment of the process. They cannot change after its first attempt.
+    pub(super) gpus: String,
+    pub(super) loaded: BTreeSet<FunctionHash>,
+    kept: Kept,
+}
+
+impl Job {
+    /// True if this is the attempt of `task` with `token`.
+    pub(super) fn is(&self, task: TaskId, token: FencingToken) -> bool {
+        self.assignment.spec.id == task && self.assignment.token == token
+    }
+
+    /// Appends the Run frame of the attempt to `out`.
+    pub(super) fn encode(
+        &self,
+        seq: u64,
+        limit: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), frame::FrameError> {
+        let mut told = self.assignment.to_proto();
+        // The arguments have their own field, to avoid a second copy.
+        let payload = told.task.as_mut().map(|task| std::mem::take(&mut task.payload));
+        let payload = payload.filter(|_| self.assignment.spec.blob.is_none()).unwrap_or_default();
+        // The runner asks for large values one by one.
+        let inputs = told.task.iter_mut().flat_map(|task| &mut task.inputs);
+        for value in inputs.filter_map(|input| input.value.as_mut()).filter(|v| v.blob.is_some()) {
+            value.body = Bytes::new();
+        }
+        let assignment = told.encode_to_vec();
+        let (assignment, payload) = (assignment.as_slice(), payload.as_ref());
+        let gpus = self.gpus.names.as_str();
+        let run = Run { seq, hash: self.function.hash, assignment, payload, gpus };
+        frame::encode(&Frame::Run(run), limit, out)
+    }
+
+    /// The GPUs that the attempt needs, in thousandths.
+    pub(super) fn wanted_gpus(&self) -> u64 {
+        let needs = self.assignment.spec.needs.as_ref();
+        needs.and_then(|needs| needs.resources.get(gpus::RESOURCE)).copied().unwrap_or(0)
+    }
+
+    /// The memory limit of the attempt in bytes; 0: none.
+    pub(super) fn most_memory(&self, of_runners: u64) -> u64 {
+        let own = self.assignment.spec.memory;
+        [own, of_runners].into_iter().filter(|bytes| *bytes > 0).min().unwrap_or(0)
+    }
+
+    /// The action that reports the end of this attempt.
+    pub(super) fn end(&self, report: Report, output: Bytes, took: Duration) -> Act {
+        let Assignment { spec, token, .. } = &self.assignment;
+        Act::End(Ended { task: spec.id, token: *token, report, output, took })
+    }
+
+    /// Reports the end of this attempt, which never began.
+    pub(super) fn end_unbegun(&self, report: Report) -> Act {
+        self.end(report, Bytes::new(), Duration::ZERO)
+    }
+
+    /// The report for an attempt that does not fit into a frame.
+    pub(super) fn too_large(&self, error: &frame::FrameError) -> Report {
+        let name = &self.function.name;
+        Report::Failure(Failure {
+            type_name: "hustings.PayloadTooLargeError".into(),
+            retry: self.assignment.spec.retry_after(&TOO_LARGE_CLASSES),
+            message: format!(
+                "the arguments or the body of {name:?} do not fit to its runner: {error}; pass fewer inputs"
+            ),
+            traceback: String::new(),
+            pickled: Bytes::new(),
+        })
+    }
+}
+
+impl Slot {
+    /// The slot of a thread.
+    pub(super) fn of_thread(seat: Arc<ThreadSlot>) -> Self {
+        Slot { host: Some(Host::Thread(seat)), ready: true, served: true, ..Slot::default() }
+    }
+
+    pub(super) fn is_thread(&self) -> bool {
+        matches!(self.host, Some(Host::Thread(_)))
+    }
+
+    /// True if a task with these GPUs can run in this process.
+    pub(super) fn can_show(&self, gpus: &str) -> bool {
+        self.begun == 0 || self.gpus == gpus
+    }
+
+    /// Encodes one attempt: its function, if the runner does not have it, and the run.
+    pub(super) fn encode(
+        &mut self,
+        job: &Job,
+        seq: u64,
+        limit: usize,
+    ) -> Result<Vec<u8>, frame::FrameError> {
+        let hash = job.function.hash;
+        let spec = &job.assignment.spec;
+        let sent = if spec.blob.is_none() { spec.payload.len() } else { 0 };
+        let mut out = Vec::with_capacity(sent + FIELDS);
+        let is_known = self.loaded.contains(&hash);
+        if !is_known {
+            let load =
+                Load { hash, name: &job.function.name, source: (&job.function.source).into() };
+            frame::encode(&Frame::Load(load), limit, &mut out)?;
+        }
+        job.encode(seq, limit, &mut out)?;
+        if !is_known {
+            if self.kept.add(job.function.source.size()) {
+                self.loaded.clear();
+            }
+            self.loaded.insert(hash);
+        }
+        Ok(out)
+    }
+}

@@ -1,0 +1,276 @@
+//! Lists failed tasks and runs them again.
+
+use super::client::ask;
+use crate::clock::Clock;
+use crate::driver::{Input, TaskLoop};
+use crate::net::wire;
+use crate::platform::random::random_u64;
+use crate::proto as pb;
+use crate::shared::Shared;
+use bytes::Bytes;
+use hustings_core::ids::{SessionId, TaskId};
+use hustings_core::messages::Event;
+use hustings_core::proto::Message;
+use hustings_core::state::ClusterState;
+use hustings_core::state::failures::FailedTask;
+use hustings_core::task::{GivenId, Outcome, TaskSpec, Timing};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+/// Maximum number of tasks in one answer.
+const MAX_LISTED: usize = 10_000;
+/// Maximum number of tasks that one call runs again; the caller repeats the call for more.
+const MAX_RETRIED: usize = 500;
+/// Maximum length of an error message in characters, unless the caller wants all of it.
+const SHORT: usize = 500;
+/// Longest wait until the new tasks are accepted.
+const ACCEPTED: Duration = Duration::from_secs(10);
+
+/// Selects failed tasks.
+struct Filter {
+    ids: Vec<TaskId>,
+    told: pb::FailedFilter,
+}
+
+impl Filter {
+    fn new(told: Option<pb::FailedFilter>) -> Result<Self, Status> {
+        let told = told.unwrap_or_default();
+        Ok(Filter { ids: wire::task_ids(&told.task_ids)?, told })
+    }
+
+    fn fits(&self, task_loop: &TaskLoop, failed: &FailedTask) -> bool {
+        let pb::FailedFilter { function_name, key, node, since_ms, until_ms, .. } = &self.told;
+        let at_ms = task_loop.leader.on_the_wall(failed.done.finished_ms);
+        let name = &failed.spec.function.name;
+        let short =
+            || name.strip_suffix(function_name.as_str()).is_some_and(|front| front.ends_with('.'));
+        (self.ids.is_empty() || self.ids.contains(&failed.spec.id))
+            && (function_name.is_empty() || name == function_name || short())
+            && (key.is_empty() || key_of(&failed.spec) == key)
+            && (node.is_empty()
+                || failed.node_name == *node
+                || failed.done.finished.node.to_string() == *node)
+            && at_ms >= *since_ms
+            && (*until_ms == 0 || at_ms <= *until_ms)
+    }
+}
+
+/// The deduplication key of a task; empty without one.
+fn key_of(spec: &TaskSpec) -> &str {
+    spec.dedup_key.as_ref().map_or("", |dedup_key| dedup_key.key.as_str())
+}
+
+/// Returns one page of failed tasks, the latest first.
+pub async fn list(
+    shared: &Shared,
+    request: pb::ListFailedRequest,
+) -> Result<pb::ListFailedResponse, Status> {
+    let filter = Filter::new(request.filter)?;
+    let before =
+        (!request.before.is_empty()).then(|| wire::task_id(&request.before)).transpose()?;
+    let limit = if request.limit == 0 { 1_000 } else { request.limit as usize }.min(MAX_LISTED);
+    let (whole, room) = (request.whole, shared.config.limits.message_bytes as usize / 2);
+    ask(shared, move |task_loop| {
+        let state = task_loop.state.clone();
+        let state = state.lock();
+        let mut listed = pb::ListFailedResponse::default();
+        let (mut bytes, mut begun) = (0, before.is_none());
+        for failed in state.failures().latest() {
+            let here = begun;
+            begun |= before == Some(failed.spec.id);
+            if !filter.fits(task_loop, failed) {
+                continue;
+            }
+            listed.total += 1;
+            if !here || listed.more {
+                continue;
+            }
+            let told = failed_out(task_loop, failed, whole);
+            bytes += told.encoded_len();
+            if listed.tasks.len() >= limit || (bytes > room && !listed.tasks.is_empty()) {
+                listed.more = true;
+            } else {
+                listed.tasks.push(told);
+            }
+        }
+        listed
+    })
+    .await
+}
+
+fn failed_out(task_loop: &TaskLoop, failed: &FailedTask, whole: bool) -> pb::FailedTask {
+    let (done, finished) = (&failed.done, &failed.done.finished);
+    let spec = TaskSpec { payload: Bytes::new(), ..(*failed.spec).clone() };
+    let mut task = spec.to_proto();
+    if whole {
+        task.payload = failed.spec.payload.clone();
+    }
+    let result = match &finished.outcome {
+        Outcome::Failure(failure) => {
+            let long = failure.message.chars().nth(SHORT).is_some();
+            let message = match long && !whole {
+                true => failure.message.chars().take(SHORT).collect(),
+                false => failure.message.clone(),
+            };
+            let traceback = if whole { failure.traceback.clone() } else { String::new() };
+            let (type_name, pickled) = (failure.type_name.clone(), Bytes::new());
+            pb::outcome::Result::Failure(pb::Failure {
+                type_name,
+                message,
+                traceback,
+                pickled,
+                ..pb::Failure::default()
+            })
+        }
+        outcome => outcome.to_proto(),
+    };
+    pb::FailedTask {
+        outcome: Some(pb::Outcome {
+            task_id: task.task_id.clone(),
+            attempts: finished.attempts,
+            node: finished.node.0,
+            result: Some(result),
+            output: if whole { finished.output.clone() } else { Bytes::new() },
+        }),
+        task: Some(task),
+        node_name: failed.node_name.clone(),
+        submitted_ms: task_loop.leader.on_the_wall(done.story.submitted_ms),
+        finished_ms: task_loop.leader.on_the_wall(done.finished_ms),
+        has_arguments: failed.has_arguments,
+        retried_as: failed.retried_as.map_or_else(Bytes::new, |id| wire::id_bytes(id.to_bytes())),
+        error: finished.outcome.error().unwrap_or_default(),
+    }
+}
+
+/// What to do with one failed task.
+enum Plan {
+    /// Submit this new task.
+    Submit(Arc<TaskSpec>),
+    /// Nothing: this task already runs it again.
+    Runs(TaskId),
+    Refused(&'static str),
+}
+
+fn plan(state: &ClusterState, failed: &FailedTask, session: SessionId) -> Plan {
+    if let Some(task) = failed.retried_as.filter(|task| state.live().contains_key(task)) {
+        return Plan::Runs(task);
+    }
+    if !failed.has_arguments {
+        return Plan::Refused("its arguments are not kept; submit it again from its script");
+    }
+    let spec = &*failed.spec;
+    let given_id = GivenId { renews: Some(spec.id), ..GivenId::default() };
+    Plan::Submit(Arc::new(TaskSpec {
+        id: new_id(),
+        session,
+        timing: Timing { delay_ms: 0, ..spec.timing },
+        trace: None,
+        parent: None,
+        given_id: Some(Box::new(given_id)),
+        ..spec.clone()
+    }))
+}
+
+/// A UUID of version 7.
+fn new_id() -> TaskId {
+    let ms = u128::from(Clock::wall_us() / 1_000) & 0xffff_ffff_ffff;
+    let random = u128::from(random_u64()) << 64 | u128::from(random_u64());
+    let free = random & !(0xffff_ffff_ffff_u128 << 80 | 0xf << 76 | 0b11 << 62);
+    TaskId(ms << 80 | 0x7 << 76 | 0b10 << 62 | free)
+}
+
+/// Runs failed tasks again. Tasks that were retried before are skipped unless the caller names them.
+pub async fn retry(
+    shared: &Arc<Shared>,
+    request: pb::RetryRequest,
+) -> Result<pb::RetryResponse, Status> {
+    let filter = Filter::new(request.filter)?;
+    let session = SessionId(u128::from(random_u64()) << 64 | u128::from(random_u64()) | 1);
+    let (plans, unknown, left) = ask(shared, move |task_loop| {
+        let state = task_loop.state.clone();
+        let state = state.lock();
+        let known = |id: &&TaskId| state.failures().get(**id).is_some();
+        let unknown: Vec<TaskId> = filter.ids.iter().filter(|id| !known(id)).copied().collect();
+        let is_due =
+            |failed: &&Arc<FailedTask>| !filter.ids.is_empty() || failed.retried_as.is_none();
+        let all = state.failures().latest().filter(|failed| filter.fits(task_loop, failed));
+        let mut due = all.filter(is_due);
+        let plan = |failed: &Arc<FailedTask>| (failed.spec.id, plan(&state, failed, session));
+        let plans: Vec<(TaskId, Plan)> = due.by_ref().take(MAX_RETRIED).map(plan).collect();
+        (plans, unknown, due.count() as u64)
+    })
+    .await?;
+    let refused = |id: TaskId, why: &str| pb::Retried {
+        task_id: wire::id_bytes(id.to_bytes()),
+        refused: why.to_owned(),
+        ..Default::default()
+    };
+    let mut retried: Vec<pb::Retried> =
+        unknown.iter().map(|id| refused(*id, "no failed task of that id is kept")).collect();
+    let mut specs = Vec::new();
+    for (id, plan) in plans {
+        match plan {
+            Plan::Submit(spec) => specs.push((id, spec)),
+            Plan::Runs(task) => retried.push(retried_as(id, task)),
+            Plan::Refused(why) => retried.push(refused(id, why)),
+        }
+    }
+    let tasks = specs.iter().map(|(_, spec)| spec.clone()).collect();
+    let mut answers = submit(shared, session, tasks).await;
+    retried.extend(specs.into_iter().map(|(id, spec)| {
+        let answer = answers.remove(&id).or_else(|| answers.remove(&spec.id));
+        match answer {
+            Some(Ok(task)) => retried_as(id, task),
+            Some(Err(why)) => refused(id, &why),
+            None => refused(id, "nobody has accepted it in time; look whether it runs"),
+        }
+    }));
+    Ok(pb::RetryResponse { retried, left })
+}
+
+fn retried_as(id: TaskId, task: TaskId) -> pb::Retried {
+    let (task_id, new_id) = (wire::id_bytes(id.to_bytes()), wire::id_bytes(task.to_bytes()));
+    pb::Retried { task_id, new_id, refused: String::new() }
+}
+
+/// Submits tasks like a client. Returns for each the id of the accepted task, or the reason for the refusal.
+async fn submit(
+    shared: &Arc<Shared>,
+    session: SessionId,
+    tasks: Vec<Arc<TaskSpec>>,
+) -> BTreeMap<TaskId, Result<TaskId, String>> {
+    let (mut told, count) = (BTreeMap::new(), tasks.len());
+    if count == 0 {
+        return told;
+    }
+    let (outbox, mut answers) = mpsc::channel(count + 1);
+    let stream = shared.number_stream();
+    shared.tell(Input::SubmitOpened(session, stream, outbox));
+    shared.tell(Input::Core(Event::Submitted { session, functions: Vec::new(), tasks }));
+    let hear = async {
+        while told.len() < count
+            && let Some(Ok(answer)) = answers.recv().await
+        {
+            let accepted = wire::task_ids(&answer.accepted).unwrap_or_default();
+            told.extend(accepted.into_iter().map(|id| (id, Ok(id))));
+            for joined in answer.joined {
+                let ids = (wire::task_id(&joined.task_id), wire::task_id(&joined.existing));
+                if let (Ok(id), Ok(existing)) = ids {
+                    told.insert(id, Ok(existing));
+                }
+            }
+            for rejected in answer.rejected {
+                if let Ok(id) = wire::task_id(&rejected.task_id) {
+                    told.insert(id, Err(rejected.message));
+                }
+            }
+        }
+    };
+    // Tasks without an answer by now may still be accepted.
+    let _ = tokio::time::timeout(ACCEPTED, hear).await;
+    shared.tell(Input::StreamClosed(session, stream));
+    told
+}

@@ -1,0 +1,417 @@
+//! Serves `peer.proto`: checks the envelope and passes the message on.
+
+use crate::driver::Input;
+use crate::driver::upstream;
+use crate::membership::admission;
+use crate::membership::envelope;
+use crate::net::access;
+use crate::net::delayed_stream::DelayedStream;
+use crate::net::fault_injector::HELD;
+use crate::net::raft_transport::Lane;
+use crate::net::wire;
+use crate::net::wire_raft;
+use crate::net::worker_transport::GrpcLeaderTransport;
+use crate::proto as pb;
+use crate::proto::peer_service_server::PeerService;
+use crate::raft::{Consensus, State};
+use crate::shared::Shared;
+use futures::future::ready;
+use futures::{Stream, StreamExt};
+use hustings_core::election::founding::Introduction;
+use hustings_core::error::Error;
+use hustings_core::ids::{ClusterId, NodeId};
+use hustings_core::messages::Event;
+use hustings_core::state::command::Member;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tonic::transport::Endpoint;
+use tonic::{Request, Response, Status, Streaming};
+
+/// Longest wait until an admission is committed; shorter than the newcomer's wait for the answer.
+const ADMITTED: Duration = Duration::from_millis(700);
+
+type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// The service for other nodes.
+pub struct Peer {
+    shared: Arc<Shared>,
+}
+
+impl Peer {
+    pub fn new(shared: Arc<Shared>) -> Self {
+        Peer { shared }
+    }
+
+    fn consensus(&self) -> Result<&Arc<Consensus>, Status> {
+        self.shared
+            .consensus
+            .as_ref()
+            .ok_or_else(|| Status::failed_precondition("this node is a worker, it does not vote"))
+    }
+
+    /// Converts the error of a refused candidate and counts candidates that are not voters.
+    fn unheard(&self, error: Error) -> Status {
+        if !matches!(error, Error::InvalidPeers { .. }) {
+            return internal(error);
+        }
+        self.shared.refusals.strangers.fetch_add(1, Ordering::Relaxed);
+        Status::failed_precondition(error.to_string())
+    }
+
+    /// Serves a member of this cluster whose call is meant for this node.
+    async fn serve<T>(
+        &self,
+        envelope: Option<pb::Envelope>,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<Response<T>, Status> {
+        let checked = envelope::check_member(&self.shared, envelope.as_ref());
+        self.exchange(envelope, checked, work).await
+    }
+
+    /// Serves a caller that may not have a cluster yet, but has no other one.
+    async fn welcome<T>(
+        &self,
+        envelope: Option<pb::Envelope>,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<Response<T>, Status> {
+        let checked = envelope::check_anybody(&self.shared, envelope.as_ref());
+        self.exchange(envelope, checked, work).await
+    }
+
+    /// Serves a request, subject to the faults on the link.
+    async fn exchange<T>(
+        &self,
+        envelope: Option<pb::Envelope>,
+        checked: Result<(), Status>,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<Response<T>, Status> {
+        let from = sender(envelope.as_ref());
+        self.shared.injector.hear(from).await;
+        let answer = match checked {
+            Ok(()) => work.await,
+            Err(refused) => Err(refused),
+        };
+        if !self.shared.injector.answer(from).await {
+            // The answer is lost. The caller must not notice that, so nothing is sent until it has given up.
+            tokio::time::sleep(HELD).await;
+        }
+        answer.map(Response::new)
+    }
+
+    /// Reads the first message of a stream. Returns it with its sender and the rest of the stream.
+    async fn open<T: Send + 'static>(
+        &self,
+        mut requests: Streaming<T>,
+        envelope: impl FnOnce(&T) -> Option<pb::Envelope>,
+    ) -> Result<(T, NodeId, DelayedStream<Streaming<T>>), Status> {
+        let first = requests.message().await?;
+        let first = first.ok_or_else(|| Status::invalid_argument("empty stream"))?;
+        let envelope = envelope(&first);
+        let from = sender(envelope.as_ref());
+        self.shared.injector.hear(from).await;
+        envelope::check_member(&self.shared, envelope.as_ref())?;
+        Ok((first, from, self.shared.injector.heard(from, requests)))
+    }
+}
+
+fn sender(envelope: Option<&pb::Envelope>) -> NodeId {
+    NodeId(envelope.map_or(0, |envelope| envelope.from_node))
+}
+
+#[tonic::async_trait]
+impl PeerService for Peer {
+    async fn request_vote(
+        &self,
+        request: Request<pb::RequestVoteRequest>,
+    ) -> Result<Response<pb::RequestVoteResponse>, Status> {
+        let request = request.into_inner();
+        let work = async {
+            let vote = request.vote.unwrap_or_default();
+            let vote = self.consensus()?.on_request_vote(vote).await;
+            let vote = vote.map_err(|error| self.unheard(error))?;
+            Ok(pb::RequestVoteResponse { vote: Some(vote) })
+        };
+        self.serve(request.envelope, work).await
+    }
+
+    async fn poll(
+        &self,
+        request: Request<pb::PollRequest>,
+    ) -> Result<Response<pb::PollResponse>, Status> {
+        let request = request.into_inner();
+        let question = wire_raft::poll_question(&request);
+        let work = async {
+            let answer = self.consensus()?.on_poll(&question);
+            let (term, answer) = answer.map_err(|error| self.unheard(error))?;
+            Ok(wire_raft::poll_response(term, answer))
+        };
+        self.serve(request.envelope, work).await
+    }
+
+    type AppendStream = Answers<pb::AppendResponse>;
+
+    async fn append(
+        &self,
+        request: Request<Streaming<pb::AppendRequest>>,
+    ) -> Result<Response<Self::AppendStream>, Status> {
+        let (first, from, requests) =
+            self.open(request.into_inner(), |first| first.envelope.clone()).await?;
+        let lane = if first.heartbeat { Lane::Heartbeat } else { Lane::Replication };
+        let append = |request: pb::AppendRequest| request.append.unwrap_or_default();
+        let rest = requests.map(move |request| request.map(append).map_err(broken));
+        let first = futures::stream::once(async move { Ok(append(first)) });
+        let answers = self.consensus()?.on_append(lane, Box::pin(first.chain(rest)));
+        let answers = answers.map(|answer| {
+            let answer = answer.map(|result| pb::AppendResponse { result: Some(result) });
+            answer.map_err(internal)
+        });
+        Ok(Response::new(Box::pin(self.shared.injector.spoken(from, answers))))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<pb::InstallSnapshotRequest>>,
+    ) -> Result<Response<pb::InstallSnapshotResponse>, Status> {
+        let (first, _, requests) =
+            self.open(request.into_inner(), |first| first.envelope.clone()).await?;
+        let data = requests.map(|request| request.map(|request| request.data).map_err(broken));
+        let work = async {
+            let head = first.head.unwrap_or_default();
+            let installed = self.consensus()?.on_install_snapshot(head, Box::pin(data)).await;
+            Ok(pb::InstallSnapshotResponse { vote: Some(installed.map_err(internal)?) })
+        };
+        self.serve(first.envelope, work).await
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
+        let request = request.into_inner();
+        let work = async {
+            let transfer = request.transfer.unwrap_or_default();
+            let result = self.consensus()?.on_transfer_leader(transfer).await;
+            Ok(pb::TransferLeaderResponse { result: Some(result.map_err(internal)?) })
+        };
+        self.serve(request.envelope, work).await
+    }
+
+    async fn heartbeat(
+        &self,
+        request: Request<pb::HeartbeatRequest>,
+    ) -> Result<Response<pb::HeartbeatResponse>, Status> {
+        let request = request.into_inner();
+        let heartbeat = wire_raft::heartbeat(&request);
+        let work =
+            async { Ok(wire_raft::heartbeat_response(&self.consensus()?.on_heartbeat(heartbeat))) };
+        self.serve(request.envelope, work).await
+    }
+
+    type TetherStream = Answers<pb::TetherResponse>;
+
+    async fn tether(
+        &self,
+        request: Request<pb::TetherRequest>,
+    ) -> Result<Response<Self::TetherStream>, Status> {
+        let envelope = request.into_inner().envelope;
+        self.shared.injector.hear(sender(envelope.as_ref())).await;
+        envelope::check_member(&self.shared, envelope.as_ref())?;
+        // A tether carries no messages, so link faults do not apply.
+        Ok(Response::new(self.consensus()?.on_tether()))
+    }
+
+    async fn meet(
+        &self,
+        request: Request<pb::MeetRequest>,
+    ) -> Result<Response<pb::MeetResponse>, Status> {
+        let mut request = request.into_inner();
+        let envelope = request.envelope.take();
+        let cluster = envelope.as_ref().and_then(|e| ClusterId::from_bytes(&e.cluster_id));
+        self.welcome(envelope, async { self.on_meet(request, cluster) }).await
+    }
+
+    async fn join(
+        &self,
+        request: Request<pb::JoinRequest>,
+    ) -> Result<Response<pb::JoinResponse>, Status> {
+        let mut request = request.into_inner();
+        let envelope = request.envelope.take();
+        self.welcome(envelope, self.on_join(request)).await
+    }
+
+    type AssignTaskStream = Answers<pb::AssignTaskResponse>;
+
+    async fn assign_task(
+        &self,
+        request: Request<Streaming<pb::AssignTaskRequest>>,
+    ) -> Result<Response<Self::AssignTaskStream>, Status> {
+        let (hello, leader, requests) =
+            self.open(request.into_inner(), |hello| hello.envelope.clone()).await?;
+        let back = Endpoint::from_shared(format!("http://{}", hello.leader_address))
+            .map_err(|e| Status::invalid_argument(format!("leader_address: {e}")))?;
+        let back = self.shared.dialler.lazily(&back);
+        let back =
+            Arc::new(GrpcLeaderTransport { channel: back, injector: self.shared.injector.clone() });
+        // A broken stream ends here.
+        let requests = requests.take_while(|request| ready(request.is_ok()));
+        let requests = requests.filter_map(|request| ready(request.ok()));
+        let answers = upstream::follow(&self.shared, &hello, requests, back);
+        Ok(Response::new(Box::pin(self.shared.injector.spoken(leader, answers))))
+    }
+
+    async fn work_request(
+        &self,
+        request: Request<pb::WorkRequestRequest>,
+    ) -> Result<Response<pb::WorkRequestResponse>, Status> {
+        let request = request.into_inner();
+        let thief = sender(request.envelope.as_ref());
+        let work = async {
+            let asked = self.shared.leads();
+            if asked {
+                let cpu = request.cpu_available;
+                let cpu_available = if cpu.is_finite() { cpu.clamp(0.0, 1.0) } else { 0.0 };
+                let free_slots = request.free_slots;
+                let asked = Event::WorkAsked { thief, free_slots, cpu_available };
+                self.shared.tell(Input::Core(asked));
+            }
+            Ok(pb::WorkRequestResponse { asked })
+        };
+        self.serve(request.envelope, work).await
+    }
+}
+
+impl Peer {
+    /// Handles the introduction of another founder, which may belong to `cluster` already.
+    fn on_meet(
+        &self,
+        request: pb::MeetRequest,
+        cluster: Option<ClusterId>,
+    ) -> Result<pb::MeetResponse, Status> {
+        admission::check_protocol(request.protocol, request.oldest_protocol)?;
+        let member = wire::member_in(request.me.unwrap_or_default())?;
+        access::check_name(&member.name)?;
+        let is_founded = self.shared.standing().cluster.is_some();
+        let ours = self.shared.founding.lock().addresses().to_vec();
+        let differ = !ours.is_empty() && ours != request.founders;
+        if differ && !(is_founded && self.may_differ(&ours, &request.founders, &member)) {
+            return Err(Status::failed_precondition(format!(
+                "founders differ: {} was given [{}], {} was given [{}]; give every founder the same --join list",
+                self.shared.me.address,
+                ours.join(", "),
+                member.address,
+                request.founders.join(", "),
+            )));
+        }
+        if !is_founded {
+            let (score, addresses) = (request.score, request.founders);
+            let them =
+                Introduction { member, score, addresses, cluster, ..Introduction::default() };
+            self.shared.founding.on_called(&self.shared.me, &them);
+        }
+        let me = admission::introduce(&self.shared);
+        let known = |id: &NodeId| pb::Member { id: id.0, ..Default::default() };
+        Ok(pb::MeetResponse {
+            cluster_id: me
+                .cluster
+                .map_or_else(Default::default, |id| wire::id_bytes(id.to_bytes())),
+            me: Some(me.member.to_proto()),
+            founders: me.addresses,
+            met: me.met.iter().map(known).collect(),
+            score: me.score,
+            list: me.list.iter().map(Member::to_proto).collect(),
+        })
+    }
+
+    /// True if a node with other founders may enter this cluster, which exists already: it has a seat here or replaces
+    /// a voter, or the cluster began with one node. Any other founder would become one more voter, and a mistyped list
+    /// could cost the cluster its quorum.
+    fn may_differ(&self, ours: &[String], theirs: &[String], member: &Member) -> bool {
+        let voters = self.shared.consensus.as_ref().map(|consensus| consensus.voters());
+        let has_seat = voters.unwrap_or_default().iter().any(|(id, voter)| {
+            *id == member.id || voter.name == member.name || voter.address == member.address
+        });
+        ours.len() == 1 || theirs.is_empty() || has_seat
+    }
+
+    /// Handles a node's request to join.
+    async fn on_join(&self, request: pb::JoinRequest) -> Result<pb::JoinResponse, Status> {
+        admission::check_protocol(request.protocol, request.oldest_protocol)?;
+        let member = wire::member_in(request.me.unwrap_or_default())?;
+        access::check_name(&member.name)?;
+        let cluster = self.shared.standing().cluster;
+        let mut response = pb::JoinResponse {
+            cluster_id: cluster.map_or_else(Default::default, |id| wire::id_bytes(id.to_bytes())),
+            ..Default::default()
+        };
+        if !self.shared.leads() {
+            let leader = self.shared.leader().filter(|leader| leader.node != self.shared.me.id);
+            response.leader_address = leader.map(|leader| leader.address).unwrap_or_default();
+            return Ok(response);
+        }
+        match self.check_newcomer(&member).await? {
+            None => {}
+            Some(Error::Removed { .. }) => {
+                response.removed = true;
+                return Ok(response);
+            }
+            Some(refused) => return Err(unwelcome(&refused)),
+        }
+        self.shared.tell(Input::Core(Event::JoinAsked { member: member.clone() }));
+        if member.voter {
+            crate::membership::seat_voter(self.shared.clone(), member.clone());
+        }
+        self.await_admission(&member).await?;
+        response.admitted = true;
+        Ok(response)
+    }
+
+    /// Waits until the log has the newcomer. A node that was admitted does not ask again, so the next leader must know
+    /// that it was started again: otherwise its earlier attempts would never end.
+    async fn await_admission(&self, newcomer: &Member) -> Result<(), Status> {
+        let is_known = |state: &State| {
+            let known = state.members().get(&newcomer.id);
+            known.is_some_and(|known| known.incarnation >= newcomer.incarnation)
+        };
+        match self.consensus()?.state().wait(ADMITTED, is_known).await {
+            true => Ok(()),
+            false => Err(Status::unavailable("no majority has stored the admission yet")),
+        }
+    }
+
+    /// Asks the scheduler whether the node may join.
+    async fn check_newcomer(&self, member: &Member) -> Result<Option<Error>, Status> {
+        if member.voter {
+            let seat = self.consensus()?.check_seat(member);
+            seat.map_err(|e| Status::failed_precondition(e.to_string()))?;
+        }
+        let newcomer = member.clone();
+        self.shared
+            .ask(move |task_loop| {
+                let state = task_loop.state.lock();
+                task_loop.leader.refuse_newcomer(&state, &newcomer)
+            })
+            .await
+            .map_err(|e| Status::unavailable(e.to_string()))
+    }
+}
+
+/// Converts the reason why a node may not join. The status code tells the node whether to ask again.
+fn unwelcome(error: &Error) -> Status {
+    let text = error.to_string();
+    match error {
+        Error::BelowLevel { .. } => Status::out_of_range(text),
+        Error::NodeIdInUse { .. } => Status::already_exists(text),
+        Error::IncarnationMismatch { .. } => Status::aborted(text),
+        _ => Status::failed_precondition(text),
+    }
+}
+
+fn internal(error: Error) -> Status {
+    Status::internal(error.to_string())
+}
+
+fn broken(status: Status) -> Error {
+    Error::Consensus { problem: status.to_string() }
+}

@@ -1,0 +1,123 @@
+//! Lets a node's own tasks use the cluster, over a Unix socket that only its runners can open. They need no address and
+//! no certificate. A task may do what a script with a client certificate may do.
+
+use super::server;
+use crate::net::acceptor::Acceptor;
+use crate::net::access::{Caller, Entrance};
+use crate::net::local_socket::{PAUSE, RESUME, WAITS, YES, address};
+use crate::net::socket::{Socket, Wire};
+use crate::platform::random::random_u64;
+use crate::runner::Pool;
+use crate::shared::Shared;
+use crate::tls::{Identity, Role};
+use hustings_core::error::{Error, Result};
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+
+/// Maximum number of accepted connections that wait to be served.
+const WAITING: usize = 64;
+
+pub struct RunnerSocket {
+    name: String,
+    listener: UnixListener,
+}
+
+impl RunnerSocket {
+    /// Listens under a random name.
+    pub fn open() -> Result<Self> {
+        let name = format!("hustings-tasks-{:016x}{:016x}", random_u64(), random_u64());
+        let listen = || {
+            let listener = std::os::unix::net::UnixListener::bind_addr(&address(&name)?)?;
+            listener.set_nonblocking(true)?;
+            UnixListener::from_std(listener)
+        };
+        let listener = listen();
+        let listener =
+            listener.map_err(|e| Error::Bind { address: name.clone(), reason: e.to_string() })?;
+        Ok(RunnerSocket { name, listener })
+    }
+
+    /// The name for [`crate::net::local_socket::SOCKET_VARIABLE`].
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Serves the tasks of `pool` until the node ends.
+    pub fn serve(self, shared: &Arc<Shared>, pool: Arc<Pool>) {
+        let (sender, sockets) = mpsc::channel(WAITING);
+        let sockets = ReceiverStream::new(sockets);
+        tokio::spawn(server::serve_all(shared.clone(), sockets, Entrance::Common));
+        let name = format!("tasks of {}", shared.me.name);
+        let me = Arc::new(Identity { cluster: String::new(), role: Role::Client, name });
+        tokio::spawn(self.accept(me, pool, sender));
+    }
+
+    async fn accept(
+        self,
+        me: Arc<Identity>,
+        pool: Arc<Pool>,
+        sender: mpsc::Sender<io::Result<Socket>>,
+    ) {
+        let places = Arc::new(Semaphore::new(Acceptor::NODE.connections));
+        loop {
+            let Ok((mut stream, _)) = self.listener.accept().await else {
+                tokio::time::sleep(crate::net::acceptor::ACCEPT_AGAIN).await;
+                continue;
+            };
+            let Some(process) = runner_at(&stream, &pool) else {
+                tracing::warn!("refused a connection for tasks: its process is no runner");
+                continue;
+            };
+            let Ok(place) = places.clone().try_acquire_owned() else { continue };
+            let (me, pool, sender) = (me.clone(), pool.clone(), sender.clone());
+            tokio::spawn(async move {
+                let first = tokio::time::timeout(Acceptor::NODE.patience, stream.read_u8()).await;
+                match first {
+                    Ok(Ok(WAITS)) => {
+                        // Ends with the runner.
+                        let _ = hear_waits(stream, process, &pool).await;
+                    }
+                    Ok(Ok(first)) => {
+                        let caller = Caller::Known(me);
+                        let patience = Acceptor::NODE.patience;
+                        let socket = Socket::accepted(Wire::Local(stream), caller, patience, place);
+                        let _ = sender.send(Ok(socket.after(first))).await;
+                    }
+                    _ => {}
+                }
+            });
+        }
+    }
+}
+
+/// The process at the other end, if it may run tasks: a runner, or this process because of its thread tasks.
+fn runner_at(stream: &UnixStream, pool: &Pool) -> Option<u32> {
+    let process = stream.peer_cred().ok()?.pid()?.unsigned_abs();
+    (process == std::process::id() || pool.processes().contains(&process)).then_some(process)
+}
+
+async fn hear_waits(mut stream: UnixStream, process: u32, pool: &Pool) -> io::Result<()> {
+    loop {
+        match stream.read_u8().await? {
+            PAUSE => match pool.pause(process) {
+                Ok(()) => stream.write_all(&[YES]).await?,
+                Err(most) => {
+                    let [a, b, c, d] = (most as u32).to_le_bytes();
+                    stream.write_all(&[b'n', a, b, c, d]).await?;
+                }
+            },
+            RESUME => {
+                let (told, granted) = oneshot::channel();
+                pool.resume(process, Box::new(move || told.send(()).unwrap_or_default()));
+                // An error means that the pool is gone; the runner ends with it.
+                let _ = granted.await;
+                stream.write_all(&[YES]).await?;
+            }
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}

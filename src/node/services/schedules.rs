@@ -1,0 +1,129 @@
+//! Handles clients' calls about schedules on the leader. A change is answered once it is committed.
+
+use crate::driver::intake;
+use crate::net::wire;
+use crate::proto as pb;
+use crate::proto::change_schedule_request::Change;
+use crate::raft::Replica;
+use crate::shared::Shared;
+use hustings_core::ids::TaskId;
+use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
+use hustings_core::state::ClusterState;
+use hustings_core::state::schedules::Schedule;
+use hustings_core::task::id_bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+
+/// Longest wait until a change is committed.
+const WRITTEN: Duration = Duration::from_secs(5);
+/// Longest wait until a new cluster reaches the feature level that all its nodes support.
+const RISE: Duration = Duration::from_secs(2);
+/// The feature level of schedules.
+const LEVEL: u32 = 2;
+
+/// Reads a client's change from its message.
+pub fn change_in(
+    request: pb::ChangeScheduleRequest,
+    limits: &hustings_core::config::Limits,
+    allow_pickle: bool,
+) -> Result<ScheduleChange, Status> {
+    let functions = request.functions.into_iter();
+    let functions = functions.map(|function| intake::function_in(function, limits, allow_pickle));
+    let functions = functions.collect::<Result<_, _>>()?;
+    Ok(match request.change.ok_or_else(|| Status::invalid_argument("change: missing"))? {
+        Change::Put(schedule) => {
+            let schedule = Schedule::from_proto(schedule).map_err(Status::invalid_argument)?;
+            schedule.check().map_err(Status::invalid_argument)?;
+            let checked = schedule.task.check(limits, allow_pickle, u64::MAX);
+            checked.map_err(|(_, text)| Status::invalid_argument(text))?;
+            ScheduleChange::Put(Schedule { declared_ms: 0, ..schedule }, functions)
+        }
+        Change::Remove(name) => ScheduleChange::Remove(name),
+        Change::Pause(name) => ScheduleChange::Pause(name, true),
+        Change::Resume(name) => ScheduleChange::Pause(name, false),
+        Change::Run(run) => ScheduleChange::Run(run.name, wire::task_id(&run.task_id)?),
+    })
+}
+
+/// Applies a change on this node, which leads. Returns once the change is committed.
+pub async fn change(
+    shared: &Arc<Shared>,
+    request: pb::ChangeScheduleRequest,
+) -> Result<(), Status> {
+    let allow_pickle = shared.functions.allows_pickle();
+    let change = change_in(request, &shared.config.limits, allow_pickle)?;
+    let consensus = shared.consensus.as_ref();
+    let consensus = consensus.ok_or_else(|| Status::unavailable("this node cannot lead"))?;
+    let state = consensus.state();
+    // Whether the level suffices is checked with the change.
+    let _ = await_level(&state, LEVEL).await;
+    let is_written = is_written(&change);
+    let asked = shared.ask(move |task_loop| task_loop.change_schedule(change)).await;
+    let asked = asked.map_err(|error| Status::unavailable(error.to_string()))?;
+    asked.map_err(Status::invalid_argument)?;
+    match state.wait(WRITTEN, is_written).await {
+        true => Ok(()),
+        false => Err(Status::deadline_exceeded("the schedule is not committed yet; look again")),
+    }
+}
+
+/// Waits a moment for a feature level; false if the cluster does not reach it. A new cluster starts at a low level and
+/// rises to that of its nodes.
+pub(super) async fn await_level(state: &Replica, level: u32) -> bool {
+    state.wait(RISE, |state| state.level() >= level).await
+}
+
+/// Returns a check that is true once the state contains the change.
+fn is_written(change: &ScheduleChange) -> Box<dyn Fn(&ClusterState) -> bool + Send + Sync> {
+    match change {
+        ScheduleChange::Put(wanted, _) => {
+            let (name, wanted) = (wanted.name.clone(), wanted.clone());
+            Box::new(move |state| {
+                // The hash is not compared, since the leader may choose another version of the function.
+                state.schedules().get(&name).is_some_and(|known| {
+                    let known = &known.schedule;
+                    known.pace == wanted.pace
+                        && (known.catch_up, known.overlap) == (wanted.catch_up, wanted.overlap)
+                        && known.task.payload == wanted.task.payload
+                        && known.task.blobs().eq(wanted.task.blobs())
+                        && known.task.function.name == wanted.task.function.name
+                })
+            })
+        }
+        ScheduleChange::Remove(name) => {
+            let name = name.clone();
+            Box::new(move |state| !state.schedules().contains_key(&name))
+        }
+        ScheduleChange::Pause(name, paused) => {
+            let (name, paused) = (name.clone(), *paused);
+            Box::new(move |state| state.schedules().get(&name).is_none_or(|s| s.paused == paused))
+        }
+        ScheduleChange::Run(_, task) => {
+            let task: TaskId = *task;
+            Box::new(move |state| state.knows(task))
+        }
+    }
+}
+
+/// Converts schedules for the answer to a client.
+pub fn rows_out(rows: Vec<ScheduleRow>) -> pb::ListSchedulesResponse {
+    let row = |row: ScheduleRow| {
+        let ScheduleRow { scheduled, next_ms, undeclared, last_ms } = row;
+        let mut schedule = scheduled.schedule.to_proto();
+        if let Some(task) = &mut schedule.task {
+            task.payload.clear();
+        }
+        pb::ScheduleInfo {
+            schedule: Some(schedule),
+            next_ms,
+            paused: scheduled.paused,
+            last_run: scheduled.last_run.map(|task| id_bytes(task.to_bytes())).unwrap_or_default(),
+            last_ms,
+            runs: scheduled.runs,
+            skipped: scheduled.skipped,
+            undeclared,
+        }
+    };
+    pb::ListSchedulesResponse { schedules: rows.into_iter().map(row).collect() }
+}

@@ -1,0 +1,87 @@
+//! Binds the listeners and serves gRPC on them.
+
+use super::blob::Blobs;
+use super::client::Client;
+use super::peer::Peer;
+use crate::net::acceptor::{Acceptor, TlsSource};
+use crate::net::access::{Entrance, GateLayer};
+use crate::net::dialling::FRAME;
+use crate::net::socket::Socket;
+use crate::proto::blob_service_server::BlobServiceServer;
+use crate::proto::client_service_server::ClientServiceServer;
+use crate::proto::peer_service_server::PeerServiceServer;
+use crate::shared::Shared;
+use crate::tls::Tls;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Server;
+
+/// HTTP/2 window of one stream in bytes.
+const WINDOW: u32 = 2 << 20;
+/// Maximum number of open streams on one connection.
+const STREAMS_PER_CONNECTION: u32 = 1_024;
+/// Maximum size of a call's headers in bytes.
+const HEADER_BYTES: u32 = 16 << 10;
+/// A connection without incoming data is probed after the first time, and closed without an answer after the second.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+const PROBE_TTL: Duration = Duration::from_secs(20);
+/// A connection is closed if its caller resets more than this many streams before they are handled.
+const HASTY_RESETS: usize = 64;
+/// A connection is closed after more than this many streams were reset because of the caller's errors.
+const FAULTY_RESETS: usize = 1_024;
+
+/// Serves the callers that `entrance` allows, until the future is dropped.
+pub async fn serve(
+    shared: Arc<Shared>,
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
+    entrance: Entrance,
+) {
+    let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource);
+    serve_all(shared, Acceptor::NODE.open(listener, secrecy), entrance).await;
+}
+
+/// Serves incoming connections until the future is dropped.
+pub async fn serve_all(
+    shared: Arc<Shared>,
+    incoming: ReceiverStream<io::Result<Socket>>,
+    entrance: Entrance,
+) {
+    let bytes = shared.config.limits.message_bytes as usize;
+    let peer_bytes = crate::net::peer_message_bytes(&shared.config.limits);
+    let peer = PeerServiceServer::new(Peer::new(shared.clone()))
+        .max_decoding_message_size(peer_bytes)
+        .max_encoding_message_size(peer_bytes);
+    let client = ClientServiceServer::new(Client::new(shared.clone()))
+        .max_decoding_message_size(bytes)
+        .max_encoding_message_size(bytes);
+    let (reporter, health) = tonic_health::server::health_reporter();
+    reporter.set_serving::<ClientServiceServer<Client>>().await;
+    reporter.set_serving::<PeerServiceServer<Peer>>().await;
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(crate::proto::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .build_v1();
+    let server = Server::builder()
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(2 * WINDOW)
+        .max_frame_size(FRAME)
+        .max_concurrent_streams(STREAMS_PER_CONNECTION)
+        .http2_max_header_list_size(HEADER_BYTES)
+        .http2_keepalive_interval(Some(PROBE_EVERY))
+        .http2_keepalive_timeout(Some(PROBE_TTL))
+        .http2_max_pending_accept_reset_streams(Some(HASTY_RESETS))
+        .http2_max_local_error_reset_streams(Some(FAULTY_RESETS))
+        .layer(GateLayer(entrance))
+        .add_service(health)
+        .add_optional_service(reflection.ok())
+        .add_service(peer)
+        .add_service(client)
+        .add_service(BlobServiceServer::new(Blobs::new(shared.clone())))
+        .serve_with_incoming(incoming);
+    // The server ends only with the node; it retries after accept errors.
+    let _ = server.await;
+}

@@ -1,0 +1,47 @@
+//! Serves the items of a generator task to its reader.
+
+use crate::net::wire::task_id;
+use crate::proto as pb;
+use crate::runner::streams::{Pull, PullRefused, Pulled};
+use crate::shared::Shared;
+use hustings_core::ids::FencingToken;
+use hustings_core::task::Codec;
+use std::time::Duration;
+use tonic::Status;
+
+/// Longest wait for an item in one call.
+const MAX_WAIT: Duration = Duration::from_secs(60);
+
+/// Returns the available items; waits for the first one if there is none.
+pub async fn pull(shared: &Shared, request: pb::PullRequest) -> Result<pb::PullResponse, Status> {
+    let limits = &shared.config.limits;
+    let patience = Duration::from_millis(request.wait_ms.into()).min(MAX_WAIT);
+    let pull = Pull {
+        task: task_id(&request.task_id)?,
+        token: FencingToken(request.token),
+        reader: number("reader", &request.reader)?,
+        next: request.next,
+        chain: number("chain", &request.chain)?,
+        items: request.max_items as usize,
+        // The other half leaves room for the overhead of each item.
+        bytes: u64::from(request.max_bytes).min(limits.message_bytes / 2) as usize,
+    };
+    let pulled = shared.streams_of_items.pull(pull, patience).await;
+    let Pulled { open, codec, items } = pulled.map_err(refused)?;
+    let codec = codec.map_or(0, Codec::to_proto);
+    Ok(pb::PullResponse { open, codec, items })
+}
+
+fn number(field: &str, bytes: &[u8]) -> Result<u128, Status> {
+    let bytes = bytes.try_into().map_err(|_| {
+        Status::invalid_argument(format!("{field}: {} bytes; give 16", bytes.len()))
+    })?;
+    Ok(u128::from_le_bytes(bytes))
+}
+
+fn refused(why: PullRefused) -> Status {
+    match why {
+        PullRefused::OtherReader => Status::failed_precondition(why.to_string()),
+        PullRefused::Gone { .. } => Status::out_of_range(why.to_string()),
+    }
+}

@@ -1,0 +1,331 @@
+//! The Raft log: in memory for reading and, with a data directory, on disk before anything is confirmed.
+
+use super::raft_types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, position};
+use crate::platform::background::let_go;
+use crate::storage::spill::{LOG_IN_MEMORY, Spill};
+use crate::storage::{Journal, Recovered};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::io;
+use std::ops::RangeBounds;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Maximum bytes of entries in one append, unless a single entry is larger.
+pub const MAX_APPEND_BYTES: u64 = 1 << 20;
+
+/// Assumed overhead of an entry in bytes, in addition to its batch.
+const ENTRY_ROOM: u64 = 64;
+
+#[derive(Debug, Default)]
+struct Inner {
+    entries: BTreeMap<u64, Entry>,
+    bytes: u64,
+    vote: Option<Vote>,
+    committed: Option<LogId>,
+    purged: Option<LogId>,
+}
+
+impl Inner {
+    fn insert(&mut self, entry: Entry) {
+        self.bytes += size_of_entry(&entry);
+        self.entries.insert(entry.log_id.index(), entry);
+    }
+
+    fn forget(&mut self, gone: &BTreeMap<u64, Entry>) {
+        let bytes: u64 = gone.values().map(size_of_entry).sum();
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
+}
+
+/// Approximate size of an entry in memory and in messages.
+pub fn size_of_entry(entry: &Entry) -> u64 {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => batch.bytes.len() as u64 + ENTRY_ROOM,
+        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_ROOM,
+    }
+}
+
+/// Moves the bytes of an entry out of memory if the log has `log_bytes` already.
+pub fn spill_entry(mut entry: Entry, log_bytes: u64, spill: &Spill) -> Entry {
+    if log_bytes > LOG_IN_MEMORY
+        && let EntryPayload::Normal(batch) = &mut entry.payload
+        && let Some(bytes) = spill.write(&batch.bytes)
+    {
+        batch.bytes = bytes;
+    }
+    entry
+}
+
+/// Refuses entries that this version cannot apply. Otherwise this voter would count for the majority and fail later.
+fn check_levels(entries: &[Entry]) -> io::Result<()> {
+    entries.iter().try_for_each(|entry| match &entry.payload {
+        EntryPayload::Normal(batch) => batch.check_level().map_err(|problem| {
+            io::Error::other(format!("entry {}: {problem}", position(Some(&entry.log_id)).1))
+        }),
+        EntryPayload::Blank | EntryPayload::Membership(_) => Ok(()),
+    })
+}
+
+/// The log; clones share it. Snapshots bound its size, since the entries that they cover are purged.
+#[derive(Clone, Debug, Default)]
+pub struct LogStore {
+    inner: Arc<Mutex<Inner>>,
+    journal: Option<Journal>,
+    spill: Spill,
+}
+
+impl LogStore {
+    /// A log with the entries found on disk; new ones also go to `journal`.
+    pub fn recovered(found: Recovered, journal: Journal, spill: Spill) -> Self {
+        let Recovered { entries, vote, committed, purged } = found;
+        let mut inner = Inner { vote, committed, purged, ..Inner::default() };
+        entries.into_iter().for_each(|entry| inner.insert(entry));
+        LogStore { inner: Arc::new(Mutex::new(inner)), journal: Some(journal), spill }
+    }
+
+    /// Size of all entries in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.lock().bytes
+    }
+
+    /// The last entry to purge so that at most `kept` bytes remain; `None` if the log is small enough.
+    pub fn purge_point(&self, kept: u64) -> Option<u64> {
+        let inner = self.lock();
+        let mut bytes = inner.bytes;
+        let mut point = None;
+        for (index, entry) in &inner.entries {
+            if bytes <= kept {
+                break;
+            }
+            bytes = bytes.saturating_sub(size_of_entry(entry));
+            point = Some(*index);
+        }
+        point
+    }
+
+    /// The entry at `index`, if the log still has it.
+    pub fn entry(&self, index: u64) -> Option<Entry> {
+        self.lock().entries.get(&index).cloned()
+    }
+
+    /// True if the log contains the entry with this id.
+    pub fn holds(&self, id: &LogId) -> bool {
+        self.lock().entries.get(&id.index()).is_some_and(|entry| entry.log_id == *id)
+    }
+
+    pub fn vote(&self) -> Option<Vote> {
+        self.lock().vote
+    }
+
+    /// Loses the vote, like a disk that did not flush. Only for simulations that test for this bug.
+    pub fn forget_vote(&self) {
+        self.lock().vote = None;
+    }
+
+    /// Keeps a damaged last entry, like a log without checksums. Only for simulations that test for this bug.
+    pub fn tear_tail(&self) {
+        let mut inner = self.lock();
+        let last = inner.entries.last_entry();
+        if let Some(EntryPayload::Normal(encoded)) = last.map(|entry| &mut entry.into_mut().payload)
+            && let Ok(mut batch) = encoded.decode()
+        {
+            batch.commands.pop();
+            *encoded = EncodedBatch::from(&batch);
+        }
+    }
+
+    // Every change is complete before anything can panic.
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<R>(&mut self, range: R) -> Result<Vec<Entry>, io::Error>
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        Ok(self.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(self.lock().vote)
+    }
+
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
+        let inner = self.lock();
+        let mut bytes = 0;
+        let mut entries = Vec::new();
+        for entry in inner.entries.range(start..end).map(|(_, entry)| entry) {
+            bytes += size_of_entry(entry);
+            if bytes > MAX_APPEND_BYTES && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        Ok(entries)
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        let inner = self.lock();
+        let last = inner.entries.last_key_value().map(|(_, entry)| entry.log_id);
+        Ok(LogState { last_purged_log_id: inner.purged, last_log_id: last.or(inner.purged) })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        if let Some(journal) = &self.journal {
+            journal.save_vote(*vote).await?;
+        }
+        self.lock().vote = Some(*vote);
+        Ok(())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        self.lock().committed = committed;
+        match (&self.journal, committed) {
+            (Some(journal), Some(committed)) => journal.save_committed(committed),
+            _ => Ok(()),
+        }
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        Ok(self.lock().committed)
+    }
+
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        flushed: IOFlushed<TypeConfig>,
+    ) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        check_levels(&entries)?;
+        {
+            let mut inner = self.lock();
+            for entry in &entries {
+                let kept = spill_entry(entry.clone(), inner.bytes, &self.spill);
+                inner.insert(kept);
+            }
+        }
+        match &self.journal {
+            Some(journal) => journal.append(entries, flushed),
+            None => {
+                flushed.io_completed(Ok(()));
+                Ok(())
+            }
+        }
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
+        let first_gone = last.map_or(0, |id| id.index() + 1);
+        {
+            let mut inner = self.lock();
+            let gone = inner.entries.split_off(&first_gone);
+            inner.forget(&gone);
+        }
+        match &self.journal {
+            Some(journal) => journal.truncate(first_gone).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn purge(&mut self, last: LogId) -> Result<(), io::Error> {
+        let gone = {
+            let mut inner = self.lock();
+            inner.purged = Some(last);
+            let kept = inner.entries.split_off(&(last.index() + 1));
+            let gone = std::mem::replace(&mut inner.entries, kept);
+            inner.forget(&gone);
+            gone
+        };
+        let_go(gone);
+        self.journal.as_ref().map_or(Ok(()), |journal| journal.purge(last))
+    }
+}
+
+#[cfg(test)]
+impl LogStore {
+    pub(crate) fn fill(&self, entries: Vec<Entry>) {
+        entries.into_iter().for_each(|entry| self.lock().insert(entry));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::state_machine::StateMachine;
+    use crate::storage::raft_types::UNKNOWN_KIND;
+    use hustings_core::state::command::{Batch, Command, Function, FunctionSource};
+    use hustings_core::state::messages::LEVEL;
+    use openraft::StorageError;
+    use openraft::entry::RaftEntry;
+    use openraft::impls::leader_id_std::LeaderId;
+    use openraft::testing::log::{StoreBuilder, Suite};
+    use openraft::vote::RaftLeaderId;
+
+    struct Builder;
+
+    impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
+        async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
+            Ok(((), LogStore::default(), StateMachine::detached()))
+        }
+    }
+
+    #[tokio::test]
+    async fn passes_the_librarys_own_suite() {
+        Suite::test_all(Builder).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_append_is_bounded_by_bytes_but_never_empty() {
+        let mut log = LogStore::default();
+        let leader = openraft::impls::leader_id_std::LeaderId::<u64, u64>::new(1, 1);
+        let blob = FunctionSource::Pickled(vec![0; MAX_APPEND_BYTES as usize * 2 / 3].into());
+        let command = Command::Register(Arc::new(Function::new("f".into(), blob)));
+        for index in 0..4 {
+            let id = LogId::new(leader.to_committed(), index);
+            let batch = Batch { at_ms: 0, commands: vec![command.clone(); 1 + index as usize % 2] };
+            log.lock().insert(Entry::new_normal(id, EncodedBatch::from(&batch)));
+        }
+        let mut counts = Vec::new();
+        let mut next = 0;
+        while next < 4 {
+            let part = log.limited_get_log_entries(next, 4).await.unwrap();
+            counts.push(part.len());
+            next += part.len() as u64;
+        }
+        assert_eq!(counts, [1, 1, 1, 1]);
+    }
+
+    #[tokio::test]
+    async fn what_this_version_cannot_apply_is_not_taken() {
+        let entry = |level| {
+            let id = LogId::new(LeaderId::<u64, u64>::new(1, 1).to_committed(), 7);
+            Entry::new_normal(id, EncodedBatch { level, ..EncodedBatch::default() })
+        };
+        for (level, problem) in [(LEVEL + 1, "entry 7: it needs feature"), (UNKNOWN_KIND, "kind")] {
+            let mut log = LogStore::default();
+            let taken = log.append([entry(level)], IOFlushed::noop()).await;
+            let refused = taken.unwrap_err().to_string();
+            assert!(refused.contains(problem) && refused.contains("later version"), "{refused}");
+            assert!(log.entry(7).is_none());
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! What people want: schedules of every kind, and graphs of tasks that wait for each other.
+
+use super::agenda::{Happening, Input};
+use super::{Broken, EPOCH_MS, HoursSim};
+use hustings_core::ids::{SessionId, TaskId};
+use hustings_core::messages::{Event, Refusal};
+use hustings_core::scheduler::schedules::ScheduleChange;
+use hustings_core::state::command::{Function, FunctionSource, TaskSpec};
+use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
+use hustings_core::task::{Input as Awaited, Limit};
+use hustings_node::clock::START;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const SESSION: SessionId = SessionId(1);
+/// Mean time between two graphs.
+const ORDERS: Duration = Duration::from_secs(90);
+const RESEND: Duration = Duration::from_secs(10);
+const OPERATE: Duration = Duration::from_secs(60);
+/// How long a leader must have been there before nothing may be overdue.
+const STEADY: Duration = Duration::from_secs(90);
+/// Mean time of a task that no schedule made.
+const SHORT: Duration = Duration::from_secs(3);
+
+/// Key, how many at once, and how many thousandths start in a second. Half of the tasks have such a limit.
+const LIMITS: &[(&str, u32, u64)] = &[("alone", 1, 0), ("pairs", 2, 0), ("slowly", 0, 1_000)];
+
+/// Name, `every` in seconds or `cron`, rules, and the mean time of a run in seconds.
+type Wanted = (&'static str, Result<u64, &'static str>, CatchUp, Overlap, u64);
+
+const SCHEDULES: &[Wanted] = &[
+    ("each minute", Ok(60), CatchUp::Once, Overlap::Skip, 25),
+    ("each 95 s, all", Ok(95), CatchUp::All, Overlap::Allow, 5),
+    ("each 5 min, never", Ok(300), CatchUp::Never, Overlap::Replace, 200),
+    ("each 2 h", Ok(7_200), CatchUp::Once, Overlap::Replace, 1_200),
+    ("every fifth minute", Err("*/5 * * * *"), CatchUp::Never, Overlap::Skip, 120),
+    ("every tenth minute", Err("*/10 * * * *"), CatchUp::Once, Overlap::Allow, 5),
+    ("each hour", Err("17 * * * *"), CatchUp::All, Overlap::Skip, 600),
+    ("each day", Err("30 4 * * *"), CatchUp::All, Overlap::Allow, 60),
+];
+
+/// The mean time of a task, by its arguments.
+pub fn mean_of(payload: &[u8]) -> Duration {
+    let known = SCHEDULES.iter().find(|wanted| wanted.0.as_bytes() == payload);
+    known.map_or(SHORT, |wanted| Duration::from_secs(wanted.4))
+}
+
+#[derive(Default)]
+pub struct Orders {
+    /// Submitted, and not known to be accepted.
+    open: BTreeMap<TaskId, Arc<TaskSpec>>,
+    /// The last tasks, for later ones to wait for.
+    recent: Vec<TaskId>,
+    paused: BTreeSet<&'static str>,
+    closed: bool,
+    /// Number of the last id.
+    numbered: u16,
+    /// Something will be sent again.
+    resends: bool,
+}
+
+impl Orders {
+    pub fn on_accepted(&mut self, tasks: &[TaskId]) {
+        for task in tasks {
+            self.open.remove(task);
+        }
+    }
+
+    /// No more orders and schedules.
+    pub fn close(&mut self) {
+        self.closed = true;
+    }
+}
+
+fn function() -> Arc<Function> {
+    let source = FunctionSource::Reference("imagined:work".to_owned());
+    Arc::new(Function::new("work".to_owned(), source))
+}
+
+fn schedule((name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
+    let task = TaskSpec::new(TaskId(1), SessionId::default(), function().to_ref());
+    let pace = match pace {
+        Ok(seconds) => Pace::Every(seconds * 1_000),
+        Err(pattern) => Pace::Cron { pattern: (*pattern).to_owned(), timezone: String::new() },
+    };
+    Schedule {
+        name: (*name).to_owned(),
+        task: Arc::new(TaskSpec { payload: name.as_bytes().into(), ..task }),
+        pace,
+        catch_up: *catch_up,
+        overlap: *overlap,
+        declared_ms: 0,
+    }
+}
+
+impl HoursSim {
+    fn new_id(&mut self) -> TaskId {
+        let ms = u128::from(EPOCH_MS + self.now.since(START).as_millis() as u64);
+        // Ids of one millisecond keep their order, so that inputs come before what waits for them.
+        self.orders.numbered = (self.orders.numbered + 1) % (1 << 12);
+        let number = u128::from(self.orders.numbered);
+        let random = u128::from(self.chance.draw() >> 2);
+        TaskId((ms << 80) | (7 << 76) | (number << 64) | (2 << 62) | random)
+    }
+
+    /// A new task that waits for `inputs`.
+    fn new_task(&mut self, inputs: &[TaskId]) -> TaskId {
+        let id = self.new_id();
+        self.inputs.expect(id, inputs);
+        let only_order = self.once_in(3);
+        let awaited = |(at, task): (usize, &TaskId)| Awaited {
+            position: if only_order { 0 } else { at as u32 + 1 },
+            ..Awaited::of(*task)
+        };
+        let limit = LIMITS.get(self.chance.below(2 * LIMITS.len()));
+        let limit = limit.map(|(key, concurrent, per_second)| {
+            let (concurrent, per_second) = (*concurrent, *per_second);
+            Arc::new(Limit { key: (*key).into(), concurrent, per_second })
+        });
+        if let Some(limit) = &limit {
+            self.limits.expect(id, limit);
+        }
+        let spec = TaskSpec {
+            limit,
+            payload: self.chance.draw().to_be_bytes().to_vec().into(),
+            retries: self.chance.below(2) as u32,
+            backoff_ms: 500,
+            inputs: inputs.iter().enumerate().map(awaited).collect(),
+            ..TaskSpec::new(id, SESSION, function().to_ref())
+        };
+        self.orders.open.insert(id, Arc::new(spec));
+        self.orders.recent.push(id);
+        if self.once_in(25) {
+            let at = self.now.after(self.about(SHORT * 2));
+            self.agenda.add(at, Happening::Cancel { task: id });
+        }
+        id
+    }
+
+    /// A client wants a graph: one task, some that wait for it, and one that waits for these.
+    pub(super) fn order(&mut self) {
+        if self.orders.closed {
+            return;
+        }
+        let next = self.now.after(self.about(ORDERS));
+        self.agenda.add(next, Happening::Order);
+        let old = self.orders.recent.get(self.chance.below(40)).copied();
+        let old: Vec<TaskId> = old.filter(|_| self.once_in(4)).into_iter().collect();
+        let root = self.new_task(&old);
+        let width = self.chance.below(4);
+        let middle: Vec<TaskId> = (0..width).map(|_| self.new_task(&[root])).collect();
+        if !middle.is_empty() {
+            self.new_task(&middle);
+        }
+        let excess = self.orders.recent.len().saturating_sub(20);
+        self.orders.recent.drain(..excess);
+        self.submit_open();
+        if !std::mem::replace(&mut self.orders.resends, true) {
+            self.agenda.add(self.now.after(RESEND), Happening::Resend);
+        }
+    }
+
+    fn ask(&mut self, event: Event) {
+        if let Some(chief) = self.chief.filter(|chief| self.machines[*chief].up) {
+            let latency = self.latency();
+            self.tell(chief, latency, Input::Asked(event));
+        }
+    }
+
+    fn submit_open(&mut self) {
+        if self.chief.is_some() {
+            let tasks = self.orders.open.values().cloned().collect();
+            let functions = vec![function()];
+            self.ask(Event::Submitted { session: SESSION, functions, tasks });
+        }
+    }
+
+    pub(super) fn resend(&mut self) {
+        self.orders.resends = !self.orders.open.is_empty();
+        if self.orders.resends {
+            self.submit_open();
+            self.agenda.add(self.now.after(RESEND), Happening::Resend);
+        }
+    }
+
+    pub(super) fn on_refused(&mut self, task: TaskId, refusal: &Refusal) {
+        match refusal {
+            Refusal::NotLeader
+            | Refusal::Unknown
+            | Refusal::Gathering
+            | Refusal::QueueFull { .. }
+            | Refusal::BelowLevel { .. } => return,
+            // What it waits for was refused, or ended too long ago. An outcome may be gone before it is asked for.
+            Refusal::UnknownInput { .. } | Refusal::IdExpired | Refusal::OutcomeDropped => {}
+            other => self.find(Broken::Lost, format!("{task} is refused: {other:?}")),
+        }
+        self.orders.open.remove(&task);
+    }
+
+    pub(super) fn cancel(&mut self, task: TaskId) {
+        let kill = self.once_in(2);
+        self.ask(Event::CancelAsked { request: self.now.0, tasks: vec![task], kill });
+    }
+
+    /// An operator sees to it that all schedules are there, and now and then changes one.
+    pub(super) fn operate(&mut self) {
+        self.agenda.add(self.now.after(OPERATE), Happening::Operate);
+        let Some(chief) = self.chief.filter(|chief| self.has_majority(*chief)) else { return };
+        let log_ms = self.machines[chief].leader.log_ms(self.now);
+        if self.now.since(self.steady_since) > STEADY
+            && let Some(flaw) = self.schedules.be_steady(log_ms, self.wall_ms(chief))
+        {
+            self.find_run(flaw);
+        }
+        let Some(reign) = &self.machines[chief].reign else { return };
+        let mut changes = Vec::new();
+        for wanted in SCHEDULES {
+            let name = wanted.0;
+            let paused = reign.state.schedules().get(name).map(|known| known.paused);
+            let is_paused = self.orders.paused.contains(name);
+            changes.extend(match (paused, self.orders.closed) {
+                (None, false) => Some(ScheduleChange::Put(schedule(wanted), vec![function()])),
+                (Some(_), true) => Some(ScheduleChange::Remove(name.to_owned())),
+                (Some(paused), false) if paused != is_paused => {
+                    Some(ScheduleChange::Pause(name.to_owned(), is_paused))
+                }
+                _ => None,
+            });
+        }
+        let name = SCHEDULES[self.chance.below(SCHEDULES.len())].0;
+        match self.chance.below(600) {
+            _ if self.orders.closed || !changes.is_empty() => {}
+            0..=3 => drop(self.orders.paused.insert(name)),
+            4 => changes.push(ScheduleChange::Remove(name.to_owned())),
+            5..=7 => changes.push(ScheduleChange::Run(name.to_owned(), self.new_id())),
+            8..=57 => self.orders.paused.clear(),
+            _ => {}
+        }
+        let mut commands = Vec::new();
+        for change in changes {
+            let host = &mut self.machines[chief];
+            let Some(reign) = &host.reign else { return };
+            // Until the cluster has its feature level, schedules are refused.
+            let told = host.leader.change_schedule(self.now, &reign.state, change);
+            commands.extend(told.unwrap_or_default());
+        }
+        if !commands.is_empty() {
+            self.command(chief, commands);
+        }
+    }
+
+    fn live(&self) -> Option<&hustings_core::state::ClusterState> {
+        let reign = self.chief.and_then(|chief| self.machines[chief].reign.as_ref());
+        reign.map(|reign| &reign.state)
+    }
+
+    /// Nothing is left to do.
+    pub(super) fn is_drained(&self) -> bool {
+        let empty = |state: &hustings_core::state::ClusterState| {
+            state.live().is_empty() && state.schedules().is_empty()
+        };
+        self.orders.open.is_empty() && self.live().is_some_and(empty)
+    }
+
+    /// Some of what is left, for a report.
+    pub(super) fn left(&self) -> String {
+        let live = self.live().map(|state| {
+            let some = state.live().iter().take(3);
+            let some = some.map(|(task, live)| (task.to_string(), live.holder, live.is_blocked()));
+            (state.live().len(), some.collect::<Vec<_>>())
+        });
+        format!("{} not accepted, live {live:?}", self.orders.open.len())
+    }
+}

@@ -1,0 +1,386 @@
+//! **Simulates.** The real core and consensus run in virtual time, with links in memory.
+//!
+//! ```text
+//!   one thread, paused tokio time, one seed
+//!     script, failures ──▶ director ──▶ nodes (core + openraft) ◀──messages──▶ network ──▶ table of faults
+//!     workload ── writes, reads ──▶ nodes        every fact ──▶ invariants, at once       rows of history ──▶ Run
+//! ```
+//!
+//! The same seed gives the same run down to the last message, in any process on the same machine: all randomness is
+//! seeded, all waiting uses virtual time, and there is only one thread. gRPC, Python and the work of the tasks are not
+//! simulated.
+
+mod audit;
+pub mod bugs;
+pub mod chronicle;
+mod client_values;
+pub mod clients;
+pub mod diary;
+pub mod disk;
+mod ending;
+pub mod failures;
+mod founding;
+pub mod hours;
+pub mod inline;
+pub mod invariants;
+pub mod loads;
+pub mod messages;
+pub mod network;
+mod nodes;
+pub mod places;
+mod runners;
+pub mod scheduler;
+pub mod script;
+mod tampering;
+mod timetable;
+pub mod total_queue;
+pub mod unsynced;
+pub mod value_audit;
+mod value_transport;
+pub mod work;
+mod worker_transport;
+pub mod workload;
+pub mod world;
+
+use bugs::Bug;
+use chronicle::LeadershipPeriod;
+use clients::{Client, Crowd};
+use diary::{Diary, TaskRow};
+use failures::{FailureKind, Failures, LONGEST_DELAY};
+use hustings_core::config::Config;
+use hustings_core::election::membership::MAX_VOTERS;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::{LogIndex, NodeId};
+use hustings_core::record::RecordKind;
+use hustings_core::rng::SeededRng;
+use hustings_node::platform::random;
+use invariants::{Observer, Violation};
+use loads::Loads;
+use messages::{Message, Recorder, Wait};
+use nodes::Nodes;
+use script::{Action, Director, Step};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use total_queue::Verdict;
+use value_audit::ValueFigures;
+use work::Work;
+use workload::Ledger;
+use world::{NetworkModel, Row, World};
+
+pub const MAX_DURATION: Duration = Duration::from_secs(366 * 86_400);
+/// Longest delay of one message.
+const LONGEST_WAY: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Parameters of a simulation.
+#[derive(Debug)]
+pub struct Spec {
+    /// Number of voters, 1 to [`MAX_VOTERS`].
+    pub nodes: usize,
+    /// Seed of all random numbers.
+    pub seed: u64,
+    /// Virtual time.
+    pub duration: Duration,
+    /// The configuration of every node.
+    pub config: Config,
+    /// One for each node; or empty, and all nodes measure the same.
+    pub loads: Vec<Loads>,
+    /// Delays and losses of messages.
+    pub ways: NetworkModel,
+    /// Writes per second.
+    pub writes: f64,
+    /// Linearizable reads per second.
+    pub reads: f64,
+    /// Faults and requests at given times.
+    pub script: Vec<Step>,
+    /// Random failures of all nodes.
+    pub failures: Option<Failures>,
+    /// Number of nodes that do not vote and only run tasks. Requires `work`.
+    pub workers: usize,
+    /// What clients submit. `None`: a simulation without tasks.
+    pub work: Option<Work>,
+    /// True if restarted nodes keep their log. Otherwise they return under a new id.
+    pub disk: bool,
+    /// True if voters use the product's storage on simulated disks, which can fail.
+    pub storage: bool,
+    /// Repair all faults at the end, and require that the cluster serves again.
+    pub heal: bool,
+    /// A bug that is planted on purpose.
+    pub bug: Option<Bug>,
+    /// End the run at the first violation.
+    pub stop_at_violation: bool,
+    /// Times whose messages are recorded, in order and without overlaps.
+    pub recorded: Vec<(Duration, Duration)>,
+}
+
+impl Default for Spec {
+    fn default() -> Self {
+        Spec {
+            nodes: 5,
+            seed: 0,
+            duration: Duration::from_secs(60),
+            config: Config::default(),
+            loads: Vec::new(),
+            ways: NetworkModel {
+                usual: (Duration::from_micros(200), Duration::from_micros(600)),
+                ..NetworkModel::default()
+            },
+            writes: 20.0,
+            reads: 0.0,
+            script: Vec::new(),
+            failures: None,
+            workers: 0,
+            work: None,
+            disk: true,
+            storage: false,
+            heal: true,
+            bug: None,
+            stop_at_violation: false,
+            recorded: Vec::new(),
+        }
+    }
+}
+
+/// The result of a simulation.
+#[derive(Debug, Default)]
+pub struct Run {
+    /// The history, by virtual time.
+    pub rows: Vec<Row>,
+    /// Number of rows that did not fit.
+    pub dropped: u64,
+    /// Periods of leadership, in order.
+    pub reigns: Vec<LeadershipPeriod>,
+    pub violations: Vec<Violation>,
+    /// Number of facts that the invariants checked.
+    pub facts: u64,
+    /// A hash of every message and its time. The same seed gives the same value.
+    pub trace: u64,
+    /// Number of messages that arrived.
+    pub messages: u64,
+    /// Bytes of the messages between leaders and workers.
+    pub task_bytes: u64,
+    /// Numbers of writes: sent and acknowledged.
+    pub writes: (u64, u64),
+    /// Time and log index of acknowledged writes; at most [`workload::MAX_TOLD`].
+    pub acknowledged: Vec<(Duration, LogIndex)>,
+    /// The name of each node id.
+    pub names: BTreeMap<NodeId, Arc<str>>,
+    /// Number of faults that began or ended, by kind.
+    pub faults: BTreeMap<String, u64>,
+    /// Virtual time.
+    pub duration: Duration,
+    /// Time from the repair until the cluster served again; `None` if that was not required or did not happen.
+    pub healed: Option<Duration>,
+    /// Time from then until every accepted task had an outcome; `None` if that did not happen.
+    pub drained: Option<Duration>,
+    /// What clients and nodes observed about tasks, in order.
+    pub task_rows: Vec<TaskRow>,
+    /// The checker's result for `task_rows`.
+    pub verdict: Verdict,
+    /// Messages of [`Spec::recorded`], in the order in which they were sent.
+    pub recorded: Vec<Message>,
+    /// How long voters waited in those times.
+    pub waits: Vec<Wait>,
+    pub values: ValueFigures,
+}
+
+impl Spec {
+    fn check(&self) -> Result<()> {
+        self.config.validate()?;
+        let bound = |field: &str, problem: String| Err(Error::config(field, problem));
+        if self.nodes == 0 || self.nodes > MAX_VOTERS {
+            let problem = format!(
+                "{} is out of bounds; a simulation has 1 to {MAX_VOTERS} nodes, all of them voters",
+                self.nodes
+            );
+            return bound("nodes", problem);
+        }
+        if !self.loads.is_empty() && self.loads.len() != self.nodes {
+            let problem =
+                format!("{} for {} nodes; give one per node", self.loads.len(), self.nodes);
+            return bound("loads", problem);
+        }
+        if self.duration.is_zero() || self.duration > MAX_DURATION {
+            let problem =
+                format!("{:?} is out of bounds; it must lie in (0, 1 year]", self.duration);
+            return bound("seconds", problem);
+        }
+        let mut ways = self.ways.between.values().chain([&self.ways.usual]);
+        if let Some((least, most)) = ways.find(|way| way.0 > way.1 || way.1 > LONGEST_WAY) {
+            let problem = format!("{least:?}, {most:?}: least and greatest, at most 10 s");
+            return bound("latency_s", problem);
+        }
+        if !(0.0..=0.5).contains(&self.ways.loss) {
+            let problem = format!("{} is out of bounds; it must lie in [0, 0.5]", self.ways.loss);
+            return bound("loss", problem);
+        }
+        for (field, rate) in [("writes_per_s", self.writes), ("reads_per_s", self.reads)] {
+            if !(0.0..=10_000.0).contains(&rate) {
+                let problem = format!("{rate} is out of bounds; it must lie in [0, 10000]");
+                return bound(field, problem);
+            }
+        }
+        self.work.as_ref().map_or(Ok(()), Work::check)?;
+        if self.workers > work::MAX_WORKERS || (self.workers > 0 && self.work.is_none()) {
+            let problem = format!(
+                "{} is out of bounds; it must lie in [0, {}], and without tasks it must be 0",
+                self.workers,
+                work::MAX_WORKERS
+            );
+            return bound("workers", problem);
+        }
+        let failures = self.failures.as_ref();
+        if failures.is_some_and(|f| f.mtbf.is_zero() || f.mttr.is_zero() || f.kinds.is_empty()) {
+            let problem = "mtbf and mttr must be positive and at least one kind must be given";
+            return bound("failures", problem.to_owned());
+        }
+        if failures.is_some_and(|f| !self.storage && f.kinds.iter().any(|k| k.needs_disk())) {
+            let problem = "disks fail only where there are some; imagine them";
+            return bound("failures.kinds", problem.to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Runs a simulation. Blocks the thread, possibly for minutes, so do not call it inside a tokio runtime.
+pub fn simulate(spec: Spec) -> Result<Run> {
+    spec.check()?;
+    let _seeded = random::seed(spec.seed);
+    let tokio = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .map_err(|e| Error::Consensus { problem: format!("no runtime: {e}") })?;
+    tokio.block_on(imagine(spec))
+}
+
+async fn imagine(spec: Spec) -> Result<Run> {
+    let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
+    let voters: BTreeSet<NodeId> = (1..=spec.nodes as u64).map(NodeId).collect();
+    let observer = Observer::new(&spec.config, &spec.ways, longest_fault(&spec), voters);
+    let recorder = Recorder::new(spec.recorded);
+    let world = Arc::new(World::new(spec.ways, spec.bug, observer, recorder));
+    let config = Arc::new(spec.config);
+    let loads: BTreeMap<Arc<str>, Loads> = names.iter().cloned().zip(spec.loads).collect();
+    let nodes = Nodes::new(
+        world.clone(),
+        config.clone(),
+        (spec.disk, spec.storage),
+        spec.work.clone(),
+        loads,
+    );
+    nodes.found(&names).await?;
+    let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
+    workers.iter().for_each(|name| nodes.hire(name));
+    let crowd = Arc::new(Crowd::default());
+    for number in 0..spec.work.as_ref().map_or(0, |work| work.clients) {
+        let work = spec.work.clone().unwrap_or_default();
+        let chance = SeededRng::seeded(spec.seed ^ (number as u64 + 1).rotate_left(32));
+        let client = Client::new(world.clone(), crowd.clone(), work, number, chance);
+        tokio::spawn(client.run());
+    }
+    if spec.work.is_some() {
+        tokio::spawn(audit::run(world.clone()));
+    }
+    if spec.work.as_ref().is_some_and(|work| work.schedules) {
+        tokio::spawn(timetable::keep(world.clone(), crowd.clone()));
+    }
+    let (ledger, director) = (Arc::new(Ledger::default()), Director { nodes });
+    tokio::spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
+    tokio::spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
+    tokio::spawn(workload::dispatch(world.clone(), config.election.clone()));
+    let mut playing = vec![tokio::spawn(director.clone().play(spec.script))];
+    for name in names.iter().chain(&workers) {
+        if let Some(failures) = spec.failures.clone() {
+            let failing = director.clone().fail_by_chance(name.clone(), failures, spec.duration);
+            playing.push(tokio::spawn(failing));
+        }
+    }
+    wait(&world, spec.duration, spec.stop_at_violation).await;
+    for task in playing {
+        task.abort();
+    }
+    let (mut healed, mut drained) = (None, None);
+    if spec.heal && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
+        director.mend_all().await;
+        healed = ending::serve_again(&world, &ledger, config.election.suspicion_max).await;
+        if spec.work.is_some() && healed.is_some() {
+            drained = ending::drain(&world, &crowd).await;
+            value_audit::settle(&world).await;
+        }
+    }
+    let run = Run { healed, drained, values: world.count_values(|all| *all), ..Run::default() };
+    Ok(close(&world, &ledger, run).await)
+}
+
+/// Waits until the virtual time `until`.
+async fn wait(world: &World, until: Duration, stop_at_violation: bool) {
+    if !stop_at_violation {
+        return world.clock.sleep(until.saturating_sub(world.elapsed())).await;
+    }
+    while world.elapsed() < until && !world.observed(Observer::is_broken) {
+        world.clock.sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn close(world: &Arc<World>, ledger: &Ledger, run: Run) -> Run {
+    let duration = world.elapsed();
+    let verdict = world.diary(|diary| diary.judge(run.drained.is_some()));
+    for finding in &verdict.findings {
+        world.broken("G7", finding.to_string());
+    }
+    let task_rows = world.diary(Diary::take_rows);
+    let (recorded, waits) = world.recorder.take();
+    world.places().iter().for_each(|place| place.life.end());
+    for (_, post) in world.posts() {
+        post.life.end();
+        post.consensus.shutdown().await;
+    }
+    world.clear();
+    let facts = world.observed(Observer::facts);
+    let (reigns, task_bytes) = (world.take_reigns(), world.task_bytes());
+    let (rows, dropped, trace, messages, violations) = world.take_seen();
+    let writes = (ledger.asked(), ledger.acknowledged());
+    let mut names = BTreeMap::new();
+    let mut faults = BTreeMap::new();
+    for row in &rows {
+        names.entry(row.node).or_insert_with(|| row.name.clone());
+        if row.record.kind == RecordKind::Fault {
+            let kind = row.record.detail.split(':').next().unwrap_or_default();
+            *faults.entry(kind.to_owned()).or_default() += 1;
+        }
+    }
+    Run {
+        rows,
+        dropped,
+        reigns,
+        violations,
+        facts,
+        trace,
+        messages,
+        task_bytes,
+        writes,
+        acknowledged: ledger.take_told(),
+        names,
+        faults,
+        duration,
+        task_rows,
+        verdict,
+        recorded,
+        waits,
+        ..run
+    }
+}
+
+/// The longest time that faults add to a message, one way.
+fn longest_fault(spec: &Spec) -> Duration {
+    let added = |step: &Step| match &step.action {
+        Action::Link(_, _, fault) => fault.delay + fault.jitter,
+        _ => Duration::ZERO,
+    };
+    let scripted = spec.script.iter().map(added).max().unwrap_or_default();
+    let kinds = spec.failures.iter().flat_map(|failures| &failures.kinds);
+    let by_chance = kinds.filter(|kind| **kind == FailureKind::Delay).map(|_| LONGEST_DELAY).next();
+    scripted.max(by_chance.unwrap_or_default())
+}
