@@ -1,13 +1,15 @@
-//! **Decides.** Pure functions of `(now, event)`: no clock, socket, thread, file, process or Python.
+//! The decisions of a node, as pure functions of `(now, event)`: no clock, socket, thread, file, process or Python.
 #![forbid(unsafe_code)]
 
 pub mod batching;
 pub mod config;
 pub mod election;
+pub mod engine;
 pub mod error;
 pub mod ids;
 pub mod load;
 pub mod messages;
+mod outbox;
 pub mod proto;
 pub mod record;
 pub mod registry;
@@ -18,6 +20,7 @@ pub mod shared_map;
 mod sorted;
 pub mod state;
 pub mod task;
+pub mod testing;
 pub mod trace;
 pub mod values;
 pub mod worker;

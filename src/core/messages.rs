@@ -1,19 +1,14 @@
-//! Every message between the task core and the rest of the node: [`Event`]s go in, [`Effect`]s come out.
+//! The messages of the task core: the [`Event`]s and [`Effect`]s of the [`Engine`](crate::engine::Engine), and one type
+//! for each direction between leader, workers and clients.
 //!
-//! A node runs two loops. The *election* loop has its own messages in `core::election::boundary`. The *task* loop feeds
-//! [`Event`]s to `core::scheduling::Scheduler` (while this node leads) and `core::worker::Worker` (always) and performs
-//! the [`Effect`]s that they return. The loops are separate because a heartbeat must never wait behind a batch of
-//! tasks.
-//!
-//! **Order contract.** Effects are performed in order. A proposal may still fail until the log has committed it. So
-//! everything that depends on a proposal waits for the [`Change`] that `ClusterState::apply` returns.
+//! Elections have their own messages in [`crate::election`], because a heartbeat must never wait behind tasks.
 
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::load::{Load, Position};
 use crate::record::Record;
 use crate::registry::Registry;
 use crate::state::active::Holder;
-use crate::state::command::{Command, Function, Member, Outcome, TaskSpec};
+use crate::state::command::{Batch, Command, Function, Member, Outcome, TaskSpec};
 use crate::task::Limit;
 pub use crate::task::{Assignment, Ended};
 use crate::values::{ValueChange, ValueStatus};
@@ -22,21 +17,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Input of the task loop. Events marked (worker) go to the worker half of this node, the others to the leader half.
+/// An input of the engine.
 #[derive(Clone, Debug)]
 pub enum Event {
+    /// The deadline of the engine has passed.
+    TimerFired,
+    /// A new load measurement and its smoothed score.
+    Measured {
+        load: Load,
+        score: f64,
+    },
+
+    /// The present voters. The replicated state only contains who asked to vote.
     VotersChanged {
         voters: BTreeSet<NodeId>,
     },
     /// This node leads `term` and has applied the log up to its own first entry of that term.
     LeadershipGained {
         term: Term,
-        /// Milliseconds since 1970.
-        wall_ms: u64,
-        /// True if this node heard a leader since it started. Only then it knows how much time passed since the last
-        /// entry.
-        followed: bool,
-        voters: BTreeSet<NodeId>,
     },
     LeadershipLost,
     /// Entries were committed and applied. The changes are in log order.
@@ -44,40 +42,23 @@ pub enum Event {
         index: LogIndex,
         changes: Vec<Change>,
     },
-    /// A proposal of this node did not enter the log, or its fate is unknown. The submitters must ask again.
-    ProposalFailed {
+    /// Answers [`Effect::Propose`], also after the leadership has ended. If the entry is not known to be committed,
+    /// the submitters must ask again.
+    ProposalEnded {
+        term: Term,
         commands: Vec<Command>,
+        is_committed: bool,
     },
-    Submitted {
-        session: SessionId,
-        functions: Vec<Arc<Function>>,
-        /// Already checked against this node's limits.
-        tasks: Vec<Arc<TaskSpec>>,
-    },
-    /// A client wants to hear about tasks again, after a reconnect or because another client submitted them.
-    Followed {
-        session: SessionId,
-        tasks: Vec<TaskId>,
-    },
-    /// Answer to [`Effect::ConfirmRead`]: a quorum confirms that this node led when the read was asked. Everything
+    /// Answers [`Effect::ConfirmRead`]: a quorum confirms that this node led when the read was asked. Everything
     /// committed by then is applied here.
     ReadConfirmed {
         session: SessionId,
         tasks: Vec<TaskId>,
     },
-    /// A client has received these outcomes.
-    Acknowledged {
+
+    FromClient {
         session: SessionId,
-        tasks: Vec<TaskId>,
-    },
-    /// A client has downloaded the large results of these tasks. It will confirm later downloads too.
-    Downloaded {
-        session: SessionId,
-        tasks: Vec<TaskId>,
-    },
-    /// A client disconnected. Its tasks continue.
-    SessionClosed {
-        session: SessionId,
+        message: FromClient,
     },
     /// A client cancels tasks.
     CancelAsked {
@@ -100,122 +81,56 @@ pub enum Event {
         node: NodeId,
         position: Position,
     },
-    /// `node` says which functions it can run. Arrives before its inventory, and again on each change.
-    RegistryArrived {
+    FromWorker {
         node: NodeId,
-        registry: Arc<Registry>,
+        message: ToLeader,
     },
-    /// The leader's session with `node` is open. `held` is the complete list.
-    InventoryArrived {
-        node: NodeId,
-        /// Counts the starts of the node with its current data directory.
-        incarnation: u64,
-        /// Every assignment that `node` holds: queued, running, or finished and not yet settled.
-        held: Vec<(TaskId, FencingToken)>,
-    },
-    /// `node` sent its regular status.
-    StatusArrived {
-        node: NodeId,
-        status: NodeStatus,
-    },
-    Reported {
-        node: NodeId,
-        reports: Vec<Ended>,
-    },
-    /// `node` gave back these tasks without starting them.
-    Released {
-        node: NodeId,
-        tasks: Vec<TaskId>,
-    },
-    /// `node` could not give back these tasks: they are started, finished or unknown there.
-    Kept {
-        node: NodeId,
-        tasks: Vec<TaskId>,
-    },
+    /// The leader's stream to `node` has broken.
     SessionBroken {
         node: NodeId,
         /// The port of `node` refuses connections: its process is gone, not merely slow.
         refused: bool,
     },
-    /// An idle node asks for work.
-    WorkAsked {
-        thief: NodeId,
-        free_slots: u32,
-        /// Free CPU. The load of the tasks on that node counts as free.
-        cpu_available: f64,
-    },
-    /// (worker) A timer has fired. The leader half needs no event, because it checks its timers after every step.
-    TimerFired,
 
-    /// (worker) The leader of `term` opened a session.
+    /// The leader of `term` opened its stream to this node.
     LeaderConnected {
         term: Term,
-        leader: NodeId,
     },
-    /// (worker) The leader of `term` sent assignments.
-    TasksAssigned {
-        /// Assignments of a lower term than the highest known are refused.
+    /// The leader's stream to this node has ended.
+    LeaderDisconnected,
+    /// Messages of a lower term than the highest known are ignored.
+    FromLeader {
         term: Term,
-        assignments: Vec<Assignment>,
+        message: ToWorker,
     },
-    /// (worker) The leader of `term` wants unstarted tasks back.
-    TasksRevoked {
-        term: Term,
-        tasks: Vec<TaskId>,
-    },
-    /// (worker) These tasks were cancelled while running; kill them.
-    TasksKilled {
-        term: Term,
-        tasks: Vec<TaskId>,
-    },
-    /// (worker) The outcomes of these tasks are committed. The worker can forget its reports.
-    ReportsSettled {
-        term: Term,
-        tasks: Vec<TaskId>,
-    },
-    /// (worker) An attempt ended in a runner of this node.
+    /// This node registered a function or declared a schedule.
+    RegistryChanged,
+    /// An attempt ended in a runner of this node.
     AttemptEnded(Ended),
-    /// (worker) An attempt started or stopped waiting for tasks that it submitted. While it waits, it takes no slot.
+    /// An attempt started or stopped waiting for tasks that it submitted. While it waits, it takes no slot.
     AttemptPaused {
         task: TaskId,
         token: FencingToken,
         paused: bool,
     },
-    /// (worker) Take no more work and hand back all unstarted tasks.
+    /// Answers [`Effect::TakeBack`] for one attempt, before any other event.
+    TakenBack {
+        task: TaskId,
+        token: FencingToken,
+        has_begun: bool,
+    },
+    /// Take no more work and hand back all unstarted tasks.
     DrainStarted,
 }
 
-/// Output of the task loop.
+/// An output of the engine. Effects are performed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Append commands to the log. Commands of one step share an entry.
-    Propose(Vec<Command>),
-    Accept {
-        session: SessionId,
-        tasks: Vec<TaskId>,
-    },
-    /// Tell a client that an existing task has the same key. The client receives that task's outcome.
-    Join {
-        session: SessionId,
-        task: TaskId,
-        /// The task that holds the key.
-        existing: TaskId,
-    },
-    /// Tell a client that a task is refused. Nothing was stored.
-    Reject {
-        session: SessionId,
-        task: TaskId,
-        refusal: Refusal,
-    },
-    Deliver {
-        session: SessionId,
-        outcomes: Vec<Arc<Finished>>,
-    },
-    /// Tell a client the progress of a task. This message may be lost; a later one replaces it.
-    TellProgress {
-        session: SessionId,
-        task: TaskId,
-        progress: Progress,
+    /// Append an entry to the log if this node still leads `term`. A proposal may fail, so everything that depends on
+    /// it waits for its [`Change`].
+    Propose {
+        term: Term,
+        batch: Batch,
     },
     /// Ask a quorum to confirm that this node leads, before telling a client that its tasks are unknown. A replaced
     /// leader that has not noticed may lack committed tasks.
@@ -223,87 +138,132 @@ pub enum Effect {
         session: SessionId,
         tasks: Vec<TaskId>,
     },
-    /// Tell a client that the tasks it follows are unknown.
-    DenyKnowledge {
+
+    ToClient {
         session: SessionId,
-        tasks: Vec<TaskId>,
+        message: ToClient,
     },
-    /// Answer [`Event::CancelAsked`]. There is no answer if this node stops leading first.
+    /// Answers [`Event::CancelAsked`]. There is no answer if this node stops leading first.
     AnswerCancel {
         request: u64,
         /// The tasks whose cancellation is committed.
         cancelled: Vec<TaskId>,
     },
-    /// Open or replace the leader's session with a member.
+
+    /// Open or replace the leader's stream to a member. A broken stream is opened again until it is closed.
     OpenSession {
         member: Member,
     },
     CloseSession {
         node: NodeId,
     },
-    Assign {
+    ToWorker {
         node: NodeId,
-        assignments: Vec<Assignment>,
+        message: ToWorker,
     },
-    /// Ask a node to give back unstarted tasks.
-    Revoke {
-        node: NodeId,
-        tasks: Vec<TaskId>,
-    },
-    /// Ask a node to kill running tasks.
-    Kill {
-        node: NodeId,
-        tasks: Vec<TaskId>,
-    },
-    /// Tell a node that the outcomes it reported are committed.
-    Settle {
-        node: NodeId,
-        tasks: Vec<TaskId>,
-    },
-    Record(Record),
+    /// Send a message on all open streams.
+    Broadcast(ToWorker),
 
-    /// (worker) Start an attempt in a runner. A free slot is guaranteed.
+    /// Send a message to the leader that is connected. Without one it is dropped.
+    ToLeader(ToLeader),
+    /// Start an attempt in a runner, or queue it there if the engine may stage attempts.
     Run(Assignment),
-    /// (worker) Kill the runner of an attempt.
+    /// Kill the runner of an attempt.
     KillRunner {
         task: TaskId,
         token: FencingToken,
     },
-    /// (worker) Send the leader what this node can run and what it holds.
-    SendInventory {
-        term: Term,
-        /// Every assignment held; true if it runs.
-        held: Vec<(TaskId, FencingToken, bool)>,
-    },
-    /// (worker) Report ended attempts to the leader.
-    SendReports {
-        reports: Vec<Ended>,
-    },
-    /// (worker) Answer a revocation.
-    SendRelease {
-        /// Given back to the leader.
-        released: Vec<TaskId>,
-        /// Not given back: started, finished or unknown.
-        kept: Vec<TaskId>,
-    },
-    /// (worker) Take back the `staged` attempts that runners have not started. Then answer as `SendRelease` does, with
-    /// the attempts that were taken back added to `released` and the others to `kept`.
+    /// Take a staged attempt back from the runners, unless it has begun.
     TakeBack {
-        /// Attempts that wait in the queues of runners.
-        staged: Vec<(TaskId, FencingToken)>,
-        /// Already given back.
-        released: Vec<TaskId>,
-        /// Not given back, whatever happens to the `staged` attempts.
-        kept: Vec<TaskId>,
+        task: TaskId,
+        token: FencingToken,
     },
-    /// (worker) Ask the leader for work.
+
+    Record(Record),
+}
+
+/// A message of the leader to a worker.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ToWorker {
+    Assign(Vec<Assignment>),
+    /// Give these tasks back if they have not started.
+    Revoke(Vec<TaskId>),
+    /// Kill these tasks if they run.
+    Kill(Vec<TaskId>),
+    /// The reports about these tasks are committed, so the worker can forget them.
+    Settle(Vec<TaskId>),
+    /// All voters and some other members.
+    Members(Arc<Vec<Member>>),
+    /// The leader still leads. Non-voters have no other sign of it.
+    Heartbeat,
+}
+
+/// A message of a worker to the leader.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ToLeader {
+    /// The functions that the node can run. Sent before its inventory, and again on each change.
+    Registry(Arc<Registry>),
+    Status(Box<NodeStatus>),
+    /// The answer to a new stream.
+    Inventory {
+        /// Counts the starts of the node with its current data directory.
+        incarnation: u64,
+        /// Every assignment that the node holds: queued, running, or finished and not yet settled.
+        held: Vec<(TaskId, FencingToken)>,
+    },
+    Reports(Vec<Ended>),
+    /// The node gave back these tasks without starting them.
+    Released(Vec<TaskId>),
+    /// The node could not give back these tasks: they are started, finished or unknown there.
+    Kept(Vec<TaskId>),
+    /// An idle node asks for work. This is a call of its own, so it may overtake the other messages.
     AskForWork {
         free_slots: u32,
+        /// Free CPU. The load of the tasks on that node counts as free.
+        cpu_available: f64,
     },
-    /// (worker) Refuse a message of an older term.
-    RefuseStaleLeader {
-        term: Term,
+}
+
+/// A message of a client to the leader.
+#[derive(Clone, Debug)]
+pub enum FromClient {
+    Submit {
+        functions: Vec<Arc<Function>>,
+        /// Already checked against this node's limits.
+        tasks: Vec<Arc<TaskSpec>>,
     },
+    /// The client wants to hear about tasks again, after a reconnect or because another client submitted them.
+    Follow(Vec<TaskId>),
+    /// The client has received the outcomes of these tasks.
+    Acknowledge(Vec<TaskId>),
+    /// The client has downloaded the large results of these tasks. It will confirm later downloads too.
+    Downloaded(Vec<TaskId>),
+    /// The client disconnected. Its tasks continue.
+    Closed,
+}
+
+/// A message of the leader to a client.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ToClient {
+    Accepted(Vec<TaskId>),
+    /// The task `existing` has the same key. The client receives that task's outcome.
+    Joined {
+        task: TaskId,
+        existing: TaskId,
+    },
+    /// The task is refused. Nothing was stored.
+    Rejected {
+        task: TaskId,
+        refusal: Refusal,
+    },
+    Outcomes(Vec<Arc<Finished>>),
+    /// This message may be lost; a later one replaces it.
+    Progress {
+        task: TaskId,
+        progress: Progress,
+    },
+    /// The cluster does not know these tasks, which the client follows.
+    Unknown(Vec<TaskId>),
 }
 
 /// One consequence of applying a log entry, returned by `ClusterState::apply`.

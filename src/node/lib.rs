@@ -9,6 +9,8 @@
 //! ```
 //!
 //! Modules import each other in one direction; `ARCHITECTURE.md` has the order.
+// The layouts of nested async blocks exceed the default.
+#![recursion_limit = "256"]
 
 pub mod blobs;
 pub mod client;
@@ -17,6 +19,7 @@ pub mod content;
 pub mod dashboard;
 pub mod driver;
 pub mod histogram;
+mod listeners;
 pub mod load;
 pub mod log;
 pub mod membership;
@@ -24,18 +27,19 @@ pub mod metrics;
 pub mod net;
 mod node;
 mod options;
+mod outcome_kinds;
 pub mod platform;
 pub mod proto;
 pub mod raft;
 pub mod registry;
 pub mod runner;
 pub mod services;
-pub mod shared;
 pub mod shutdown;
 pub mod spans;
 mod startup;
 pub mod storage;
 pub mod tls;
+mod upkeep;
 
 pub use membership::Entry;
 pub use node::Node;

@@ -1,16 +1,18 @@
 //! A running node: its start, its requests from the owning process, and its stop.
 
+use crate::dashboard;
+use crate::driver::Request;
+use crate::driver::views::TaskQuery;
 use crate::log::history;
-use crate::membership::Entry;
+use crate::membership::{ClusterView, Entry, Lifecycle};
 use crate::net::{address, wire};
 use crate::options::NodeOptions;
 use crate::platform::freeze::Freeze;
-use crate::runner::Pool;
 use crate::services::status;
-use crate::shared::Shared;
-use crate::{dashboard, membership, shutdown, startup};
+use crate::startup::{self, Parts};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
+use hustings_core::messages::Event;
 use hustings_core::proto;
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::registry::OwnOptions;
@@ -30,9 +32,7 @@ fn threads() -> usize {
 }
 
 pub struct Node {
-    shared: Arc<Shared>,
-    pool: Arc<Pool>,
-    served: dashboard::Served,
+    parts: Parts,
     runtime: Mutex<Option<Runtime>>,
     failure: OnceLock<Error>,
     on_failure: Mutex<Option<Box<dyn FnOnce() + Send>>>,
@@ -54,18 +54,17 @@ impl Node {
             .map_err(|e| Error::Runner { problem: format!("no threads: {e}") })?;
         let started = runtime.spawn(startup::start(options)).await;
         match started {
-            Ok(Ok((shared, pool, served))) => {
+            Ok(Ok(parts)) => {
                 let handle = runtime.handle().clone();
                 let node = Arc::new(Node {
-                    shared,
-                    pool,
-                    served,
+                    parts,
                     runtime: Mutex::new(Some(runtime)),
                     still: Mutex::default(),
                     failure: OnceLock::new(),
                     on_failure: Mutex::default(),
                 });
-                handle.spawn(end_when_broken(Arc::downgrade(&node), node.shared.clone()));
+                let (view, lifecycle) = (node.parts.view.clone(), node.parts.lifecycle.clone());
+                handle.spawn(end_when_broken(Arc::downgrade(&node), view, lifecycle));
                 Ok(node)
             }
             Ok(Err(error)) => {
@@ -83,7 +82,7 @@ impl Node {
     pub fn enter(&self, mut entry: Entry) -> Result<()> {
         entry.founders.sort();
         entry.founders.dedup();
-        let me = &self.shared.me.address;
+        let me = &self.parts.view.me.address;
         if !entry.founders.is_empty() && !entry.founders.contains(me) {
             let problem =
                 format!("the founders' list [{}] lacks this node, {me}", entry.founders.join(", "));
@@ -93,22 +92,22 @@ impl Node {
             address::check(address)?;
         }
         let votes = !entry.founders.is_empty() || entry.join.is_empty() || entry.voter;
-        if self.shared.consensus.is_none() && votes {
+        if self.parts.view.consensus.is_none() && votes {
             let problem = "this node was made a worker (may_vote=False), it cannot vote".to_owned();
             return Err(Error::InvalidPeers { problem });
         }
-        self.shared.seated.store(votes, Ordering::Release);
-        self.spawn(membership::enter(self.shared.clone(), entry))
+        self.parts.view.set_voting(votes);
+        self.spawn(self.parts.joiner.clone().enter(entry))
     }
 
     /// Waits until the leader has admitted this node.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<()> {
         let ready = async {
             loop {
-                if self.shared.connected.load(Ordering::Acquire) {
+                if self.parts.leader.is_connected() {
                     return Ok(());
                 }
-                let fatal = self.shared.standing().fatal.clone();
+                let fatal = self.parts.view.refusal();
                 if let Some(error) = self.failure.get().cloned().or(fatal) {
                     return Err(error);
                 }
@@ -118,9 +117,10 @@ impl Node {
         match tokio::time::timeout(timeout, ready).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let trouble = self.shared.standing().trouble.clone();
+                let trouble = self.parts.view.trouble();
                 let last = if trouble.is_empty() { trouble } else { format!("; last: {trouble}") };
-                let what = format!("node {} to be admitted by a leader{last}", self.shared.me.name);
+                let what =
+                    format!("node {} to be admitted by a leader{last}", self.parts.view.me.name);
                 Err(Error::WaitTimeout { what, waited: timeout })
             }
         }
@@ -129,15 +129,15 @@ impl Node {
     /// Registers a function under a name and tells the leader at once.
     pub fn register(&self, name: String, source: FunctionSource) -> Result<()> {
         wire::check_name("name", &name).map_err(|p| Error::config("name", p))?;
-        self.shared.functions.register(name, source, &self.shared.config.limits)?;
-        self.shared.look(|task_loop| task_loop.tell_registry());
+        self.parts.functions.register(name, source, &self.parts.config.limits)?;
+        self.parts.driver.handle(Event::RegistryChanged);
         Ok(())
     }
 
     /// Declares a schedule in this node's code.
     pub fn declare(&self, schedule: Schedule) -> Result<()> {
-        self.shared.functions.declare(schedule)?;
-        self.shared.look(|task_loop| task_loop.tell_registry());
+        self.parts.functions.declare(schedule)?;
+        self.parts.driver.handle(Event::RegistryChanged);
         Ok(())
     }
 
@@ -148,7 +148,7 @@ impl Node {
         source: FunctionSource,
         options: OwnOptions,
     ) -> Result<()> {
-        self.shared.functions.set_options(name.clone(), options);
+        self.parts.functions.set_options(name.clone(), options);
         self.register(name, source)
     }
 
@@ -158,20 +158,20 @@ impl Node {
         if self.runtime.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
             return true;
         }
-        self.shared.stopping.store(true, Ordering::Release);
-        let shared = self.shared.clone();
+        self.parts.lifecycle.stopping.store(true, Ordering::Release);
+        let shutdown = self.parts.shutdown.clone();
         let drained = match self.handle() {
             Some(handle) => {
-                let draining = handle.spawn(async move { shutdown::drain(&shared, grace).await });
+                let draining = handle.spawn(async move { shutdown.drain(grace).await });
                 draining.await.unwrap_or(false)
             }
             None => true,
         };
-        self.shared.record(Record::new(RecordKind::NodeStopped));
-        if let Some(consensus) = &self.shared.consensus {
+        self.parts.history.push(Record::new(RecordKind::NodeStopped));
+        if let Some(consensus) = &self.parts.view.consensus {
             consensus.shutdown().await;
         }
-        if let Some(storage) = &self.shared.storage {
+        if let Some(storage) = &self.parts.view.storage {
             storage.close().await;
         }
         self.abort();
@@ -180,20 +180,20 @@ impl Node {
 
     /// Ends the grace period of the current or the next stop: running tasks are handed back at once.
     pub fn hurry(&self) {
-        self.shared.hurry.notify_one();
+        self.parts.lifecycle.hurry.notify_one();
     }
 
     /// Stops at once like a crash and kills the runners. With a data directory, waits for the sync in progress.
     pub fn abort(&self) {
-        self.pool.abort();
+        self.parts.pool.abort();
         let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(runtime) = runtime {
             runtime.shutdown_background();
         }
-        if let Some(storage) = &self.shared.storage {
+        if let Some(storage) = &self.parts.view.storage {
             storage.halt();
         }
-        self.shared.values.clear();
+        self.parts.values.clear();
         // A frozen node must not send anything when it is aborted, so it resumes only after its runtime is shut down.
         self.resume();
     }
@@ -245,9 +245,9 @@ impl Node {
 
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
-        let shared = self.shared.clone();
+        let shutdown = self.parts.shutdown.clone();
         let Some(handle) = self.handle() else { return Err(self.stopped()) };
-        let drained = handle.spawn(async move { shutdown::drain(&shared, timeout).await });
+        let drained = handle.spawn(async move { shutdown.drain(timeout).await });
         drained.await.map_err(|_| self.stopped())
     }
 
@@ -256,7 +256,7 @@ impl Node {
         if self.handle().is_none() {
             return Err(self.stopped());
         }
-        status::of(&self.shared).await.map_err(|_| self.stopped())
+        self.parts.status.current().await.map_err(|_| self.stopped())
     }
 
     /// At most `limit` tasks that this node knows, in one state or in all.
@@ -266,41 +266,42 @@ impl Node {
         limit: usize,
     ) -> Result<proto::ListTasksResponse> {
         let filter = state.unwrap_or(proto::TaskState::Unspecified);
-        self.shared.ask(move |l| status::tasks(l, filter, &[], None, limit)).await
+        let query = TaskQuery { filter, wanted: Vec::new(), after: None, limit };
+        self.parts.driver.ask(|answer| Request::Tasks(query, answer)).await
     }
 
     /// History records after `seq`, oldest first, at most [`history::MAX_READ`].
     pub fn records_after(&self, seq: u64) -> Vec<proto::Record> {
-        let (rows, _) = self.shared.history.after(seq, history::MAX_READ);
+        let (rows, _) = self.parts.history.after(seq, history::MAX_READ);
         rows.iter().map(|row| status::record_out(row)).collect()
     }
 
     /// True if the log contains the voters. After `bind`, true means that the node restarted with its data.
     pub fn is_founded(&self) -> bool {
-        self.shared.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
+        self.parts.view.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
     }
 
     /// The address for other nodes.
     pub fn address(&self) -> &str {
-        &self.shared.me.address
+        &self.parts.view.me.address
     }
 
     /// The address for clients.
     pub fn client_address(&self) -> &str {
-        self.shared.me.address_for_clients()
+        self.parts.view.me.address_for_clients()
     }
 
     /// The HTTP endpoints of this node.
     pub fn served(&self) -> &dashboard::Served {
-        &self.served
+        &self.parts.served
     }
 
     pub fn id(&self) -> NodeId {
-        self.shared.me.id
+        self.parts.view.me.id
     }
 
     pub fn name(&self) -> &str {
-        &self.shared.me.name
+        &self.parts.view.me.name
     }
 
     /// True after a stop or an abort.
@@ -312,7 +313,7 @@ impl Node {
         if let Some(error) = self.failure.get() {
             return error.clone();
         }
-        Error::Stopped { what: format!("node {}", self.shared.me.name) }
+        Error::Stopped { what: format!("node {}", self.parts.view.me.name) }
     }
 
     fn handle(&self) -> Option<tokio::runtime::Handle> {
@@ -347,15 +348,15 @@ fn check_offer(options: &NodeOptions) -> Result<()> {
 }
 
 /// Stops the node when its storage or Raft fails: it must not vote or confirm anything afterwards.
-async fn end_when_broken(node: Weak<Node>, shared: Arc<Shared>) {
+async fn end_when_broken(node: Weak<Node>, view: Arc<ClusterView>, lifecycle: Arc<Lifecycle>) {
     let storage = async {
-        match &shared.storage {
+        match &view.storage {
             Some(storage) => storage.health().wait().await,
             None => std::future::pending().await,
         }
     };
     let raft = async {
-        match &shared.consensus {
+        match &view.consensus {
             Some(consensus) => consensus.ended().await,
             None => std::future::pending().await,
         }
@@ -365,19 +366,18 @@ async fn end_when_broken(node: Weak<Node>, shared: Arc<Shared>) {
         error = storage => error,
         error = raft => {
             // Raft also ends if its stores fail. The storage error is then the more precise one.
-            shared.storage.as_ref().and_then(|s| s.health().failure().cloned()).unwrap_or(error)
+            view.storage.as_ref().and_then(|s| s.health().failure().cloned()).unwrap_or(error)
         }
-        error = shared.hopeless.wait() => error,
+        error = lifecycle.fatal.wait() => error,
     };
-    if shared.stopping.load(Ordering::Acquire) || shared.removed.load(Ordering::Acquire) {
+    if lifecycle.stopping.load(Ordering::Acquire) || lifecycle.removed.load(Ordering::Acquire) {
         return;
     }
-    if shared.storage.as_ref().is_some_and(|storage| storage.health().failure().is_some()) {
-        shared.record(Record::new(RecordKind::StorageFailed).detail(error.to_string()));
+    let Some(node) = node.upgrade() else { return };
+    if view.storage.as_ref().is_some_and(|storage| storage.health().failure().is_some()) {
+        node.parts.history.push(Record::new(RecordKind::StorageFailed).detail(error.to_string()));
     }
-    if let Some(node) = node.upgrade() {
-        node.fail(error);
-    }
+    node.fail(error);
 }
 
 impl Drop for Node {

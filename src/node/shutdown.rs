@@ -1,8 +1,14 @@
 //! Stops a node in order: refuse new work, hand over leadership, hand back queued tasks, wait for running ones,
 //! and wait until the other voters have all large values.
 
-use crate::driver::{Input, TaskLoop};
-use crate::shared::Shared;
+use crate::blobs::Values;
+use crate::clock::Clock;
+use crate::driver::leadership::LeaderTracker;
+use crate::driver::{DriverHandle, Input, Request};
+use crate::membership::Lifecycle;
+use crate::raft::Consensus;
+use crate::spans::SpanQueue;
+use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::Event;
 use std::sync::Arc;
@@ -23,108 +29,97 @@ const HAND_BACK: Duration = Duration::from_secs(3);
 /// Longest time to send the last spans to the collector.
 const LAST_SPANS: Duration = Duration::from_secs(2);
 
-/// What a stopping node still waits for.
-struct Held {
-    /// Attempts are running.
-    runs: bool,
-    /// Outcomes of attempts are not committed yet.
-    owes: bool,
-    /// The node holds no assignments and no reports.
-    idle: bool,
-    /// There is a leader with a majority that this node is connected to.
-    heard: bool,
+/// The parts of a node that take part in an orderly stop.
+pub struct Shutdown {
+    pub me: NodeId,
+    pub clock: Clock,
+    pub consensus: Option<Arc<Consensus>>,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub lifecycle: Arc<Lifecycle>,
+    pub values: Arc<Values>,
+    pub spans: Option<Arc<SpanQueue>>,
 }
 
-/// Hands leadership and queued tasks over and waits for running tasks. Returns true if all of them ended within
-/// `grace`.
-pub async fn drain(shared: &Arc<Shared>, grace: Duration) -> bool {
-    shared.draining.store(true, Ordering::Release);
-    if let Some(consensus) = &shared.consensus {
-        // With a score of 0, no voter prefers a node that is leaving.
-        consensus.set_score(0.0, Load::default());
-    }
-    hand_over(shared).await;
-    if shared.stopping.load(Ordering::Acquire) {
-        // Clients that still send tasks here are told to use another node.
-        shared.refusing.store(true, Ordering::Release);
-    }
-    shared.tell(Input::Core(Event::DrainStarted));
-    let mut finished = false;
-    let work = async {
-        finished = finish(shared).await;
-        if shared.stopping.load(Ordering::Acquire) {
-            shared.values.hand_over().await;
+impl Shutdown {
+    /// Hands leadership and queued tasks over and waits for running tasks. Returns true if all of them ended within
+    /// `grace`.
+    pub async fn drain(&self, grace: Duration) -> bool {
+        self.lifecycle.draining.store(true, Ordering::Release);
+        if let Some(consensus) = &self.consensus {
+            // With a score of 0, no voter prefers a node that is leaving.
+            consensus.set_score(0.0, Load::default());
         }
-    };
-    tokio::select! {
-        biased;
-        _ = tokio::time::timeout(grace, work) => {}
-        () = shared.hurry.notified() => {}
-    }
-    if !finished && shared.stopping.load(Ordering::Acquire) {
-        // Interrupted attempts do not count as crashes; the leader runs their tasks elsewhere.
-        shared.look(|task_loop| task_loop.hand_back());
-        let _ = tokio::time::timeout(HAND_BACK, finish(shared)).await;
-    }
-    send_spans(shared).await;
-    finished
-}
-
-/// Waits a moment until the collector has taken the last spans.
-async fn send_spans(shared: &Shared) {
-    let Some(queue) = shared.spans.get() else { return };
-    let sent = async {
-        while !queue.is_empty() {
-            tokio::time::sleep(ROUND).await;
+        self.hand_over().await;
+        if self.lifecycle.stopping.load(Ordering::Acquire) {
+            // Clients that still send tasks here are told to use another node.
+            self.lifecycle.refusing.store(true, Ordering::Release);
         }
-    };
-    let _ = tokio::time::timeout(LAST_SPANS, sent).await;
-}
-
-/// Waits until the node holds nothing. Returns false if a report is left that no leader takes.
-async fn finish(shared: &Arc<Shared>) -> bool {
-    let mut alone_since = shared.clock.now();
-    loop {
-        let own = shared.clone();
-        let Ok(held) = shared.ask(move |task_loop| look(&own, task_loop)).await else {
-            return true;
+        self.driver.handle(Event::DrainStarted);
+        let mut finished = false;
+        let work = async {
+            finished = self.finish().await;
+            if self.lifecycle.stopping.load(Ordering::Acquire) {
+                self.values.hand_over().await;
+            }
         };
-        // Reports must be committed before this node may forget them.
-        if held.idle {
-            return true;
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(grace, work) => {}
+            () = self.lifecycle.hurry.notified() => {}
         }
-        let now = shared.clock.now();
-        if held.runs || held.heard {
-            alone_since = now;
-        } else if now.since(alone_since) >= LEADERLESS {
-            return !held.owes;
+        if !finished && self.lifecycle.stopping.load(Ordering::Acquire) {
+            // Interrupted attempts do not count as crashes; the leader runs their tasks elsewhere.
+            self.driver.tell(Input::HandBack);
+            let _ = tokio::time::timeout(HAND_BACK, self.finish()).await;
         }
-        tokio::time::sleep(ROUND).await;
+        self.send_spans().await;
+        finished
     }
-}
 
-fn look(shared: &Shared, task_loop: &TaskLoop) -> Held {
-    let worker = &task_loop.worker;
-    let leader = task_loop.heard_leader().map(|(_, leader, _)| leader);
-    Held {
-        runs: !worker.running().is_empty(),
-        owes: worker.unsettled() > 0,
-        idle: worker.is_idle(),
-        heard: leader.is_some_and(|leader| leader != shared.me.id || shared.leads()),
+    /// Waits a moment until the collector has taken the last spans.
+    async fn send_spans(&self) {
+        let Some(queue) = &self.spans else { return };
+        let sent = async {
+            while !queue.is_empty() {
+                tokio::time::sleep(ROUND).await;
+            }
+        };
+        let _ = tokio::time::timeout(LAST_SPANS, sent).await;
     }
-}
 
-/// Transfers leadership to the best other voter, if there is one.
-async fn hand_over(shared: &Arc<Shared>) {
-    let Some(consensus) = &shared.consensus else { return };
-    let alone = consensus.voters().len() < 2;
-    let handed = async {
-        while shared.leads() && !alone {
-            // Retried, because the chosen voter may fail to take over.
-            let _ = consensus.transfer_leader(None, "drain").await;
+    /// Waits until the node holds nothing. Returns false if a report is left that no leader takes.
+    async fn finish(&self) -> bool {
+        let mut alone_since = self.clock.now();
+        loop {
+            let Ok(held) = self.driver.ask(Request::Worker).await else { return true };
+            // Reports must be committed before this node may forget them.
+            if held.queued + held.running + held.unsettled == 0 {
+                return true;
+            }
+            let now = self.clock.now();
+            let has_leader = held.leader.is_some_and(|l| l.node != self.me || self.leader.leads());
+            if held.running > 0 || has_leader {
+                alone_since = now;
+            } else if now.since(alone_since) >= LEADERLESS {
+                return held.unsettled == 0;
+            }
             tokio::time::sleep(ROUND).await;
         }
-    };
-    // Without a transfer in time, the other voters elect a leader when this node is gone.
-    let _ = tokio::time::timeout(HANDOVER, handed).await;
+    }
+
+    /// Transfers leadership to the best other voter, if there is one.
+    async fn hand_over(&self) {
+        let Some(consensus) = &self.consensus else { return };
+        let alone = consensus.voters().len() < 2;
+        let handed = async {
+            while self.leader.leads() && !alone {
+                // Retried, because the chosen voter may fail to take over.
+                let _ = consensus.transfer_leader(None, "drain").await;
+                tokio::time::sleep(ROUND).await;
+            }
+        };
+        // Without a transfer in time, the other voters elect a leader when this node is gone.
+        let _ = tokio::time::timeout(HANDOVER, handed).await;
+    }
 }

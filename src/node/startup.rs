@@ -4,40 +4,51 @@ use crate::blobs::executor::BlobExecutor;
 use crate::blobs::local::{LocalCopies, Medium};
 use crate::blobs::{Values, ValuesOptions};
 use crate::clock::Clock;
-use crate::dashboard::{Listeners, Served};
-use crate::driver::committer::Committer;
-use crate::driver::own_worker::OwnWorker;
-use crate::driver::{Input, TaskLoop, TaskLoopOptions};
-use crate::driver::{leadership, proposals};
-use crate::load::{LoadSource, TasksCpu, usable_memory};
+use crate::dashboard::{Scrape, Served};
+use crate::driver::committer::{Commit, Committer};
+use crate::driver::leadership::LeaderTracker;
+use crate::driver::own_worker::{OwnLeader, OwnWorker};
+use crate::driver::{DriverHandle, Host, Observer, TaskLoop, TaskLoopOptions};
+use crate::listeners::Listeners;
+use crate::load::{LoadSource, usable_memory};
 use crate::log::history::History;
-use crate::net::access::Entrance;
-use crate::net::address;
+use crate::membership::admission::AdmissionCalls;
+use crate::membership::envelope::EnvelopeCheck;
+use crate::membership::founding::FoundingState;
+use crate::membership::{ClusterView, Joiner, Lifecycle};
+use crate::metrics::tasks::SharedTally;
+use crate::metrics::{Metrics, Sources};
 use crate::net::blob_calls::GrpcValueTransport;
 use crate::net::dialling::Dialler;
 use crate::net::fault_injector::FaultInjector;
 use crate::net::faulty_raft_transport::FaultyRaftTransport;
 use crate::net::grpc_raft_transport::GrpcRaftTransport;
 use crate::net::local_socket::{NODE_VARIABLE, SOCKET_VARIABLE};
+use crate::net::peer_message_bytes;
 use crate::net::worker_transport::GrpcWorkerTransport;
 use crate::options::NodeOptions;
-use crate::platform::random::{random_jitter, random_u64};
+use crate::platform::random::random_u64;
 use crate::raft::{Consensus, ConsensusOptions, Replica};
 use crate::registry::OwnFunctions;
 use crate::runner::streams::StreamLimits;
 use crate::runner::thread_slot::Threads;
 use crate::runner::{Pool, PoolOptions};
-use crate::services::enrolment::EnrolmentServer;
+use crate::services::blob::Blobs;
+use crate::services::client::Client;
+use crate::services::client_streams::ClientStreams;
+use crate::services::fault_service::FaultService;
+use crate::services::forward::Forwarder;
+use crate::services::peer::Peer;
 use crate::services::runner_socket::RunnerSocket;
-use crate::shared::Shared;
+use crate::services::server::Services;
+use crate::services::status::StatusService;
+use crate::shutdown::Shutdown;
 use crate::spans::collector::Collector;
 use crate::spans::{self, SpanQueue};
-use crate::storage::Stores;
 use crate::storage::disk::Disk;
-use crate::storage::{Identity, Storage};
-use crate::tls::Tls;
+use crate::storage::{Identity, Storage, Stores};
+use crate::upkeep::{Scoring, warm_up};
 use hustings_core::config::{Config, Limits};
-use hustings_core::election::score::Scorer;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::messages::{Ended, Event};
@@ -45,201 +56,279 @@ use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
 use hustings_core::values::capacity::Capacity;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 /// Recently used large values may take 1/8 of the memory.
 const CACHE_SHARE: u64 = 8;
 /// The `nice` value of runners, relative to the node.
 const RUNNER_NICE: i32 = 5;
 
-/// Time between checks whether the node is connected and can start runners in advance.
-const WARM_UP_AFTER: Duration = Duration::from_millis(200);
-/// Longest wait until other nodes in this process have started their runners.
-const WARM_UP_TURN: Duration = Duration::from_secs(10);
-
 /// The runner's command line, its additional environment variables, and the thread runner of this process.
 type Interpreters = (Vec<String>, Vec<(String, String)>, Option<Arc<dyn Threads>>);
 
-/// Starts all parts of the node.
-pub(super) async fn start(options: NodeOptions) -> Result<(Arc<Shared>, Arc<Pool>, Served)> {
+/// The parts of a running node that its owner uses.
+pub(crate) struct Parts {
+    pub config: Arc<Config>,
+    pub view: Arc<ClusterView>,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub lifecycle: Arc<Lifecycle>,
+    pub history: Arc<History>,
+    pub functions: Arc<OwnFunctions>,
+    pub values: Arc<Values>,
+    pub pool: Arc<Pool>,
+    pub joiner: Arc<Joiner>,
+    pub status: Arc<StatusService>,
+    pub shutdown: Arc<Shutdown>,
+    pub served: Served,
+}
+
+/// Starts all parts of the node. Each gets the handles that it uses.
+pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
     let clock = Clock::start();
-    let doors = Doors::open(&options).await?;
+    let listeners = Listeners::open(&options).await?;
+    let spans = spans::open(options.otlp.as_deref(), &options.name)?;
     let (storage, stores) = open_storage(options.disk.clone()).await?;
     let capacity = Capacity::new(usable_memory(), storage.as_ref().and_then(|s| s.capacity()));
-    let me = member_of(&options, &doors, storage.as_ref().map(|s| s.identity()), capacity);
-    let config = Arc::new(options.config);
+    let me = member_of(&options, &listeners, storage.as_ref().map(|s| s.identity()), capacity);
+    let (config, allow_pickle) = (Arc::new(options.config), options.allow_pickle);
     let history = Arc::new(History::new(me.id, &me.name, config.limits.events));
-    let (inputs, heard) = mpsc::unbounded_channel();
-    let bytes = crate::net::peer_message_bytes(&config.limits);
-    let dialler = Dialler::new(doors.tls.clone());
-    let peers = Arc::new(GrpcRaftTransport::new(me.id, bytes, dialler.clone()));
+    let (driver, inputs) = DriverHandle::new(&me.name);
+
+    let message_bytes = peer_message_bytes(&config.limits);
+    let dialler = Dialler::new(listeners.tls.clone());
+    let peers = Arc::new(GrpcRaftTransport::new(me.id, message_bytes, dialler.clone()));
     let injector = FaultInjector::new(me.id, Arc::default());
     let behind = Arc::new(FaultyRaftTransport::new(peers.clone(), injector.clone()));
-    let mut consensus = None;
-    if options.may_vote {
-        let started = start_consensus(&me, &config, &clock, &history, &inputs, behind, stores);
-        consensus = Some(started.await?);
-    }
-    let python = (options.runner_argv, options.runner_env, options.threads);
-    let door = RunnerSocket::open()?;
-    let (pool, ends) = start_pool(&config, &me, options.allow_pickle, python, &inputs, door.name());
-    let functions = Arc::new(OwnFunctions::new(options.allow_pickle));
+    let consensus = match options.may_vote {
+        true => {
+            Some(start_consensus(&me, &config, &clock, &history, &driver, behind, stores).await?)
+        }
+        false => None,
+    };
     let state = consensus.as_ref().map_or_else(Replica::default, |c| c.state());
     let medium = storage.clone().map_or_else(Medium::default, Medium::Disk);
-    let transport = GrpcValueTransport {
-        dialler: dialler.clone(),
-        injector: injector.clone(),
-        cluster: Arc::default(),
-    };
+    let view = ClusterView::new(me.clone(), consensus.clone(), peers, storage);
+    let leader = LeaderTracker::new(&me, consensus.clone());
+    let lifecycle = Arc::new(Lifecycle::default());
+
+    let python = (options.runner_argv, options.runner_env, options.threads);
+    let socket = RunnerSocket::open()?;
+    let (pool, ends) = start_pool(&config, &me, allow_pickle, python, &driver, socket.name());
+    let functions = Arc::new(OwnFunctions::new(allow_pickle));
     let values = Values::start(ValuesOptions {
         me: me.id,
         config: config.clone(),
         clock: clock.clone(),
         consensus: consensus.clone(),
-        inputs: inputs.clone(),
-        transport: Arc::new(transport.clone()),
+        driver: Arc::new(driver.clone()),
+        transport: Arc::new(GrpcValueTransport {
+            dialler: dialler.clone(),
+            injector: injector.clone(),
+            cluster: view.cluster_id.clone(),
+        }),
         local: LocalCopies::open(&me.name, clock.clone(), state.clone(), medium)?,
         cache_bytes: capacity.memory / CACHE_SHARE,
     });
-    let shared = Arc::new(Shared::new(
-        me.clone(),
-        config.clone(),
-        functions.clone(),
-        clock.clone(),
-        history.clone(),
-        inputs.clone(),
-        consensus.clone(),
-        peers,
-        dialler.clone(),
-        injector.clone(),
-        options.allow_faults,
-        storage.clone(),
-        (values.clone(), transport.cluster),
-        pool.streams(),
-    ));
-    // Weak: only the node itself keeps the pool alive, so that dropping the node ends its runners.
-    let _ = shared.runners.set(Arc::downgrade(&pool));
-    let executor = BlobExecutor::start(values.clone(), pool.clone(), ends);
-    let others = GrpcWorkerTransport::new(injector, bytes, dialler);
-    let mut task_loop = TaskLoop::new(
-        TaskLoopOptions {
-            seed: me.id.0,
-            me,
-            config,
-            clock,
-            history: history.clone(),
-            state,
-            values,
-            commit: consensus.map(|c| Arc::new(Committer::start(c)) as Arc<dyn proposals::Commit>),
-            executor,
-            lines: Arc::new(OwnWorker { shared: shared.clone(), others }),
-            functions,
+
+    let (tally, mut observers) = (SharedTally::default(), Vec::<Box<dyn Observer>>::new());
+    if listeners.wants_metrics() {
+        observers.push(Box::new(tally.clone()));
+    }
+    if let Some(queue) = &spans {
+        observers.push(Box::new(Collector::new(queue.clone())));
+    }
+    let task_loop = TaskLoop::new(TaskLoopOptions {
+        me: me.clone(),
+        config: config.clone(),
+        host: Host {
+            clock: clock.clone(),
+            state: state.clone(),
+            commit: consensus.clone().map(|c| Arc::new(Committer::start(c)) as Arc<dyn Commit>),
+            executor: BlobExecutor::start(values.clone(), pool.clone(), ends),
+            values: values.clone(),
+            functions: functions.clone(),
         },
-        inputs,
-    );
-    doors.watch(&mut task_loop, &shared);
-    storage.and_then(|storage| storage.identity().cluster).inspect(|c| shared.belong(*c));
-    tokio::spawn(task_loop.run(heard));
-    let served = doors.serve(&shared);
-    door.serve(&shared, pool.clone());
-    spawn_upkeep(&shared, options.load, &pool);
-    let page =
-        served.page.as_ref().map_or_else(String::new, |address| format!("page at {address}"));
-    history.push(Record::new(RecordKind::NodeStarted).detail(page));
-    Ok((shared, pool, served))
+        history: history.clone(),
+        driver: driver.clone(),
+        leader: leader.clone(),
+        worker_transport: Arc::new(OwnWorker {
+            me: me.clone(),
+            limits: config.limits.clone(),
+            own: Arc::new(OwnLeader { driver: driver.clone(), leader: leader.clone() }),
+            others: GrpcWorkerTransport::new(injector.clone(), message_bytes, dialler.clone()),
+        }),
+        cluster_id: view.cluster_id.clone(),
+        observers,
+    });
+    tokio::spawn(task_loop.run(inputs));
+
+    let admission = Arc::new(AdmissionCalls {
+        view: view.clone(),
+        founding: FoundingState::default(),
+        dialler: dialler.clone(),
+        message_bytes,
+    });
+    let faults = Arc::new(FaultService {
+        me: me.clone(),
+        is_allowed: options.allow_faults,
+        injector,
+        clock: clock.clone(),
+        history: history.clone(),
+    });
+    let parts = Parts {
+        joiner: Arc::new(Joiner {
+            config: config.clone(),
+            clock: clock.clone(),
+            view: view.clone(),
+            admission: admission.clone(),
+            driver: driver.clone(),
+            leader: leader.clone(),
+            lifecycle: lifecycle.clone(),
+        }),
+        status: Arc::new(StatusService {
+            config: config.clone(),
+            clock: clock.clone(),
+            view: view.clone(),
+            driver: driver.clone(),
+            leader: leader.clone(),
+            lifecycle: lifecycle.clone(),
+            functions: functions.clone(),
+            faults,
+            refusals: Arc::default(),
+        }),
+        shutdown: Arc::new(Shutdown {
+            me: me.id,
+            clock: clock.clone(),
+            consensus,
+            driver: driver.clone(),
+            leader: leader.clone(),
+            lifecycle: lifecycle.clone(),
+            values: values.clone(),
+            spans: spans.clone(),
+        }),
+        served: listeners.served(),
+        config,
+        view,
+        driver,
+        leader,
+        lifecycle,
+        history,
+        functions,
+        values,
+        pool,
+    };
+    let services = services(&parts, &admission, state);
+    listeners.serve(&services, scrape(&parts, &clock, tally, spans));
+    socket.serve(&me.name, services, parts.pool.clone());
+    spawn_upkeep(&parts, clock, admission, options.load);
+    let page = parts.served.page.as_ref().map(|address| format!("page at {address}"));
+    parts.history.push(Record::new(RecordKind::NodeStarted).detail(page.unwrap_or_default()));
+    Ok(parts)
 }
 
-/// The listeners of a node.
-struct Doors {
-    tls: Option<Arc<Tls>>,
-    listener: TcpListener,
-    /// The address for other nodes.
-    address: String,
-    /// The clients' own listener and its address.
-    clients: Option<(TcpListener, String)>,
-    desk: Option<EnrolmentServer>,
-    looks: Listeners,
-    /// Spans on their way to a collector.
+fn services(parts: &Parts, admission: &Arc<AdmissionCalls>, state: Replica) -> Services {
+    let Parts { config, view, driver, leader, values, status, .. } = parts;
+    let (dialler, injector) = (&admission.dialler, &status.faults.injector);
+    let (name, allow_pickle) = (view.me.name.clone(), parts.functions.allows_pickle());
+    let lifecycle = parts.lifecycle.clone();
+    let streams = ClientStreams::new(name, config.clone(), allow_pickle, driver.clone(), lifecycle);
+    let client = Client {
+        config: config.clone(),
+        allow_pickle,
+        consensus: view.consensus.clone(),
+        driver: driver.clone(),
+        leader: leader.clone(),
+        values: values.clone(),
+        history: parts.history.clone(),
+        injector: injector.clone(),
+        runners: Arc::downgrade(&parts.pool),
+        items: parts.pool.streams(),
+        streams: Arc::new(streams),
+        forwarder: Forwarder {
+            me: view.me.clone(),
+            message_bytes: config.limits.message_bytes as usize,
+            state,
+            driver: driver.clone(),
+            leader: leader.clone(),
+            dialler: dialler.clone(),
+            injector: injector.clone(),
+        },
+        status: status.clone(),
+        faults: status.faults.clone(),
+        shutdown: parts.shutdown.clone(),
+    };
+    let peer = Peer {
+        config: config.clone(),
+        view: view.clone(),
+        envelopes: EnvelopeCheck {
+            view: view.clone(),
+            identities: Default::default(),
+            refusals: status.refusals.clone(),
+        },
+        admission: admission.clone(),
+        driver: driver.clone(),
+        leader: leader.clone(),
+        dialler: dialler.clone(),
+        injector: injector.clone(),
+    };
+    let blobs = Blobs {
+        config: config.clone(),
+        values: values.clone(),
+        view: view.clone(),
+        leader: leader.clone(),
+        dialler: dialler.clone(),
+        room: Default::default(),
+    };
+    Services { client: Arc::new(client), peer: Arc::new(peer), blobs }
+}
+
+fn scrape(
+    parts: &Parts,
+    clock: &Clock,
+    tally: SharedTally,
     spans: Option<Arc<SpanQueue>>,
-}
-
-impl Doors {
-    async fn open(options: &NodeOptions) -> Result<Doors> {
-        let tls = match &options.tls {
-            Some(folder) => Some(Tls::open_for_node(folder, &options.name)?),
-            None => None,
-        };
-        let place = (options.listen.as_str(), options.advertise.as_deref());
-        let (listener, address) = open(place, "advertise", &tls).await?;
-        let clients = match &options.clients {
-            Some(door) => {
-                let place = (door.listen.as_str(), door.advertise.as_deref());
-                Some(open(place, "advertise_clients", &tls).await?)
-            }
-            None => None,
-        };
-        let desk = crate::services::enrolment::open(options.enrolment.clone(), &tls).await?;
-        let looks = Listeners::bind(&options.endpoints, tls.is_some()).await?;
-        let spans = spans::open(options.otlp.as_deref(), &options.name)?;
-        Ok(Doors { tls, listener, address, clients, desk, looks, spans })
-    }
-
-    /// Makes the task loop collect metrics and spans if they are wanted.
-    fn watch(&self, task_loop: &mut TaskLoop, shared: &Shared) {
-        task_loop.tally = self.looks.wants_metrics().then(Box::default);
-        if let Some(queue) = &self.spans {
-            let queue = shared.spans.get_or_init(|| queue.clone()).clone();
-            task_loop.spans = Some(Box::new(Collector::new(queue)));
-        }
-    }
-
-    fn serve(self, shared: &Arc<Shared>) -> Served {
-        let served = self.looks.served();
-        self.looks.serve(shared);
-        let serve = |listener, entrance| {
-            let serving = crate::services::server::serve(
-                shared.clone(),
-                listener,
-                self.tls.clone(),
-                entrance,
-            );
-            tokio::spawn(serving);
-        };
-        match self.clients {
-            Some((listener, address)) => {
-                serve(self.listener, Entrance::Nodes { clients: address.into() });
-                serve(listener, Entrance::Clients { nodes: self.address.into() });
-            }
-            None => serve(self.listener, Entrance::Common),
-        }
-        if let Some(desk) = self.desk {
-            tokio::spawn(desk.serve());
-        }
-        served
+) -> Scrape {
+    let (view, driver, leader) = (parts.view.clone(), parts.driver.clone(), parts.leader.clone());
+    let sources = Sources {
+        view: view.clone(),
+        driver: driver.clone(),
+        leader: leader.clone(),
+        history: parts.history.clone(),
+        tally,
+        spans,
+    };
+    let (lifecycle, values) = (parts.lifecycle.clone(), parts.values.clone());
+    Scrape {
+        metrics: Metrics::new(sources, clock.clone()),
+        view,
+        driver,
+        leader,
+        lifecycle,
+        values,
     }
 }
 
-/// Listens at `listen`. Returns the address to tell others: `advertised` if given. The certificate must be valid for
-/// it. `field` is the option that errors name.
-async fn open(
-    (listen, advertised): (&str, Option<&str>),
-    field: &str,
-    tls: &Option<Arc<Tls>>,
-) -> Result<(TcpListener, String)> {
-    let advertised = advertised.map(address::check_one).transpose()?;
-    let bound = crate::net::listen::bind(listen, tls.is_some(), advertised.is_some(), Some(field));
-    let listener = bound.await?;
-    let here = listener
-        .local_addr()
-        .map_err(|e| Error::Bind { address: listen.to_owned(), reason: e.to_string() })?;
-    let address = advertised.unwrap_or_else(|| here.to_string());
-    if let Some(tls) = tls {
-        tls.check_host(address::host(&address))?;
-    }
-    Ok((listener, address))
+fn spawn_upkeep(
+    parts: &Parts,
+    clock: Clock,
+    admission: Arc<AdmissionCalls>,
+    load: Option<LoadSource>,
+) {
+    let Parts { config, driver, leader, pool, .. } = parts;
+    tokio::spawn(leader.clone().follow(driver.clone()));
+    let scoring = Scoring {
+        config: config.clone(),
+        clock,
+        view: parts.view.clone(),
+        admission,
+        driver: driver.clone(),
+        lifecycle: parts.lifecycle.clone(),
+    };
+    let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
+    tokio::spawn(scoring.run(source, pool.clone()));
+    tokio::spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
 }
 
 /// Opens the data directory and reads its stores; without one, returns empty stores in memory.
@@ -252,7 +341,7 @@ async fn open_storage(disk: Option<Arc<dyn Disk>>) -> Result<(Option<Arc<Storage
 
 fn member_of(
     options: &NodeOptions,
-    doors: &Doors,
+    listeners: &Listeners,
     identity: Option<Identity>,
     capacity: Capacity,
 ) -> Member {
@@ -261,8 +350,8 @@ fn member_of(
         id: identity.map_or_else(|| NodeId(random_u64().max(1)), |identity| identity.node),
         incarnation: identity.map_or(0, |identity| identity.incarnation),
         name: options.name.clone(),
-        address: doors.address.clone(),
-        client_address: doors.clients.as_ref().map(|(_, at)| at.clone()).unwrap_or_default(),
+        address: listeners.address.clone(),
+        client_address: listeners.client_address(),
         slots: options.slots,
         position: options.position,
         voter: false,
@@ -279,15 +368,15 @@ async fn start_consensus(
     config: &Arc<Config>,
     clock: &Clock,
     history: &Arc<History>,
-    inputs: &mpsc::UnboundedSender<Input>,
+    driver: &DriverHandle,
     peers: Arc<FaultyRaftTransport<GrpcRaftTransport>>,
     stores: Stores,
 ) -> Result<Arc<Consensus>> {
     let (applied, mut changes) = mpsc::unbounded_channel();
-    let inputs = inputs.clone();
+    let driver = driver.clone();
     tokio::spawn(async move {
         while let Some((index, changes)) = changes.recv().await {
-            let _ = inputs.send(Input::Core(Event::Applied { index, changes }));
+            driver.handle(Event::Applied { index, changes });
         }
     });
     let rows = history.clone();
@@ -311,17 +400,17 @@ fn start_pool(
     me: &Member,
     allow_pickle: bool,
     (argv, mut env, threads): Interpreters,
-    inputs: &mpsc::UnboundedSender<Input>,
-    door: &str,
+    driver: &DriverHandle,
+    socket: &str,
 ) -> (Arc<Pool>, mpsc::UnboundedReceiver<Ended>) {
     env.push(("HUSTINGS_NODE_NAME".to_owned(), me.name.clone()));
-    env.push((SOCKET_VARIABLE.to_owned(), door.to_owned()));
+    env.push((SOCKET_VARIABLE.to_owned(), socket.to_owned()));
     env.push((NODE_VARIABLE.to_owned(), me.address_for_clients().to_owned()));
     let (pauses, mut paused) = mpsc::unbounded_channel();
-    let inputs = inputs.clone();
+    let driver = driver.clone();
     tokio::spawn(async move {
         while let Some(event) = paused.recv().await {
-            let _ = inputs.send(Input::Core(event));
+            driver.handle(event);
         }
     });
     let (ended, ends) = mpsc::unbounded_channel();
@@ -353,63 +442,4 @@ fn stream_limits(limits: &Limits) -> StreamLimits {
     let bytes = limits.stream_bytes.min(limits.message_bytes / 2).min(limits.blob_bytes);
     let (items, bytes) = (limits.stream_items as usize, bytes as usize);
     StreamLimits { items, bytes, idle: limits.stream_idle }
-}
-
-/// Starts the background tasks of a node other than the task loop and the election loop.
-fn spawn_upkeep(shared: &Arc<Shared>, load: Option<LoadSource>, pool: &Arc<Pool>) {
-    tokio::spawn(leadership::follow_leadership(shared.clone()));
-    let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
-    tokio::spawn(measure(shared.clone(), source, pool.clone()));
-    tokio::spawn(warm_up(shared.clone(), pool.clone()));
-}
-
-/// Starts runners in advance once the node belongs to a cluster, so that no task waits for an interpreter. Nodes in one
-/// process do this one after the other; together they would take the CPU from the first elections.
-async fn warm_up(shared: Arc<Shared>, pool: Arc<Pool>) {
-    static TURN: Semaphore = Semaphore::const_new(1);
-    while !shared.connected.load(Ordering::Acquire) {
-        tokio::time::sleep(WARM_UP_AFTER).await;
-    }
-    // The node that holds the permit may be frozen, so the wait is limited.
-    let _turn = tokio::time::timeout(WARM_UP_TURN, TURN.acquire()).await;
-    pool.keep_ready(shared.config.limits.ready_runners).await;
-}
-
-/// Time between attempts to get the first load measurement; founders wait for it.
-const FIRST_READING: Duration = Duration::from_millis(25);
-
-/// Measures the load several times a second and publishes the smoothed score. No RPC waits for this.
-async fn measure(shared: Arc<Shared>, mut source: LoadSource, pool: Arc<Pool>) {
-    let (mut tasks, mut threads) = (TasksCpu::default(), TasksCpu::of_threads());
-    let new_scorer = || Scorer::new(&shared.config.score, shared.config.election.score_tau);
-    let (mut scorer, mut begun) = (new_scorer(), false);
-    loop {
-        let now = shared.clock.now();
-        let uptime = now.since(crate::clock::START);
-        let in_threads = threads.cores(uptime, &pool.threads());
-        source.set_of_tasks(in_threads);
-        let mut load = source.sample(uptime);
-        // A fixed load includes the CPU use of tasks already.
-        if !load.synthetic {
-            let of_tasks = tasks.cores(uptime, &pool.processes()) + in_threads;
-            load.tasks_cpu = (of_tasks / source.cores()).min(1.0);
-        }
-        if !begun && source.has_reading() {
-            // Smoothing starts with the first real measurement; otherwise the assumed load would affect the score for
-            // seconds.
-            (scorer, begun) = (new_scorer(), true);
-        }
-        let smooth = scorer.update(now, &load, random_jitter());
-        let score = if shared.draining.load(Ordering::Acquire) { 0.0 } else { smooth };
-        shared.tell(Input::Measured(load, score));
-        if let Some(consensus) = &shared.consensus {
-            consensus.set_score(score, load);
-        }
-        if begun {
-            shared.founding.on_score(score);
-        }
-        shared.storage.iter().for_each(|storage| storage.spill().trim());
-        let period = shared.config.election.score_period;
-        tokio::time::sleep(if begun { period } else { period.min(FIRST_READING) }).await;
-    }
 }

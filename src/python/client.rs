@@ -23,9 +23,9 @@ use hustings_core::task::{Codec, id_bytes};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::Purpose;
 use hustings_node::client::messages::{FailedFilter, FailedTask, Retried};
-use hustings_node::client::words;
 use hustings_node::client::{
     self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
+    words,
 };
 use hustings_node::dashboard::{Texts, answer_page};
 use pyo3::intern;

@@ -494,7 +494,7 @@ impl Future {
     fn _repr_html_<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let state = self.handle.phase().as_str();
         let row = (self.task_id(), state, self.node(), self.attempt());
-        py.import("hustings.members")?.getattr("future_card")?.call1(row)
+        py.import("hustings._client.members")?.getattr("future_card")?.call1(row)
     }
 
     fn __repr__(&self) -> String {

@@ -19,7 +19,8 @@ use hustings_sim::world::NetworkModel;
 use hustings_sim::{Run, Spec, simulate};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyMapping};
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::Duration;
 

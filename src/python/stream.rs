@@ -1,10 +1,9 @@
 //! The items of a generator task for Python: iterated by threads and coroutines.
 
 use super::client::{CANCEL_TIMEOUT, Home};
-use super::errors;
 use super::future::Future;
-use super::outcome;
 use super::runtime::{Resident, parse_timeout, process, wait_sliced};
+use super::{errors, outcome};
 use hustings_core::error::Error;
 use hustings_node::client::{Item, Reader};
 use pyo3::prelude::*;

@@ -4,6 +4,7 @@
 use crate::invariants::{Fact, TaskFact, ValueFact};
 use crate::world::World;
 use hustings_core::ids::TaskId;
+use hustings_node::driver::Request;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +16,8 @@ pub(super) async fn run(world: Arc<World>) {
         world.clock.sleep(EVERY).await;
         let open: BTreeSet<TaskId> = world.diary(|diary| diary.open().clone());
         for place in world.places().into_iter().filter(|place| !place.life.has_ended()) {
-            let Some(queued) = place.ask(|task_loop| task_loop.worker.queued() as u64).await else {
-                continue;
-            };
+            let Ok(worker) = place.driver.ask(Request::Worker).await else { continue };
+            let queued = worker.queued as u64;
             let Some(consensus) = &place.consensus else { continue };
             let (node, state) = (place.member.id, consensus.state());
             let state = state.lock();

@@ -10,17 +10,19 @@ use crate::total_queue::Kind;
 use crate::work::{self, Work, content, word};
 use crate::world::World;
 use hustings_core::ids::{BlobRef, SessionId, TaskId};
-use hustings_core::messages::Event;
+use hustings_core::messages::{Event, FromClient};
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::{Outcome, Payload, TaskSpec};
 use hustings_node::client::answers::{Answer, of_outcomes, of_submit};
-use hustings_node::driver::Input;
 use hustings_node::driver::sessions::OUTBOX;
+use hustings_node::driver::{Cancellation, Input, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
 
 /// How long a client waits for an answer before it tries another node.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -113,7 +115,10 @@ impl Connection {
                 let _ = tell.send(Some(Answer::MissingValue(spec.id)));
             } else if let Some(says) = says.upgrade() {
                 let (session, functions, tasks) = (spec.session, Vec::new(), vec![spec]);
-                let _ = says.send(Input::Core(Event::Submitted { session, functions, tasks }));
+                let _ = says.send(Input::Core(Event::FromClient {
+                    session,
+                    message: FromClient::Submit { functions, tasks },
+                }));
             }
         });
     }
@@ -207,7 +212,10 @@ impl Client {
     /// After a new connection: submits unanswered tasks again and follows accepted ones.
     fn restart(&mut self, connection: &Connection) {
         if self.work.large > 0.0 {
-            let confirms = Event::Downloaded { session: self.session, tasks: Vec::new() };
+            let confirms = Event::FromClient {
+                session: self.session,
+                message: FromClient::Downloaded(Vec::new()),
+            };
             let _ = connection.says.send(Input::Core(confirms));
         }
         self.send_new(connection);
@@ -216,7 +224,8 @@ impl Client {
         let tasks: Vec<TaskId> =
             self.table.iter().filter_map(accepted).chain(self.downloading.clone()).collect();
         if !tasks.is_empty() {
-            let followed = Event::Followed { session: self.session, tasks };
+            let followed =
+                Event::FromClient { session: self.session, message: FromClient::Follow(tasks) };
             let _ = connection.says.send(Input::Core(followed));
         }
     }
@@ -267,12 +276,18 @@ impl Client {
             self.downloading.remove(&task);
             self.crowd.unfinished.fetch_sub(1, SeqCst);
             self.acknowledge.push(task);
-            let downloaded = Event::Downloaded { session: self.session, tasks: vec![task] };
+            let downloaded = Event::FromClient {
+                session: self.session,
+                message: FromClient::Downloaded(vec![task]),
+            };
             let _ = connection.says.send(Input::Core(downloaded));
         }
         if !self.acknowledge.is_empty() {
             let tasks = std::mem::take(&mut self.acknowledge);
-            let held = Event::Acknowledged { session: self.session, tasks };
+            let held = Event::FromClient {
+                session: self.session,
+                message: FromClient::Acknowledge(tasks),
+            };
             let _ = connection.says.send(Input::Core(held));
         }
     }
@@ -364,7 +379,8 @@ impl Client {
             return;
         }
         let (session, functions) = (self.session, Vec::new());
-        let submitted = Event::Submitted { session, functions, tasks };
+        let submitted =
+            Event::FromClient { session, message: FromClient::Submit { functions, tasks } };
         let _ = connection.says.send(Input::Core(submitted));
     }
 
@@ -389,15 +405,15 @@ impl Client {
             }
             let kill = self.chance.below(2) == 0;
             let world = self.world.clone();
-            let look = Input::Look(Box::new(move |task_loop| {
-                let answer = task_loop.cancel(vec![task], kill);
-                tokio::spawn(async move {
-                    if answer.await.is_ok_and(|cancelled| cancelled == [task]) {
-                        world.note(Fact::Task(TaskFact::CancelConfirmed { task, kill }));
-                    }
-                });
-            }));
-            let _ = connection.says.send(look);
+            let (answer, answered) = oneshot::channel::<Cancellation>();
+            tokio::spawn(async move {
+                let Ok(Cancellation { cancelled, .. }) = answered.await else { return };
+                if cancelled.await.is_ok_and(|cancelled| cancelled == [task]) {
+                    world.note(Fact::Task(TaskFact::CancelConfirmed { task, kill }));
+                }
+            });
+            let cancel = Request::Cancel { tasks: vec![task], kill, answer };
+            let _ = connection.says.send(Input::Request(cancel));
         }
     }
 
@@ -414,7 +430,10 @@ impl Client {
                 saw(Kind::Accepted, task);
                 self.world.note(Fact::Task(TaskFact::Accepted { task, content }));
                 if follow {
-                    let followed = Event::Followed { session: self.session, tasks: vec![task] };
+                    let followed = Event::FromClient {
+                        session: self.session,
+                        message: FromClient::Follow(vec![task]),
+                    };
                     let _ = connection.says.send(Input::Core(followed));
                 }
             }
@@ -504,16 +523,18 @@ async fn speak(
         }
         if world.bug == Some(Bug::AckBeforeCommit)
             && place.leads()
-            && let Input::Core(Event::Submitted { tasks, .. }) = &input
+            && let Input::Core(Event::FromClient {
+                message: FromClient::Submit { tasks, .. }, ..
+            }) = &input
         {
             let early = tasks.iter().map(|task| Some(Answer::Accepted(task.id)));
             early.for_each(|answer| drop(tell.send(answer)));
         }
-        place.tell(input);
+        place.driver.tell(input);
     }
     world.clock.sleep(world.draw_latency()).await;
     if let Some(closed) = last.take().filter(|_| !place.life.has_ended()) {
-        place.tell(closed);
+        place.driver.tell(closed);
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::clients::Crowd;
 use crate::workload::{self, Ledger};
 use crate::world::World;
+use hustings_node::driver::Request;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,11 +89,7 @@ async fn stuck(world: &World) -> String {
         }
     }
     for place in world.places() {
-        let held = place.ask(|task_loop| {
-            let worker = &task_loop.worker;
-            let upstream = task_loop.upstream.as_ref().map(|upstream| upstream.term);
-            (upstream, worker.queued(), worker.running().len(), worker.is_idle())
-        });
+        let held = place.driver.ask(Request::Worker);
         found += &format!("; {} {:?}", place.member.name, held.await);
     }
     found

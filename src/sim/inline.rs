@@ -1,26 +1,27 @@
-//! A cluster for unit tests: the real leader and state with one simulated node. The caller runs its tasks, and time
+//! A cluster for unit tests: a test cluster whose only worker is played here. The caller runs its tasks, and time
 //! advances only on request.
 
 use bytes::Bytes;
-use hustings_core::MonotonicTime;
 use hustings_core::config::{Config, Limits};
+use hustings_core::engine::EngineOptions;
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::BlobRef;
-use hustings_core::ids::{BlobId, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use hustings_core::messages::{Assignment, Effect, Ended, Event, NodeStatus, Progress};
-use hustings_core::proto as pb;
+use hustings_core::ids::{BlobId, BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use hustings_core::messages::{
+    Assignment, Effect, Ended, Event, FromClient, NodeStatus, Progress, ToClient, ToLeader,
+    ToWorker,
+};
 use hustings_core::registry::Registry;
 use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explanation::{Explanation, explain};
-use hustings_core::state::ClusterState;
-use hustings_core::state::command::Command;
-use hustings_core::state::command::{Batch, Function, FunctionSource, Member, Outcome};
+use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome};
 use hustings_core::task::LEVEL;
+use hustings_core::testing::{Notice, TestCluster};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
+use hustings_core::{MonotonicTime, proto as pb};
 use hustings_node::driver::intake;
 use hustings_node::net::wire;
 use hustings_node::services::{schedules, steps};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,9 +38,7 @@ pub struct Attempt {
 }
 
 pub struct InlineCluster {
-    leader: Scheduler,
-    state: ClusterState,
-    now: MonotonicTime,
+    cluster: TestCluster,
     limits: Limits,
     allow_pickle: bool,
     registered: BTreeMap<FunctionHash, Arc<Function>>,
@@ -62,10 +61,10 @@ impl InlineCluster {
             .map(|(name, at)| Arc::new(Function::new(name, FunctionSource::Reference(at))))
             .collect();
         let by_name: BTreeMap<_, _> = functions.iter().map(|f| (f.name.clone(), f.hash)).collect();
+        let options =
+            EngineOptions { takes_code: allow_pickle, ..EngineOptions::new(Arc::new(config)) };
         let mut made = InlineCluster {
-            leader: Scheduler::new(NODE, Arc::new(config), 1).taking_code(allow_pickle),
-            state: ClusterState::default(),
-            now: MonotonicTime(1),
+            cluster: TestCluster::new(MonotonicTime(1), options).playing_workers(),
             limits,
             allow_pickle,
             registered: functions.into_iter().map(|f| (f.hash, f)).collect(),
@@ -76,15 +75,16 @@ impl InlineCluster {
             answer: pb::SubmitResponse::default(),
             outcomes: pb::OutcomesResponse::default(),
         };
-        let voters = BTreeSet::new();
-        made.tell(Event::LeadershipGained { term: 1, wall_ms, followed: false, voters });
         let (name, address) = ("inline".to_owned(), "inline:1".to_owned());
         let member =
             Member { id: NODE, name, address, slots: SLOTS, level: LEVEL, ..Member::default() };
+        let now = made.cluster.now;
+        made.cluster.start(member.clone(), 1).process.set_wall_ms(now, wall_ms);
+        made.cluster.elect(NODE);
+        made.settle();
         made.tell(Event::JoinAsked { member });
-        let registry = Arc::new(Registry::new(by_name, allow_pickle));
-        made.tell(Event::RegistryArrived { node: NODE, registry });
-        made.tell(Event::InventoryArrived { node: NODE, incarnation: 0, held: Vec::new() });
+        made.report(ToLeader::Registry(Arc::new(Registry::new(by_name, allow_pickle))));
+        made.report(ToLeader::Inventory { incarnation: 0, held: Vec::new() });
         made
     }
 
@@ -101,10 +101,10 @@ impl InlineCluster {
         let ids = |list: &[Bytes]| list.iter().filter_map(|id| TaskId::from_bytes(id)).collect();
         let (follow, read): (Vec<_>, Vec<_>) = (ids(&wishes.follow), ids(&wishes.acknowledge));
         if !follow.is_empty() {
-            self.tell(Event::Followed { session, tasks: follow });
+            self.tell(Event::FromClient { session, message: FromClient::Follow(follow) });
         }
         if !read.is_empty() {
-            self.tell(Event::Acknowledged { session, tasks: read });
+            self.tell(Event::FromClient { session, message: FromClient::Acknowledge(read) });
         }
     }
 
@@ -116,10 +116,9 @@ impl InlineCluster {
     /// Stores a large value for the next request.
     pub fn keep_blob(&mut self, blob: BlobRef, content: Bytes) {
         self.blobs.insert(blob.id, content);
-        let stamp = Stamp { index: self.state.applied(), nonce: 0 };
+        let stamp = Stamp { index: self.cluster.state().applied(), nonce: 0 };
         let store = Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::ONCE });
-        let applied = self.perform(Effect::Propose(vec![store]));
-        applied.into_iter().for_each(|event| self.tell(event));
+        self.commit(store);
     }
 
     /// The next attempt that can start. The caller must end it with [`InlineCluster::end`].
@@ -135,7 +134,7 @@ impl InlineCluster {
                 FunctionHash(0) => self.by_name.get(&named.name).copied().unwrap_or_default(),
                 hash => hash,
             };
-            let sent = self.state.functions().get(&hash);
+            let sent = self.cluster.state().functions().get(&hash);
             let Some(function) = sent.or_else(|| self.registered.get(&hash)).cloned() else {
                 continue;
             };
@@ -152,7 +151,7 @@ impl InlineCluster {
 
     /// True if the attempt is still live.
     pub fn is_wanted(&self, task: TaskId, token: FencingToken) -> bool {
-        self.state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some())
+        self.cluster.state().live().get(&task).is_some_and(|live| live.attempt_of(token).is_some())
     }
 
     /// Reports the progress of an attempt.
@@ -163,19 +162,21 @@ impl InlineCluster {
     pub fn end(&mut self, ended: Ended) {
         self.running.retain(|task| *task != ended.task);
         self.say_status(Vec::new());
-        self.tell(Event::Reported { node: NODE, reports: vec![ended] });
-        let state = &self.state;
+        self.report(ToLeader::Reports(vec![ended]));
+        let state = self.cluster.state();
         self.blobs.retain(|id, _| state.blobs().needs(*id));
     }
 
     /// Cancels tasks; with `kill` also running ones. Returns those that were cancelled.
     pub fn cancel(&mut self, tasks: &[TaskId], kill: bool) -> Result<Vec<TaskId>> {
-        if let Some(first) = tasks.first().filter(|_| !tasks.iter().any(|t| self.state.knows(*t))) {
+        if let Some(first) =
+            tasks.first().filter(|_| !tasks.iter().any(|t| self.cluster.state().knows(*t)))
+        {
             return Err(Error::TaskNotFound { task: first.to_string() });
         }
         self.tell(Event::CancelAsked { request: 0, tasks: tasks.to_vec(), kill });
         let is_cancelled = |task: &&TaskId| {
-            let finished = self.state.outcome(**task);
+            let finished = self.cluster.state().outcome(**task);
             finished.is_some_and(|finished| finished.outcome == Outcome::Cancelled)
         };
         Ok(tasks.iter().filter(is_cancelled).copied().collect())
@@ -191,9 +192,8 @@ impl InlineCluster {
         let invalid = |problem: String| Error::config("schedule", problem);
         let change = schedules::change_in(request, &self.limits, self.allow_pickle);
         let change = change.map_err(|status| invalid(status.message().to_owned()))?;
-        let commands = self.leader.change_schedule(self.now, &self.state, change);
-        let applied = self.perform(Effect::Propose(commands.map_err(invalid)?));
-        applied.into_iter().for_each(|event| self.tell(event));
+        self.cluster.change_schedule(NODE, change).map_err(invalid)?;
+        self.settle();
         Ok(())
     }
 
@@ -202,89 +202,114 @@ impl InlineCluster {
         let asked = steps::Asked::new(request);
         let asked = asked.map_err(|status| Error::config("step", status.message()))?;
         if let Some(command) = asked.command() {
-            let applied = self.perform(Effect::Propose(vec![command]));
-            applied.into_iter().for_each(|event| self.tell(event));
+            self.commit(command);
         }
-        Ok(asked.answer(&self.state, usize::MAX))
+        Ok(asked.answer(self.cluster.state(), usize::MAX))
     }
 
     pub fn schedules(&self) -> Vec<pb::ScheduleInfo> {
-        schedules::rows_out(self.leader.schedule_rows(&self.state)).schedules
+        schedules::rows_out(self.scheduler().schedule_rows(self.cluster.state())).schedules
     }
 
     pub fn explain(&self, task: TaskId) -> Explanation {
-        explain(&self.leader, &self.state, self.now, task)
+        explain(self.scheduler(), self.cluster.state(), self.cluster.now, task)
     }
 
     /// Time until the next timer of the leader.
     pub fn until_next(&self) -> Option<Duration> {
-        self.leader.next_due().map(|due| due.since(self.now))
+        self.scheduler().next_due().map(|due| due.since(self.cluster.now))
     }
 
     /// Advances the clock, and queues the tasks that are then due.
     pub fn pass(&mut self, time: Duration) {
-        self.now = self.now.after(time);
+        self.cluster.now = self.cluster.now.after(time);
         self.say_status(Vec::new());
         self.tell(Event::TimerFired);
     }
 
+    fn scheduler(&self) -> &Scheduler {
+        self.cluster.node(NODE).engine.scheduler()
+    }
+
     fn say_status(&mut self, progress: Vec<(TaskId, FencingToken, Progress)>) {
         let running = self.running.clone();
-        let status = NodeStatus { running, progress, ..NodeStatus::default() };
-        self.tell(Event::StatusArrived { node: NODE, status });
+        self.report(ToLeader::Status(Box::new(NodeStatus {
+            running,
+            progress,
+            ..NodeStatus::default()
+        })));
     }
 
-    /// Passes an event to the leader. Proposals are committed at once.
+    fn report(&mut self, message: ToLeader) {
+        self.tell(Event::FromWorker { node: NODE, message });
+    }
+
     fn tell(&mut self, event: Event) {
-        let mut events = VecDeque::from([event]);
-        while let Some(event) = events.pop_front() {
-            let mut effects = Vec::new();
-            self.leader.on_event(self.now, &self.state, event, &mut effects);
-            self.leader.flush(self.now, &self.state, &mut effects);
-            events.extend(effects.into_iter().filter_map(|effect| self.perform(effect)));
+        self.cluster.step(NODE, event);
+        self.settle();
+    }
+
+    fn commit(&mut self, command: Command) {
+        self.cluster.propose(NODE, command);
+        self.settle();
+    }
+
+    /// Commits all proposals, and passes on the messages for the client and the worker.
+    fn settle(&mut self) {
+        while let Some(notice) = self.cluster.poll_notice() {
+            match notice {
+                Notice::Proposed { .. } => drop(self.cluster.commit()),
+                Notice::ToClient { message, .. } => self.answer_client(message),
+                Notice::ToPlayedWorker(effect) => {
+                    if let Effect::ToWorker { message, .. } = effect {
+                        self.play_worker(message);
+                    }
+                }
+                // `cancel` reads its answer from the state, and nobody reads a history.
+                Notice::CancelAnswered { .. } | Notice::Record { .. } => {}
+                // The worker is played, so there are no streams and no runners.
+                Notice::Sent { .. }
+                | Notice::Broken(_)
+                | Notice::Started { .. }
+                | Notice::Killed { .. } => {}
+            }
         }
     }
 
-    /// Returns the event that follows for the leader.
-    fn perform(&mut self, effect: Effect) -> Option<Event> {
-        match effect {
-            Effect::Propose(commands) => {
-                let index = self.state.applied() + 1;
-                let batch = Batch { at_ms: self.leader.log_ms(self.now), commands };
-                let changes = self.state.apply(index, &batch);
-                return Some(Event::Applied { index, changes });
-            }
-            Effect::Assign { assignments, .. } => self.waiting.extend(assignments),
-            Effect::Revoke { tasks, .. } => {
-                let here = |task: &TaskId| self.waiting.iter().any(|a| a.spec.id == *task);
-                let (tasks, _): (Vec<_>, Vec<_>) = tasks.into_iter().partition(here);
+    fn play_worker(&mut self, message: ToWorker) {
+        match message {
+            ToWorker::Assign(assignments) => self.waiting.extend(assignments),
+            ToWorker::Revoke(mut tasks) => {
+                tasks.retain(|task| self.waiting.iter().any(|a| a.spec.id == *task));
                 self.waiting.retain(|assignment| !tasks.contains(&assignment.spec.id));
-                return (!tasks.is_empty()).then_some(Event::Released { node: NODE, tasks });
+                let message = ToLeader::Released(tasks);
+                self.cluster.step(NODE, Event::FromWorker { node: NODE, message });
             }
-            Effect::Accept { tasks, .. } => {
-                self.answer.accepted.extend(wire::task_ids_out(&tasks));
-            }
-            Effect::Join { task, existing, .. } => self.answer.joined.push(pb::Joined {
-                task_id: wire::id_bytes(task.to_bytes()),
-                existing: wire::id_bytes(existing.to_bytes()),
-            }),
-            Effect::Reject { task, refusal, .. } => {
-                self.answer.rejected.push(wire::rejection_out(task, &refusal));
-            }
-            Effect::Deliver { outcomes, .. } => {
-                self.outcomes.outcomes.extend(outcomes.iter().map(|finished| finished.to_proto()));
-            }
-            Effect::TellProgress { task, progress, .. } => {
-                self.outcomes.progress.push(wire::client_progress_out(task, progress));
-            }
-            Effect::ConfirmRead { session, tasks } => {
-                return Some(Event::ReadConfirmed { session, tasks });
-            }
-            Effect::DenyKnowledge { tasks, .. } => {
-                self.outcomes.unknown.extend(wire::task_ids_out(&tasks));
-            }
-            _ => {}
+            // The caller asks `is_wanted` instead, and reports are not kept.
+            ToWorker::Kill(_)
+            | ToWorker::Settle(_)
+            | ToWorker::Members(_)
+            | ToWorker::Heartbeat => {}
         }
-        None
+    }
+
+    fn answer_client(&mut self, message: ToClient) {
+        let InlineCluster { answer, outcomes, .. } = self;
+        match message {
+            ToClient::Accepted(tasks) => answer.accepted.extend(wire::task_ids_out(&tasks)),
+            ToClient::Joined { task, existing } => {
+                answer.joined.push(wire::joined_out(task, existing))
+            }
+            ToClient::Rejected { task, refusal } => {
+                answer.rejected.push(wire::rejection_out(task, &refusal))
+            }
+            ToClient::Outcomes(all) => {
+                outcomes.outcomes.extend(all.iter().map(|one| one.to_proto()))
+            }
+            ToClient::Progress { task, progress } => {
+                outcomes.progress.push(wire::client_progress_out(task, progress));
+            }
+            ToClient::Unknown(tasks) => outcomes.unknown.extend(wire::task_ids_out(&tasks)),
+        }
     }
 }

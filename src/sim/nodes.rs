@@ -2,14 +2,13 @@
 
 use crate::bugs::Bug;
 use crate::disk::{Down, ImaginedDisk};
-use crate::founding;
 use crate::invariants::{Fact, TaskFact};
 use crate::loads::{Loads, measure};
 use crate::network::{Wire, address_of};
 use crate::places::{Place, Tenant};
-use crate::timetable;
 use crate::work::{Work, content, word};
 use crate::world::{Incarnation, SimVoter, World};
+use crate::{founding, timetable};
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, SessionId};
@@ -17,12 +16,10 @@ use hustings_core::messages::{Change, Event};
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::{AssignCause, Member};
 use hustings_node::blobs::local::Medium;
-use hustings_node::driver::Input;
 use hustings_node::platform::random::random_u64;
 use hustings_node::raft::{Consensus, ConsensusOptions};
-use hustings_node::storage::Storage;
-use hustings_node::storage::Stores;
 use hustings_node::storage::raft_types::EncodedBatch;
+use hustings_node::storage::{Storage, Stores};
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -325,7 +322,7 @@ impl Nodes {
             post.consensus.nudge();
         }
         if let Some(place) = self.world.place(name) {
-            place.tell(Input::Core(Event::TimerFired));
+            place.driver.handle(Event::TimerFired);
         }
     }
 }
@@ -410,7 +407,7 @@ async fn watch_applied(
                 world.read(&post, entry, &changes);
             }
             note_changes(&world, &name, post.id, index, &changes);
-            place.tell(Input::Core(Event::Applied { index, changes }));
+            place.driver.handle(Event::Applied { index, changes });
         }
         // Entries that came in a snapshot or were already purged are not checked.
         let Some(entry) = entry else { continue };

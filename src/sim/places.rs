@@ -17,16 +17,13 @@ use hustings_node::blobs::local::{LocalCopies, Medium};
 use hustings_node::blobs::{Values, ValuesOptions};
 use hustings_node::clock::Clock;
 use hustings_node::driver::committer::Committer;
-use hustings_node::driver::leadership::Leadership;
-use hustings_node::driver::{Input, TaskLoop, TaskLoopOptions};
+use hustings_node::driver::leadership::LeaderTracker;
+use hustings_node::driver::{DriverHandle, Host, Request, TaskLoop, TaskLoopOptions};
 use hustings_node::log::history::History;
 use hustings_node::raft::{Consensus, Replica};
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::oneshot;
+use tokio::sync::mpsc::unbounded_channel;
 
 /// Rows of history that a node keeps until they are copied.
 const ROWS: u64 = 4_096;
@@ -50,9 +47,8 @@ pub struct Place {
     /// Only on voters.
     pub consensus: Option<Arc<Consensus>>,
     pub values: Arc<Values>,
-    inputs: UnboundedSender<Input>,
-    leads: Arc<AtomicBool>,
-    connected: Arc<AtomicBool>,
+    pub driver: DriverHandle,
+    leader: Arc<LeaderTracker>,
 }
 
 pub struct Tenant {
@@ -76,7 +72,7 @@ impl Place {
         tenant: Tenant,
     ) -> Result<Place> {
         let Tenant { id, name, incarnation, life, clock, consensus, medium } = tenant;
-        let (inputs, heard) = unbounded_channel();
+        let (driver, inputs) = DriverHandle::new(&name);
         let member = Member {
             id,
             name: name.to_string(),
@@ -94,7 +90,7 @@ impl Place {
             config: config.clone(),
             clock: clock.clone(),
             consensus: consensus.clone(),
-            inputs: inputs.clone(),
+            driver: Arc::new(driver.clone()),
             transport: wire.clone(),
             local: LocalCopies::open(&name, clock.clone(), state.clone(), medium)?,
             cache_bytes: config.limits.blobs_bytes / CACHE_SHARE,
@@ -106,9 +102,8 @@ impl Place {
             clock: clock.clone(),
             config: config.clone(),
             consensus: consensus.clone(),
-            inputs: inputs.clone(),
-            leads: Arc::default(),
-            connected: Arc::default(),
+            driver: driver.clone(),
+            leader: LeaderTracker::new(&member, consensus.clone()),
         };
         let history = history_of(id, &name, &clock);
         let (ends, ended) = unbounded_channel();
@@ -118,26 +113,29 @@ impl Place {
             let committer = Arc::new(Committer::start(consensus.clone()));
             tampering::between(world, committer, consensus)
         });
-        let options = TaskLoopOptions {
+        let task_loop = TaskLoop::new(TaskLoopOptions {
             me: member,
             config: config.clone(),
-            clock,
+            host: Host {
+                clock,
+                state,
+                commit,
+                executor: BlobExecutor::start(values.clone(), Arc::new(runners), ended),
+                values,
+                functions: crate::work::registered(),
+            },
             history: history.clone(),
-            state,
-            commit,
-            executor: BlobExecutor::start(values.clone(), Arc::new(runners), ended),
-            values,
-            lines: wire,
-            functions: crate::work::registered(),
-            seed: id.0,
-        };
-        let task_loop = TaskLoop::new(options, inputs);
-        tokio::spawn(live(life, task_loop, heard));
-        place.tell(Input::Measured(Load { cpu_available: IDLE, ..Load::default() }, IDLE));
+            driver: driver.clone(),
+            leader: place.leader.clone(),
+            worker_transport: wire,
+            cluster_id: Arc::default(),
+            observers: Vec::new(),
+        });
+        tokio::spawn(live(life.clone(), task_loop.run(inputs)));
+        let load = Load { cpu_available: IDLE, ..Load::default() };
+        driver.handle(Event::Measured { load, score: IDLE });
         tokio::spawn(copy_rows(world.clone(), place.clone(), name.clone(), history));
-        if let Some(consensus) = consensus {
-            tokio::spawn(place.clone().follow(consensus));
-        }
+        tokio::spawn(live(life, place.leader.clone().follow(driver)));
         tokio::spawn(place.clone().stay_joined(world.clone()));
         world.take_place(&name, place.clone());
         Ok(place)
@@ -148,57 +146,9 @@ impl Place {
         self.values.local.with(|copies, _| copies.has_caught_up())
     }
 
-    /// Sends an input to the task loop. Ignored if the loop has ended.
-    pub fn tell(&self, input: Input) {
-        let _ = self.inputs.send(input);
-    }
-
-    /// Runs `look` in the task loop and returns the result; `None` if the loop has ended.
-    pub async fn ask<T: Send + 'static>(
-        &self,
-        look: impl FnOnce(&mut TaskLoop) -> T + Send + 'static,
-    ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.tell(Input::Look(Box::new(move |task_loop| {
-            let _ = answer.send(look(task_loop));
-        })));
-        answered.await.ok()
-    }
-
     /// True if the task loop leads and has the lease of its quorum.
     pub fn leads(&self) -> bool {
-        let leads = self.leads.load(SeqCst) && !self.life.has_ended();
-        leads && self.consensus.as_ref().is_some_and(|consensus| consensus.may_dispatch())
-    }
-
-    /// Updates whether a leader's stream is open.
-    pub(super) fn note_connected(&self) {
-        let connected = self.connected.clone();
-        self.tell(Input::Look(Box::new(move |task_loop| {
-            connected.store(task_loop.upstream.is_some(), SeqCst);
-        })));
-    }
-
-    /// Tells the task loop when this node starts and stops leading.
-    async fn follow(self, consensus: Arc<Consensus>) {
-        let mut reign = Leadership::default();
-        let mut changes = consensus.subscribe();
-        loop {
-            let view = consensus.view();
-            let voters: BTreeSet<NodeId> = view.voters.keys().copied().collect();
-            self.tell(Input::Look(Box::new(move |task_loop| task_loop.see_voters(voters))));
-            for input in reign.follow(&view) {
-                let gained = matches!(input, Input::LeadGained(_));
-                self.leads.fetch_and(gained, SeqCst);
-                self.tell(input);
-                self.leads.store(gained, SeqCst);
-            }
-            tokio::select! {
-                biased;
-                () = self.life.over() => return,
-                more = changes.wait() => if !more { return },
-            }
-        }
+        self.leader.leads() && !self.life.has_ended()
     }
 
     /// Asks the leader to admit this node, at least once, and again whenever no leader's stream is open.
@@ -210,7 +160,7 @@ impl Place {
             if !self.life.awake().await {
                 return;
             }
-            if introduced && self.connected.load(SeqCst) {
+            if introduced && self.leader.is_connected() {
                 wait = CONTENT;
                 continue;
             }
@@ -226,25 +176,21 @@ impl Place {
         if !matches!(wire.carry(&leader.life, me, them).await, Sent::Arrived) || !leader.leads() {
             return false;
         }
-        let newcomer = self.member.clone();
-        let refused = leader.ask(move |task_loop| {
-            let state = task_loop.state.lock();
-            task_loop.leader.refuse_newcomer(&state, &newcomer).is_some()
-        });
-        if refused.await != Some(false) {
+        let check = |answer| Request::CheckNewcomer(self.member.clone(), answer);
+        if !matches!(leader.driver.ask(check).await, Ok(None)) {
             return false;
         }
-        leader.tell(Input::Core(Event::JoinAsked { member: self.member.clone() }));
+        leader.driver.handle(Event::JoinAsked { member: self.member.clone() });
         matches!(wire.carry(&leader.life, them, me).await, Sent::Arrived)
     }
 }
 
-/// Runs the task loop until the process dies.
-async fn live(life: Arc<Incarnation>, task_loop: TaskLoop, heard: UnboundedReceiver<Input>) {
+/// Runs `work` until the process dies.
+async fn live(life: Arc<Incarnation>, work: impl Future<Output = ()>) {
     tokio::select! {
         biased;
         () = life.over() => {}
-        () = task_loop.run(heard) => {}
+        () = work => {}
     }
 }
 

@@ -4,11 +4,10 @@ use crate::bugs::{Bug, distort};
 use crate::world::World;
 use futures::future::BoxFuture;
 use hustings_core::ids::{FencingToken, TaskId, Term};
-use hustings_core::messages::{Assignment, Event};
+use hustings_core::messages::{Assignment, Event, ToWorker};
 use hustings_core::state::command::{AssignCause, Batch, Command, Rules, TaskSpec};
 use hustings_core::values::ValueCommand;
-use hustings_node::driver::Input;
-use hustings_node::driver::proposals::Commit;
+use hustings_node::driver::committer::Commit;
 use hustings_node::raft::Consensus;
 use std::sync::Arc;
 
@@ -80,8 +79,8 @@ impl Tampering {
                 let (spec, token, attempt) =
                     self.live(task).filter(|(_, token, _)| *token == replaces)?;
                 let assignments = vec![Assignment { spec, token, attempt, end_by_ms: 0 }];
-                let assigned = Event::TasksAssigned { term, assignments };
-                self.world.place_of(to)?.tell(Input::Core(assigned));
+                let assigned = Event::FromLeader { term, message: ToWorker::Assign(assignments) };
+                self.world.place_of(to)?.driver.handle(assigned);
                 return None;
             }
             (Bug::OutcomeForgotten, Command::Adopt(rules)) => {

@@ -9,6 +9,7 @@ use hustings_core::ids::{FunctionHash, NodeId, SessionId, TaskId, Term};
 use hustings_core::scheduler::schedules::ScheduleChange;
 use hustings_core::state::command::{FunctionRef, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
+use hustings_node::driver::Request;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,20 +94,17 @@ pub async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
 
 /// Changes what must be changed. Returns the leader's term and the time of its log.
 async fn look(leader: &Place, is_over: bool) -> Option<(Term, u64)> {
-    let clock = leader.clock.clone();
-    leader
-        .ask(move |task_loop| {
-            for wanted in SCHEDULES {
-                let is_known = task_loop.state.lock().schedules().contains_key(wanted.0);
-                let change = match is_known {
-                    false if !is_over => ScheduleChange::Put(schedule(wanted), Vec::new()),
-                    true if is_over => ScheduleChange::Remove(wanted.0.to_owned()),
-                    _ => continue,
-                };
-                // It is refused until the cluster knows the function and has its feature level.
-                let _ = task_loop.change_schedule(change);
-            }
-            (task_loop.leader.term(), task_loop.leader.log_ms(clock.now()))
-        })
-        .await
+    let state = leader.consensus.as_ref()?.state();
+    for wanted in SCHEDULES {
+        let is_known = state.lock().schedules().contains_key(wanted.0);
+        let change = match is_known {
+            false if !is_over => ScheduleChange::Put(schedule(wanted), Vec::new()),
+            true if is_over => ScheduleChange::Remove(wanted.0.to_owned()),
+            _ => continue,
+        };
+        // It is refused until the cluster knows the function and has its feature level.
+        let _ = leader.driver.ask(|answer| Request::ChangeSchedule(change, answer)).await.ok()?;
+    }
+    let (term, clock) = leader.driver.ask(Request::LogClock).await.ok()?;
+    Some((term, clock.log_ms(leader.clock.now())))
 }

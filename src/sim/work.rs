@@ -5,8 +5,7 @@ use crate::loads::{exponential, unit};
 use bytes::Bytes;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::BlobRef;
-use hustings_core::ids::{FencingToken, FunctionHash, SessionId, TaskId};
+use hustings_core::ids::{BlobRef, FencingToken, FunctionHash, SessionId, TaskId};
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::{
     Codec, Failure, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,

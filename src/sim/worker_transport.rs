@@ -6,7 +6,6 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use hustings_core::ids::NodeId;
-use hustings_core::messages::Event;
 use hustings_core::proto::Message;
 use hustings_core::state::command::Member;
 use hustings_node::driver::Input;
@@ -94,9 +93,8 @@ impl WorkerTransport for Wire {
             let (outbox, answers) = mpsc::unbounded_channel();
             let stream = wire.world.number();
             let back = Arc::new(WayBack { wire: wire.clone(), thief: place.clone() });
-            let upstream = Upstream::new(&hello, to.id, stream, outbox, back);
-            place.tell(Input::UpstreamOpened(Box::new(upstream)));
-            place.note_connected();
+            let upstream = Upstream::new(&hello, stream, outbox, back);
+            place.driver.tell(Input::UpstreamOpened(Box::new(upstream)));
             tokio::spawn(read(wire.clone(), place.clone(), stream, heard));
             let (back, node, life) = (wire.clone(), to.id, place.life.clone());
             let answers = UnboundedReceiverStream::new(answers).map(move |answer| {
@@ -128,12 +126,11 @@ async fn read(wire: Wire, place: Place, stream: u64, mut heard: BoxStream<'stati
             said = heard.next() => said,
         };
         let Some(said) = said else { break };
-        let words = upstream::words(said, &place.config.limits);
-        place.tell(Input::FromUpstream(stream, words));
+        let instructions = upstream::instructions(said, &place.config.limits);
+        place.driver.tell(Input::FromUpstream(stream, instructions));
     }
     wire.hear_end(wire.me, place.member.id).await;
-    place.tell(Input::UpstreamClosed(stream));
-    place.note_connected();
+    place.driver.tell(Input::UpstreamClosed(stream));
 }
 
 /// Lets an idle node call the leader whose stream it has.
@@ -151,9 +148,7 @@ impl LeaderTransport for WayBack {
             let sent = back.carry(&leader.life, back.me, asked.leader).await;
             if matches!(sent, Sent::Arrived) && leader.leads() {
                 back.world.trace(WORK, back.me, asked.leader, &[]);
-                let WorkAsked { thief, free_slots, cpu_available, .. } = asked;
-                let asked = Event::WorkAsked { thief, free_slots, cpu_available };
-                leader.tell(Input::Core(asked));
+                leader.driver.handle(asked.into_event());
             }
         });
     }

@@ -14,7 +14,8 @@ use hustings_node::raft::View;
 use hustings_node::storage::raft_types::{EncodedBatch, Entry};
 use openraft::EntryPayload;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 

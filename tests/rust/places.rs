@@ -10,7 +10,7 @@ const BLOCKS: u16 = 20;
 const BLOCK: u16 = 500;
 
 /// The ports of this process. The socket marks them as taken for test processes that run at the same time;
-/// `benches/processes.py` does the same.
+/// `tests/support/processes.py` does the same.
 static OURS: LazyLock<(UdpSocket, u16)> = LazyLock::new(|| {
     let first = |block| FIRST + (std::process::id() as u16 % BLOCKS + block) % BLOCKS * BLOCK;
     let held = |port| Some((UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?, port));

@@ -22,6 +22,7 @@ const PAGES: &[&str] = &[
     "README.md",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
+    "CONTRIBUTING.md",
     "Makefile",
     ".ci/run",
     "Cargo.toml",

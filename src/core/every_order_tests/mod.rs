@@ -1,5 +1,5 @@
 //! Exhaustive tests of a small cluster that steals tasks. They try every order of events: late messages, overtaken
-//! calls, broken sessions, dead nodes and new leaders. Leader, log and workers are the real ones of the core.
+//! calls, broken sessions, dead nodes and new leaders. The nodes are the real engines.
 //!
 //! ```text
 //!   one state ──each step that is possible──▶ states ──those not seen before──▶ ... until nothing is new
@@ -7,30 +7,13 @@
 //!
 //! Two states are equal if leader, log, workers and messages are. States cannot be copied, so the search returns to a
 //! state by repeating its steps from the start.
-mod hands;
+
 mod model;
 mod search;
 
-use crate::MonotonicTime;
-use crate::config::{Config, Placement};
-use crate::ids::{FencingToken, NodeId, SessionId, TaskId, Term};
-use crate::messages::{Change, Effect, Event, Finished, NodeStatus};
-use crate::scheduler::Scheduler;
-use crate::state::ClusterState;
-use crate::state::command::{
-    AssignCause, Batch, Codec, Command, Function, FunctionSource, Member, Payload, Report, TaskSpec,
-};
-use crate::worker::Worker;
-use bytes::Bytes;
+use crate::ids::{FencingToken, NodeId, TaskId};
+use crate::testing::Delivery;
 use search::{Found, Search};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt::Write;
-use std::sync::Arc;
-use std::time::Duration;
-use xxhash_rust::xxh3::Xxh3;
-
-const SESSION: SessionId = SessionId(1);
-const LEADER: NodeId = NodeId(9);
 
 /// How often each optional event may happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -55,22 +38,16 @@ struct Size {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The oldest message to a node arrives.
-    Hear(NodeId),
-    /// The oldest message from a node arrives.
-    Tell(NodeId),
-    /// A request for work arrives. It does not use the session's stream, so its order is free.
-    Call(NodeId),
-    /// The oldest proposal is committed.
+    /// The next message arrives, or the leader notices that a node is dead.
+    Deliver(Delivery),
+    /// The oldest entry is committed.
     Commit,
-    /// All proposals are committed in one entry.
+    /// All entries are applied before the leader hears of the first.
     CommitAll,
     Finish(NodeId, TaskId, FencingToken),
     Ask(NodeId),
     /// A node dies. Its messages may still arrive.
     Die(NodeId),
-    /// The leader notices a dead node. Messages that have not arrived are lost.
-    Notice(NodeId),
     /// A session breaks and opens again. Messages on the way are lost.
     Break(NodeId),
     /// Some time passes on the leader.
@@ -84,42 +61,6 @@ impl Step {
     fn is_progress(self) -> bool {
         !matches!(self, Step::Ask(_) | Step::Die(_) | Step::Break(_) | Step::Elect | Step::Wait)
     }
-}
-
-#[derive(Debug)]
-struct Hand {
-    worker: Worker,
-    alive: bool,
-    inbox: VecDeque<Event>,
-    outbox: VecDeque<Event>,
-    calls: VecDeque<Event>,
-    running: BTreeSet<(TaskId, FencingToken)>,
-}
-
-/// What happened on the way to a state.
-#[derive(Debug, Default)]
-struct Seen {
-    begun: BTreeSet<(TaskId, FencingToken)>,
-    finished: BTreeSet<TaskId>,
-    delivered: BTreeMap<TaskId, Arc<Finished>>,
-    late: usize,
-    twice: bool,
-}
-
-struct Model {
-    size: Size,
-    left: Budget,
-    now: MonotonicTime,
-    term: Term,
-    leader: Scheduler,
-    state: ClusterState,
-    wishes: VecDeque<Command>,
-    hands: BTreeMap<NodeId, Hand>,
-    seen: Seen,
-    steals: usize,
-    copies: usize,
-    /// Number of faults (dead nodes, broken sessions, new leaders) that hit a steal in progress.
-    disturbed: usize,
 }
 
 fn check(nodes: u64, tasks: u128, (asks, deaths, breaks, elections): (u8, u8, u8, u8)) -> Found {
@@ -143,6 +84,10 @@ fn check_copies(nodes: u64, tasks: u128, (asks, deaths, breaks, elections): (u8,
 fn in_every_order_a_copy_and_its_twin_give_one_outcome() {
     check_copies(2, 1, (1, 0, 0, 0));
     check_copies(2, 2, (1, 0, 0, 0));
+}
+
+#[test]
+fn in_every_order_a_copy_and_its_twin_give_one_outcome_after_a_fault() {
     check_copies(2, 1, (0, 1, 0, 0));
     check_copies(2, 1, (0, 0, 1, 0));
     check_copies(2, 1, (0, 0, 0, 1));

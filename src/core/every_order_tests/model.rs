@@ -1,6 +1,47 @@
 //! The model of the cluster: its first state, the possible steps, and the effect of each step.
 
-use super::*;
+use super::{Budget, Size, Step};
+use crate::MonotonicTime;
+use crate::config::{Config, Placement};
+use crate::engine::{EngineOptions, Intervals};
+use crate::ids::{FencingToken, NodeId, SessionId, TaskId};
+use crate::load::Load;
+use crate::messages::{Change, Event, Finished, FromClient, ToClient};
+use crate::state::command::{
+    AssignCause, Codec, Function, FunctionSource, Member, Payload, Report, TaskSpec,
+};
+use crate::testing::{Delivery, Entry, Notice, TestCluster, TestNode};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const SESSION: SessionId = SessionId(1);
+/// The leader is no worker.
+const LEADER: NodeId = NodeId(9);
+/// Longer than any run, so that no regular timer fires.
+const NEVER: Duration = Duration::from_secs(3_600);
+
+/// What happened on the way to a state.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    begun: BTreeSet<(TaskId, FencingToken)>,
+    pub(super) finished: BTreeSet<TaskId>,
+    pub(super) delivered: BTreeMap<TaskId, Arc<Finished>>,
+    pub(super) late: usize,
+    pub(super) twice: bool,
+}
+
+pub(super) struct Model {
+    pub(super) size: Size,
+    pub(super) left: Budget,
+    pub(super) cluster: TestCluster,
+    pub(super) seen: Seen,
+    pub(super) steals: usize,
+    pub(super) copies: usize,
+    /// Number of faults (dead nodes, broken sessions, new leaders) that hit a steal in progress.
+    pub(super) disturbed: usize,
+}
 
 impl Model {
     /// All tasks are on the first node, and one of them runs. The other nodes have just joined and are idle.
@@ -8,253 +49,183 @@ impl Model {
         let mut config = Config { placement: Placement::Random, ..Config::default() };
         config.steal.profit = 0.0;
         config.steal.reach = f64::INFINITY;
+        config.steal.cooldown = Duration::ZERO;
         config.limits.crash_budget = 100;
-        config.limits.worker_lease = Duration::from_secs(3_600);
+        config.limits.worker_lease = NEVER;
+        let intervals = Intervals::all(NEVER);
+        let options = EngineOptions { intervals, ..EngineOptions::new(Arc::new(config)) };
         let mut model = Model {
             size,
             left: size.budget,
-            now: MonotonicTime(1_000_000),
-            term: 0,
-            leader: Scheduler::new(LEADER, Arc::new(config), 1),
-            state: ClusterState::default(),
-            wishes: VecDeque::new(),
-            hands: BTreeMap::new(),
+            cluster: TestCluster::new(MonotonicTime(1_000_000), options),
             seen: Seen::default(),
             steals: 0,
             copies: 0,
             disturbed: 0,
         };
-        model.elect();
+        model.cluster.start(Member { id: LEADER, ..Member::default() }, 1);
+        model.cluster.elect(LEADER);
         model.join(NodeId(1));
         model.settle();
         if size.budget.waits > 0 {
             model.teach();
         }
-        for id in 1..=size.tasks {
-            model.submit(id);
-        }
+        (1..=size.tasks).for_each(|id| model.submit(id));
         model.settle();
-        assert_eq!(model.hands[&NodeId(1)].running.len(), 1);
-        for node in 2..=size.nodes {
-            model.join(NodeId(node));
-        }
+        assert_eq!(model.cluster.node(NodeId(1)).attempts().len(), 1);
+        (2..=size.nodes).for_each(|node| model.join(NodeId(node)));
         model.settle();
         model
     }
 
     /// Runs a few tasks, so that their usual duration is known.
-    pub(super) fn teach(&mut self) {
+    fn teach(&mut self) {
         for id in 101..=103 {
             self.submit(id);
             self.settle();
-            self.now = self.now.after(Duration::from_millis(100));
-            let running = self.hands[&NodeId(1)].running.first().copied();
+            self.cluster.now = self.cluster.now.after(Duration::from_millis(100));
+            let running = self.cluster.node(NodeId(1)).attempts().next();
             let (task, token) = running.expect("it was given to the only node");
-            self.finish(NodeId(1), task, token);
+            self.take(Step::Finish(NodeId(1), task, token));
             self.settle();
         }
         self.seen = Seen::default();
     }
 
     /// Delivers all messages and commits all proposals, but ends no attempt.
-    pub(super) fn settle(&mut self) {
-        while let Some(step) = self.steps().into_iter().find(|step| {
-            matches!(step, Step::Hear(_) | Step::Tell(_) | Step::Call(_) | Step::CommitAll)
-        }) {
+    fn settle(&mut self) {
+        let is_due = |step: &Step| matches!(step, Step::Deliver(_) | Step::Commit);
+        while let Some(step) = self.steps().into_iter().find(is_due) {
             self.take(step);
         }
     }
 
-    pub(super) fn join(&mut self, id: NodeId) {
-        let hand = Hand {
-            worker: Worker::new(1, Duration::ZERO),
-            alive: true,
-            inbox: VecDeque::new(),
-            outbox: VecDeque::new(),
-            calls: VecDeque::new(),
-            running: BTreeSet::new(),
-        };
-        self.hands.insert(id, hand);
+    fn join(&mut self, id: NodeId) {
         let member = Member { id, slots: 1, address: id.to_string(), ..Member::default() };
-        self.tell(vec![Event::JoinAsked { member }]);
+        self.cluster.start(member.clone(), 0);
+        let load = Load { cpu_available: 1.0, ..Load::default() };
+        self.cluster.step(id, Event::Measured { load, score: 1.0 });
+        self.cluster.step(LEADER, Event::JoinAsked { member });
     }
 
-    pub(super) fn submit(&mut self, id: u128) {
+    fn submit(&mut self, id: u128) {
         let function = Function::new("f".into(), FunctionSource::Reference("m:f".into()));
         let spec = TaskSpec {
             idempotent: self.size.budget.waits > 0,
             ..TaskSpec::new(TaskId(id), SESSION, function.to_ref())
         };
         let (functions, tasks) = (vec![Arc::new(function)], vec![Arc::new(spec)]);
-        self.tell(vec![Event::Submitted { session: SESSION, functions, tasks }]);
+        let message = FromClient::Submit { functions, tasks };
+        self.cluster.step(LEADER, Event::FromClient { session: SESSION, message });
+    }
+
+    fn living_workers(&self) -> impl Iterator<Item = &TestNode> {
+        self.cluster.nodes().filter(|node| node.is_up() && node.member.id != LEADER)
     }
 
     /// The steps that are possible in this state.
     pub(super) fn steps(&self) -> Vec<Step> {
-        let mut steps = Vec::new();
-        for (&node, hand) in &self.hands {
-            if !hand.outbox.is_empty() {
-                steps.push(Step::Tell(node));
-            }
-            if !hand.calls.is_empty() {
-                steps.push(Step::Call(node));
-            }
-            if !hand.alive {
-                if self.state.members().contains_key(&node) && self.knows(node) {
-                    steps.push(Step::Notice(node));
-                }
-                continue;
-            }
-            if !hand.inbox.is_empty() {
-                steps.push(Step::Hear(node));
-            }
-            steps
-                .extend(hand.running.iter().map(|(task, token)| Step::Finish(node, *task, *token)));
-            if self.left.asks > 0 && hand.worker.next_deadline().is_some() {
+        let mut steps: Vec<Step> = self.cluster.pending().into_iter().map(Step::Deliver).collect();
+        for worker in self.living_workers() {
+            let node = worker.member.id;
+            steps.extend(worker.attempts().map(|(task, token)| Step::Finish(node, task, token)));
+            if self.left.asks > 0 && worker.engine.worker().next_deadline().is_some() {
                 steps.push(Step::Ask(node));
             }
-            if self.left.deaths > 0 && self.alive() > 1 {
+            if self.left.deaths > 0 && self.living_workers().count() > 1 {
                 steps.push(Step::Die(node));
             }
-            if self.left.breaks > 0 && self.knows(node) {
+            if self.left.breaks > 0 && self.cluster.stream(LEADER, node).is_some() {
                 steps.push(Step::Break(node));
             }
         }
-        if !self.wishes.is_empty() {
-            steps.push(Step::CommitAll);
-            if self.wishes.len() > 1 {
-                steps.push(Step::Commit);
-            }
-        }
-        if self.left.elections > 0 {
-            steps.push(Step::Elect);
-        }
-        if self.left.waits > 0 {
-            steps.push(Step::Wait);
-        }
+        let possible = [
+            (self.cluster.uncommitted() > 0, Step::Commit),
+            (self.cluster.uncommitted() > 1, Step::CommitAll),
+            (self.left.elections > 0, Step::Elect),
+            (self.left.waits > 0, Step::Wait),
+        ];
+        steps.extend(possible.into_iter().filter_map(|(is_so, step)| is_so.then_some(step)));
         steps
-    }
-
-    pub(super) fn alive(&self) -> usize {
-        self.hands.values().filter(|hand| hand.alive).count()
-    }
-
-    /// True if the leader has a session with the node, or wants one.
-    pub(super) fn knows(&self, node: NodeId) -> bool {
-        self.leader.workers().get(&node).is_some_and(|post| !post.lost)
     }
 
     pub(super) fn take(&mut self, step: Step) {
         match step {
-            Step::Hear(node) => {
-                let event = self.hands.get_mut(&node).and_then(|hand| hand.inbox.pop_front());
-                self.work(node, event);
-            }
-            Step::Tell(node) => {
-                let event = self.hands.get_mut(&node).and_then(|hand| hand.outbox.pop_front());
-                self.tell(event.into_iter().collect());
-            }
-            Step::Call(node) => {
-                let event = self.hands.get_mut(&node).and_then(|hand| hand.calls.pop_front());
-                self.tell(event.into_iter().collect());
-            }
+            Step::Deliver(delivery) => self.cluster.deliver(delivery, 1),
             Step::Commit => self.commit(1),
-            Step::CommitAll => self.commit(self.wishes.len()),
-            Step::Finish(node, task, token) => self.finish(node, task, token),
+            Step::CommitAll => self.commit(usize::MAX),
+            Step::Finish(node, task, token) => {
+                let value = Payload::inline(Codec::Json, Bytes::from(token.0.to_string()));
+                self.cluster.end_attempt(node, (task, token), Report::Value(value));
+            }
             Step::Ask(node) => self.ask(node),
-            Step::Die(node) => self.die(node),
-            Step::Notice(node) => self.notice(node),
-            Step::Break(node) => self.break_session(node),
+            Step::Die(node) => {
+                self.left.deaths -= 1;
+                self.note_disturbance(Some(node));
+                self.cluster.kill(node);
+            }
+            Step::Break(node) => {
+                self.left.breaks -= 1;
+                self.note_disturbance(Some(node));
+                let stream = self.cluster.stream(LEADER, node).expect("the step was possible");
+                self.cluster.cut(stream);
+                self.cluster.deliver(Delivery::EndToLeader(stream), 1);
+            }
             Step::Wait => {
                 self.left.waits -= 1;
-                self.now = self.now.after(Duration::from_secs(1));
-                self.tell(vec![Event::TimerFired]);
+                self.cluster.now = self.cluster.now.after(Duration::from_secs(1));
+                self.cluster.step(LEADER, Event::TimerFired);
             }
             Step::Elect => {
                 self.left.elections -= 1;
                 self.note_disturbance(None);
-                self.elect();
+                self.cluster.step_down(LEADER);
+                self.cluster.fail_proposals(LEADER);
+                self.cluster.elect(LEADER);
             }
         }
+        self.deliver_at_once();
+        self.observe();
         self.check();
     }
 
-    pub(super) fn tell(&mut self, events: Vec<Event>) {
-        let mut effects = Vec::new();
-        for event in events {
-            self.leader.on_event(self.now, &self.state, event, &mut effects);
-        }
-        self.leader.flush(self.now, &self.state, &mut effects);
-        for effect in effects {
-            self.perform(effect);
+    /// Routine messages and the end of a stream on a worker are no steps, which keeps the search small.
+    fn deliver_at_once(&mut self) {
+        while let Some(delivery) = self.cluster.pending().into_iter().find(|delivery| {
+            self.cluster.is_routine(*delivery) || matches!(delivery, Delivery::EndToWorker(_))
+        }) {
+            self.cluster.deliver(delivery, 1);
         }
     }
 
-    pub(super) fn perform(&mut self, effect: Effect) {
-        let term = self.term;
-        match effect {
-            Effect::Propose(commands) => self.wishes.extend(commands),
-            Effect::OpenSession { member } => self.open(member.id),
-            Effect::CloseSession { node } => self.cut(node),
-            Effect::Assign { node, assignments } => {
-                self.post(node, Event::TasksAssigned { term, assignments });
-            }
-            Effect::Revoke { node, tasks } => self.post(node, Event::TasksRevoked { term, tasks }),
-            Effect::Kill { node, tasks } => self.post(node, Event::TasksKilled { term, tasks }),
-            Effect::Settle { node, tasks } => {
-                self.post(node, Event::ReportsSettled { term, tasks });
-            }
-            Effect::Deliver { outcomes, .. } => {
+    fn observe(&mut self) {
+        while let Some(notice) = self.cluster.poll_notice() {
+            if let Notice::Started { assignment, .. } = notice {
+                let attempt = (assignment.spec.id, assignment.token);
+                assert!(self.seen.begun.insert(attempt), "{attempt:?} began twice");
+            } else if let Notice::ToClient { message: ToClient::Outcomes(outcomes), .. } = notice {
                 for finished in outcomes {
                     let earlier = self.seen.delivered.insert(finished.task, finished.clone());
                     assert!(earlier.is_none_or(|earlier| earlier == finished), "two outcomes");
                 }
             }
-            _ => {}
         }
     }
 
-    pub(super) fn post(&mut self, node: NodeId, event: Event) {
-        if let Some(hand) = self.hands.get_mut(&node).filter(|hand| hand.alive) {
-            hand.inbox.push_back(event);
-        }
+    /// Only the clock of this node advances, to its next request for work.
+    fn ask(&mut self, node: NodeId) {
+        self.left.asks -= 1;
+        let (now, due) =
+            (self.cluster.now, self.cluster.node(node).engine.worker().next_deadline());
+        self.cluster.now = due.unwrap_or(now);
+        self.cluster.step(node, Event::TimerFired);
+        self.cluster.now = now;
     }
 
-    /// Loses all messages to and from a node, except requests for work.
-    pub(super) fn cut(&mut self, node: NodeId) {
-        if let Some(hand) = self.hands.get_mut(&node) {
-            hand.inbox.clear();
-            hand.outbox.clear();
-            hand.worker.on_disconnected();
-        }
-    }
-
-    pub(super) fn open(&mut self, node: NodeId) {
-        self.cut(node);
-        self.post(node, Event::LeaderConnected { term: self.term, leader: LEADER });
-    }
-
-    pub(super) fn elect(&mut self) {
-        self.term += 1;
-        self.wishes.clear();
-        let nodes: Vec<NodeId> = self.hands.keys().copied().collect();
-        for node in nodes {
-            self.cut(node);
-            // Requests for work go to the old leader and are lost.
-            self.hands.entry(node).and_modify(|hand| hand.calls.clear());
-        }
-        if self.leader.leads() {
-            self.tell(vec![Event::LeadershipLost]);
-        }
-        let (term, wall_ms, voters) = (self.term, self.now.0 / 1_000, BTreeSet::new());
-        self.tell(vec![Event::LeadershipGained { term, wall_ms, followed: true, voters }]);
-    }
-
-    pub(super) fn commit(&mut self, count: usize) {
-        let commands: Vec<Command> = self.wishes.drain(..count).collect();
-        let (index, at_ms) = (self.state.applied() + 1, self.leader.log_ms(self.now));
-        let changes = self.state.apply(index, &Batch { at_ms, commands });
-        for change in &changes {
+    fn commit(&mut self, count: usize) {
+        let entries: Vec<Entry> =
+            std::iter::from_fn(|| self.cluster.apply_next()).take(count).collect();
+        for change in entries.iter().flat_map(|entry| &entry.changes) {
             match change {
                 Change::Finished { finished, .. } => {
                     assert!(self.seen.finished.insert(finished.task), "finished twice");
@@ -265,6 +236,18 @@ impl Model {
                 _ => {}
             }
         }
-        self.tell(vec![Event::Applied { index, changes }]);
+        entries.into_iter().for_each(|entry| self.cluster.announce(entry));
+    }
+
+    /// Counts a fault during a steal from or to `node`, or during any steal if `node` is `None`.
+    fn note_disturbance(&mut self, node: Option<NodeId>) {
+        let concerns = |victim: NodeId, thief: &Option<NodeId>| {
+            thief.is_some() && node.is_none_or(|node| node == victim || *thief == Some(node))
+        };
+        let workers = self.cluster.node(LEADER).engine.scheduler().workers().values();
+        let under_way = workers
+            .flat_map(|worker| worker.revoking.values().map(|thief| (worker.member.id, thief)))
+            .any(|(victim, thief)| concerns(victim, thief));
+        self.disturbed += usize::from(under_way);
     }
 }

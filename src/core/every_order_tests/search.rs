@@ -1,6 +1,11 @@
 //! Visits every reachable state once and checks the invariants in it.
 
-use super::*;
+use super::model::Model;
+use super::{Size, Step};
+use crate::ids::{NodeId, TaskId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use xxhash_rust::xxh3::Xxh3;
 
 impl Model {
     /// Checks what must hold in every state: without copies, no task runs twice at the same time, and no report is
@@ -8,9 +13,9 @@ impl Model {
     pub(super) fn check(&mut self) {
         let mut hosts: BTreeMap<TaskId, NodeId> = BTreeMap::new();
         let mut twice = self.seen.late > 0;
-        for (node, hand) in &self.hands {
-            for (task, _) in &hand.running {
-                twice |= hosts.insert(*task, *node).is_some();
+        for node in self.cluster.nodes() {
+            for (task, _) in node.attempts() {
+                twice |= hosts.insert(task, node.member.id).is_some();
             }
         }
         self.seen.twice |= twice;
@@ -20,7 +25,7 @@ impl Model {
     /// Checks a state in which nothing more must happen: every task has an outcome, and its submitter received it.
     pub(super) fn check_end(&self) {
         let done = self.seen.finished.len() as u128;
-        assert_eq!(done, self.size.tasks, "lost: {:?}", self.state.live());
+        assert_eq!(done, self.size.tasks, "lost: {:?}", self.cluster.state().live());
         if self.size.budget.elections == 0 {
             assert_eq!(self.seen.delivered.len() as u128, self.size.tasks, "nobody was told");
         }
@@ -29,9 +34,8 @@ impl Model {
     /// A hash of everything that determines the next steps.
     pub(super) fn fingerprint(&self) -> u128 {
         let mut digest = Digest(Xxh3::new());
-        let Model { left, now, term, leader, state, wishes, hands, seen, .. } = self;
-        let told =
-            write!(digest, "{left:?}{now:?}{term}{leader:?}{state:?}{wishes:?}{hands:?}{seen:?}");
+        let Model { left, cluster, seen, .. } = self;
+        let told = write!(digest, "{left:?}{cluster:?}{seen:?}");
         assert!(told.is_ok());
         digest.0.digest128()
     }

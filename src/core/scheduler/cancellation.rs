@@ -5,6 +5,7 @@ use super::Scheduler;
 use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::command::Command;
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ impl Cancellations {
     }
 
     /// The task has an outcome, or goes on. Answers the requests that wait for no other task.
-    pub(super) fn end(&mut self, task: TaskId, is_cancelled: bool, out: &mut Vec<Effect>) {
+    pub(super) fn end(&mut self, task: TaskId, is_cancelled: bool, out: &mut Outbox) {
         let Some(requests) = self.tasks.remove(&task) else { return };
         self.undecided.remove(&task);
         for request in requests {
@@ -70,14 +71,14 @@ impl Cancellations {
 }
 
 impl Scheduler {
-    pub(super) fn on_cancel(
+    pub(crate) fn on_cancel(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
         request: u64,
         mut tasks: Vec<TaskId>,
         kill: bool,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         tasks.retain(|task| state.live().contains_key(task));
         if tasks.is_empty() {
@@ -99,7 +100,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 
@@ -108,7 +109,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         if self.cancellations.undecided.is_empty() {
             return;
@@ -122,7 +123,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 

@@ -3,7 +3,8 @@
 use super::{Place, Scheduler};
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason};
+use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason, ToClient, ToWorker};
+use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
@@ -19,7 +20,7 @@ impl Scheduler {
         now: MonotonicTime,
         state: &ClusterState,
         change: Change,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         match change {
             Change::Submitted { spec } => self.on_accepted(now, state, &spec, out),
@@ -35,7 +36,7 @@ impl Scheduler {
                 if !state.knows(task) {
                     self.withdraw(task);
                 }
-                out.push(Effect::Reject { session, task: asked, refusal });
+                out.tell_client(session, ToClient::Rejected { task: asked, refusal });
             }
             Change::Assigned { spec, to, from, token, attempt, cause } => {
                 self.on_assigned(now, state, spec, to, from, token, attempt, cause, out);
@@ -53,7 +54,7 @@ impl Scheduler {
             }
             Change::Finished { finished, session, from, token, loser } => {
                 self.on_finished(&finished, session, from, token, out);
-                out.extend(failure_record(state, &finished).map(Effect::Record));
+                out.effects.extend(failure_record(state, &finished).map(Effect::Record));
                 self.end_loser(finished.task, loser, out);
             }
             Change::Narrowed { spec, from, token, attempt, reason } => {
@@ -101,7 +102,7 @@ impl Scheduler {
         }
     }
 
-    fn on_removed(&mut self, node: NodeId, out: &mut Vec<Effect>) {
+    fn on_removed(&mut self, node: NodeId, out: &mut Outbox) {
         // Take back assignments that entered the log after the node was given up and before it was removed.
         if let Some(mut worker) = self.workers.remove(&node) {
             self.steals.forget_revocations(&mut worker);
@@ -120,7 +121,7 @@ impl Scheduler {
         now: MonotonicTime,
         state: &ClusterState,
         spec: &TaskSpec,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let (session, task) = (spec.session, spec.id);
         self.release_in_flight(session, spec_bytes(spec));
@@ -132,13 +133,14 @@ impl Scheduler {
                 self.enqueue_when_ready(now, task, live);
             }
         }
-        out.push(match spec.asked_as() {
-            asked if asked == task => Effect::Accept { session, tasks: vec![task] },
-            asked => Effect::Join { session, task: asked, existing: task },
-        });
+        let answer = match spec.asked_as() {
+            asked if asked == task => ToClient::Accepted(vec![task]),
+            asked => ToClient::Joined { task: asked, existing: task },
+        };
+        out.tell_client(session, answer);
     }
 
-    fn on_admitted(&mut self, now: MonotonicTime, member: Member, out: &mut Vec<Effect>) {
+    fn on_admitted(&mut self, now: MonotonicTime, member: Member, out: &mut Outbox) {
         let known = self.workers.get(&member.id).filter(|worker| worker.open);
         if let Some(known) = known
             && known.member == (Member { position: known.member.position, ..member.clone() })
@@ -153,11 +155,11 @@ impl Scheduler {
             (worker.holds, worker.speed) = (known.holds, known.speed);
         }
         self.seat(worker);
-        out.push(Effect::OpenSession { member });
+        out.open_session(member);
     }
 
     /// Updates the position of a member, if it has changed. Everything else about it is the same.
-    fn on_moved(&mut self, member: Member, out: &mut Vec<Effect>) {
+    fn on_moved(&mut self, member: Member, out: &mut Outbox) {
         let Some(worker) = self.workers.get_mut(&member.id) else { return };
         if worker.member.position == member.position {
             return;
@@ -182,7 +184,7 @@ impl Scheduler {
         token: FencingToken,
         attempt: u32,
         cause: AssignCause,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let task = spec.id;
         self.durations.note_committed(now, task);
@@ -262,22 +264,22 @@ impl Scheduler {
     }
 
     /// Takes back the attempt that finished second, or kills it.
-    fn end_loser(&mut self, task: TaskId, loser: Option<Holder>, out: &mut Vec<Effect>) {
+    fn end_loser(&mut self, task: TaskId, loser: Option<Holder>, out: &mut Outbox) {
         self.copies.forget(task);
         if let Some(Holder { node, token, .. }) = loser {
             self.take_from(node, task, Some(token));
-            out.push(Effect::Revoke { node, tasks: vec![task] });
-            out.push(Effect::Kill { node, tasks: vec![task] });
+            out.tell_worker(node, ToWorker::Revoke(vec![task]));
+            out.tell_worker(node, ToWorker::Kill(vec![task]));
         }
     }
 
     /// Queues a task again if its node gave it back and no thief gets it.
-    fn release_abandoned(&self, state: &ClusterState, task: TaskId, out: &mut Vec<Effect>) {
+    fn release_abandoned(&self, state: &ClusterState, task: TaskId, out: &mut Outbox) {
         let Some(holder) = state.live().get(&task).and_then(|live| live.holder) else { return };
         let held = self.workers.get(&holder.node).and_then(|worker| worker.holds.get(task));
         if held.is_some_and(|held| held.leaving && held.token == holder.token) {
             let (replaces, cause) = (holder.token, ReleaseCause::HandedBack);
-            out.push(Effect::Propose(vec![Command::Release { task, replaces, cause }]));
+            out.propose([Command::Release { task, replaces, cause }]);
         }
     }
 

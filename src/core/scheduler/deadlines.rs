@@ -6,7 +6,7 @@
 use super::{Place, Scheduler};
 use crate::MonotonicTime;
 use crate::ids::TaskId;
-use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{Command, ExpireCause};
@@ -18,7 +18,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Converts between this node's monotonic clock, the clock of the log and the wall clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LogClock {
+pub struct LogClock {
     /// The last known time of the log, and when this node saw it.
     seen: (u64, MonotonicTime),
     /// While this node leads: `log_ms` and `wall_ms` are the values of both clocks at this moment.
@@ -52,7 +52,7 @@ impl LogClock {
         (self.since, self.wall_ms) = (now, wall_ms);
     }
 
-    pub(super) fn log_ms(&self, now: MonotonicTime) -> u64 {
+    pub fn log_ms(&self, now: MonotonicTime) -> u64 {
         self.log_ms.saturating_add(now.since(self.since).as_millis() as u64)
     }
 
@@ -66,7 +66,7 @@ impl LogClock {
     }
 
     /// Converts a time of the log to the wall clock, for people and user code.
-    pub(super) fn on_the_wall(&self, at_ms: u64) -> u64 {
+    pub fn on_the_wall(&self, at_ms: u64) -> u64 {
         at_ms.saturating_add(self.wall_ms).saturating_sub(self.log_ms)
     }
 }
@@ -115,7 +115,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let mut commands = Vec::new();
         while let Some(task) = self.deadlines.pop(now) {
@@ -135,7 +135,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 

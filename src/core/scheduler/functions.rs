@@ -4,7 +4,7 @@
 use super::Scheduler;
 use crate::MonotonicTime;
 use crate::ids::FunctionHash;
-use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionSource};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let needs_room = std::mem::take(&mut self.values.was_full) && state.lists_uploads();
         if now < self.idle.next && !needs_room {
@@ -70,7 +70,7 @@ impl Scheduler {
         self.idle.forgetting.extend(&gone);
         let commands = gone.chunks(FORGOTTEN).map(|some| Command::Forget(some.to_vec()));
         if !gone.is_empty() {
-            out.push(Effect::Propose(commands.collect()));
+            out.propose(commands);
         }
     }
 }

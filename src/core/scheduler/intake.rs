@@ -1,17 +1,17 @@
 //! Requests of clients to the leader (submit, follow) and the answers to them.
 
 use super::Scheduler;
-use crate::MonotonicTime;
 use crate::config::did_you_mean;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use crate::messages::{Effect, Event, Finished, Progress, Refusal};
+use crate::messages::{Effect, Finished, Progress, Refusal, ToClient, ToWorker};
+use crate::outbox::Outbox;
 use crate::registry::OwnOptions;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::values;
+use crate::{MonotonicTime, values};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +20,6 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl Scheduler {
-    /// Refuses submissions on a node that does not lead. The client then asks the leader.
-    pub(super) fn refuse_all(&mut self, event: Event, out: &mut Vec<Effect>) {
-        if let Event::Submitted { session, tasks, .. } = event {
-            for spec in tasks {
-                let refusal = Refusal::NotLeader;
-                out.push(Effect::Reject { session, task: spec.id, refusal });
-            }
-        }
-    }
-
     pub(super) fn on_submitted(
         &mut self,
         now: MonotonicTime,
@@ -37,7 +27,7 @@ impl Scheduler {
         session: SessionId,
         functions: &[Arc<Function>],
         tasks: Vec<Arc<TaskSpec>>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let brought = self.brought(state, functions);
         let bytes = brought.values().map(|function| function.source.size() as u64).sum();
@@ -49,7 +39,7 @@ impl Scheduler {
                     wanted.insert(spec.function.hash);
                     commands.push(self.submit(state, spec));
                 }
-                Err(refusal) => out.push(Effect::Reject { session, task, refusal }),
+                Err(refusal) => out.tell_client(session, ToClient::Rejected { task, refusal }),
             }
         }
         // Keep only functions that an accepted task uses.
@@ -57,7 +47,7 @@ impl Scheduler {
         let mut all: Vec<Command> = kept.map(|(_, function)| self.register(function)).collect();
         all.append(&mut commands);
         if !all.is_empty() {
-            out.push(Effect::Propose(all));
+            out.propose(all);
         }
     }
 
@@ -221,15 +211,16 @@ impl Scheduler {
         session: SessionId,
         task: TaskId,
         existing: TaskId,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         // The same entry or a later one may have dropped the outcome.
         let held = state.live().contains_key(&existing) || state.outcome(existing).is_some();
-        out.push(match held {
-            false => Effect::Reject { session, task, refusal: Refusal::OutcomeDropped },
-            true if existing == task => Effect::Accept { session, tasks: vec![task] },
-            true => Effect::Join { session, task, existing },
-        });
+        let answer = match held {
+            false => ToClient::Rejected { task, refusal: Refusal::OutcomeDropped },
+            true if existing == task => ToClient::Accepted(vec![task]),
+            true => ToClient::Joined { task, existing },
+        };
+        out.tell_client(session, answer);
         if held {
             self.follow_or_deny(state, session, vec![existing], out);
         }
@@ -247,7 +238,7 @@ impl Scheduler {
         state: &ClusterState,
         session: SessionId,
         tasks: Vec<TaskId>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let unknown = self.follow_known(state, session, tasks, out);
         if !unknown.is_empty() {
@@ -257,16 +248,16 @@ impl Scheduler {
 
     /// Like `on_followed`, after a quorum has confirmed that this leader is current. Tasks unknown here are unknown to
     /// the cluster.
-    pub(super) fn follow_or_deny(
+    pub(crate) fn follow_or_deny(
         &mut self,
         state: &ClusterState,
         session: SessionId,
         tasks: Vec<TaskId>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let unknown = self.follow_known(state, session, tasks, out);
         if !unknown.is_empty() {
-            out.push(Effect::DenyKnowledge { session, tasks: unknown });
+            out.tell_client(session, ToClient::Unknown(unknown));
         }
     }
 
@@ -276,7 +267,7 @@ impl Scheduler {
         state: &ClusterState,
         session: SessionId,
         tasks: Vec<TaskId>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) -> Vec<TaskId> {
         let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
         for task in tasks {
@@ -290,7 +281,7 @@ impl Scheduler {
             }
         }
         if !outcomes.is_empty() {
-            out.push(Effect::Deliver { session, outcomes });
+            out.tell_client(session, ToClient::Outcomes(outcomes));
         }
         unknown
     }
@@ -301,7 +292,7 @@ impl Scheduler {
         session: SessionId,
         from: Option<NodeId>,
         token: FencingToken,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         use crate::state::command::Outcome;
         let task = finished.task;
@@ -316,8 +307,8 @@ impl Scheduler {
                 Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_)
             );
             if cut_short {
-                out.push(Effect::Revoke { node, tasks: vec![task] });
-                out.push(Effect::Kill { node, tasks: vec![task] });
+                out.tell_worker(node, ToWorker::Revoke(vec![task]));
+                out.tell_worker(node, ToWorker::Kill(vec![task]));
             } else {
                 self.settle.entry(node).or_default().push(task);
             }
@@ -326,7 +317,7 @@ impl Scheduler {
         let submitter = (!followers.contains(&session)).then_some(session);
         for session in followers.into_iter().chain(submitter) {
             self.values.on_delivery(session, finished);
-            out.push(Effect::Deliver { session, outcomes: vec![finished.clone()] });
+            out.tell_client(session, ToClient::Outcomes(vec![finished.clone()]));
         }
     }
 
@@ -335,7 +326,7 @@ impl Scheduler {
         &self,
         state: &ClusterState,
         progress: Vec<(TaskId, FencingToken, Progress)>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         for (task, token, progress) in progress {
             let Some(live) =
@@ -347,7 +338,7 @@ impl Scheduler {
             let others = followers.iter().filter(|session| **session != live.spec.session);
             for session in others.chain([&live.spec.session]).copied() {
                 let progress = progress.clone();
-                out.push(Effect::TellProgress { session, task, progress });
+                out.tell_client(session, ToClient::Progress { task, progress });
             }
         }
     }

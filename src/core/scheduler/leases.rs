@@ -4,6 +4,7 @@ use super::Scheduler;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
 use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::state::command::{Command, ReleaseCause};
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ impl Scheduler {
         self.leases.next()
     }
 
-    pub(super) fn check_leases(&mut self, now: MonotonicTime, out: &mut Vec<Effect>) {
+    pub(super) fn check_leases(&mut self, now: MonotonicTime, out: &mut Outbox) {
         let lease = self.config.limits.worker_lease;
         while let Some(node) = self.leases.pop(now) {
             let Some(worker) = self.workers.get(&node).filter(|worker| !worker.lost) else {
@@ -56,12 +57,12 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn on_broken(
+    pub(crate) fn on_broken(
         &mut self,
         now: MonotonicTime,
         node: NodeId,
         refused: bool,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         worker.open = false;
@@ -73,15 +74,10 @@ impl Scheduler {
     }
 
     /// An operator removes the node, whether it is reachable or not.
-    pub(super) fn on_removal_asked(
-        &mut self,
-        now: MonotonicTime,
-        node: NodeId,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn on_removal_asked(&mut self, now: MonotonicTime, node: NodeId, out: &mut Outbox) {
         let expel = Command::Expel { node };
         if self.workers.get(&node).is_none_or(|worker| worker.lost) {
-            out.push(Effect::Propose(vec![expel]));
+            out.propose([expel]);
         } else {
             self.give_up(now, expel, node, "removed", out);
         }
@@ -94,7 +90,7 @@ impl Scheduler {
         last: Command,
         node: NodeId,
         why: &str,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let on_purpose = matches!(last, Command::Expel { .. });
         let Some(worker) = self.workers.get_mut(&node).filter(|worker| !worker.lost) else {
@@ -123,7 +119,7 @@ impl Scheduler {
             .collect();
         commands.push(last);
         out.push(Effect::CloseSession { node });
-        out.push(Effect::Propose(commands));
+        out.propose(commands);
     }
 }
 

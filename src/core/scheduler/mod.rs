@@ -29,15 +29,17 @@ mod values;
 pub mod workers;
 
 use crate::MonotonicTime;
-use crate::config::Config;
-use crate::config::Limits;
+use crate::config::{Config, Limits};
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
-use crate::messages::{Assignment, Effect, Event, Refusal};
+use crate::messages::{
+    Assignment, Change, Effect, FromClient, Refusal, ToClient, ToLeader, ToWorker,
+};
+use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Code;
 use crate::rng::SeededRng;
 use crate::scheduler::cancellation::Cancellations;
-use crate::scheduler::deadlines::{Deadlines, LogClock};
+use crate::scheduler::deadlines::Deadlines;
 use crate::scheduler::durations::{Durations, Kind};
 use crate::scheduler::functions::Idle;
 use crate::scheduler::idle_workers::IdleWorkers;
@@ -54,19 +56,18 @@ use crate::scheduler::values::ValueTracker;
 use crate::scheduler::workers::{WorkerState, Workers};
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
-use crate::state::command::Member;
-use crate::state::command::{AssignCause, Command, ReleaseCause, Rules};
+use crate::state::command::{AssignCause, Command, Member, ReleaseCause, Rules};
 
 use crate::values::capacity::Capacity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use deadlines::LogClock;
+
 /// How long the leader waits before it repeats a failed proposal.
 const RETRY_PROPOSAL: Duration = Duration::from_millis(20);
-/// Interval of records about the load of each node.
-const LOAD_RECORDS: Duration = Duration::from_millis(250);
-/// With more nodes than this, the interval grows.
+/// With more nodes than this, the interval of records about their load grows.
 const LOAD_RECORDED: usize = 64;
 
 /// The scheduling half of a node. Idle while the node does not lead.
@@ -123,6 +124,8 @@ pub struct Scheduler {
     retry_at: Option<MonotonicTime>,
     /// Set after a failed assignment. No other is proposed before this time.
     place_at: Option<MonotonicTime>,
+    /// Interval of records about the load of each node.
+    load_records: Duration,
     next_load_record: MonotonicTime,
     dispatch: BTreeMap<NodeId, Vec<Assignment>>,
     asked_back: BTreeMap<NodeId, Vec<TaskId>>,
@@ -145,7 +148,13 @@ enum Place {
 
 impl Scheduler {
     /// Idle until `LeadershipGained`.
-    pub fn new(me: NodeId, config: Arc<Config>, seed: u64) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        config: Arc<Config>,
+        takes_code: bool,
+        load_records: Duration,
+        seed: u64,
+    ) -> Self {
         Scheduler {
             me,
             reach: Reach::new(&config),
@@ -153,7 +162,8 @@ impl Scheduler {
             adopted: None,
             values: ValueTracker::default(),
             config,
-            takes_code: true,
+            takes_code,
+            load_records,
             term: 0,
             leading: false,
             rebuilt_at: 0,
@@ -194,14 +204,10 @@ impl Scheduler {
         }
     }
 
-    /// Sets whether clients may send functions.
-    pub fn taking_code(self, takes_code: bool) -> Self {
-        Scheduler { takes_code, ..self }
-    }
-
     /// A leader without any knowledge of tasks or nodes.
     fn afresh(&self) -> Self {
-        let fresh = Scheduler::new(self.me, self.config.clone(), 0).taking_code(self.takes_code);
+        let fresh =
+            Scheduler::new(self.me, self.config.clone(), self.takes_code, self.load_records, 0);
         Scheduler { chance: self.chance.clone(), log_clock: self.log_clock, ..fresh }
     }
 
@@ -222,6 +228,10 @@ impl Scheduler {
     /// Converts a time of the log to the wall clock, for people.
     pub fn on_the_wall(&self, at_ms: u64) -> u64 {
         self.log_clock.on_the_wall(at_ms)
+    }
+
+    pub fn log_clock(&self) -> LogClock {
+        self.log_clock
     }
 
     pub fn workers(&self) -> &Workers {
@@ -250,78 +260,81 @@ impl Scheduler {
         self.delayed.iter().filter(|(_, task)| untried(task)).count()
     }
 
-    /// Handles one event. Call [`Scheduler::flush`] once after all events of a step.
-    pub fn on_event(
+    /// Notes the time of the log. A follower does so too, since it may lead next.
+    pub(crate) fn see_log(&mut self, now: MonotonicTime, state: &ClusterState) {
+        self.log_clock.see(now, state.clock_ms());
+    }
+
+    pub(crate) fn set_voters(&mut self, voters: BTreeSet<NodeId>) {
+        (self.voters, self.regrouped) = (voters, true);
+    }
+
+    pub(crate) fn on_applied(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        event: Event,
-        out: &mut Vec<Effect>,
+        index: LogIndex,
+        changes: Vec<Change>,
+        out: &mut Outbox,
     ) {
-        if let Event::LeadershipGained { term, wall_ms, followed, voters } = event {
-            self.log_clock.begin(now, state.clock_ms(), wall_ms, followed);
-            self.on_gained(now, term, state, out);
-            self.voters = voters;
-            self.adopt_rules(state, None, out);
-            self.gathers_until = now.after(self.config.limits.worker_lease);
-            return;
+        if index > self.rebuilt_at {
+            changes.into_iter().for_each(|change| self.on_change(now, state, change, out));
         }
-        self.log_clock.see(now, state.clock_ms());
-        if !self.leading {
-            return self.refuse_all(event, out);
-        }
-        match event {
-            Event::LeadershipLost => self.on_lost(out),
-            Event::VotersChanged { voters } => (self.voters, self.regrouped) = (voters, true),
-            Event::Applied { index, changes } => {
-                if index > self.rebuilt_at {
-                    for change in changes {
-                        self.on_change(now, state, change, out);
-                    }
+    }
+
+    pub(crate) fn on_client(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        session: SessionId,
+        message: FromClient,
+        out: &mut Outbox,
+    ) {
+        match message {
+            FromClient::Submit { tasks, .. } if !self.leading => {
+                for spec in tasks {
+                    let refusal = Refusal::NotLeader;
+                    out.tell_client(session, ToClient::Rejected { task: spec.id, refusal });
                 }
             }
-            Event::ProposalFailed { commands } => {
-                self.on_proposal_failed(now, state, commands, out)
-            }
-            Event::Submitted { session, functions, tasks } => {
+            _ if !self.leading => {}
+            FromClient::Submit { functions, tasks } => {
                 self.on_submitted(now, state, session, &functions, tasks, out);
             }
-            Event::Followed { session, tasks } => self.on_followed(state, session, tasks, out),
-            Event::ReadConfirmed { session, tasks } => {
-                self.follow_or_deny(state, session, tasks, out);
+            FromClient::Follow(tasks) => self.on_followed(state, session, tasks, out),
+            FromClient::Acknowledge(tasks) => {
+                out.propose([Command::Acknowledge { session, tasks }])
             }
-            Event::Acknowledged { session, tasks } => {
-                out.push(Effect::Propose(vec![Command::Acknowledge { session, tasks }]));
+            FromClient::Downloaded(tasks) => self.values.on_downloaded(now, session, &tasks),
+            FromClient::Closed => self.on_session_closed(now, session),
+        }
+    }
+
+    pub(crate) fn on_worker(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        message: ToLeader,
+        out: &mut Outbox,
+    ) {
+        match message {
+            ToLeader::Registry(registry) => self.on_registry(state, node, registry, out),
+            ToLeader::Status(status) => self.hear(now, state, node, *status, out),
+            ToLeader::Inventory { incarnation, held } => {
+                self.on_inventory(now, state, (node, incarnation), &held, out);
             }
-            Event::Downloaded { session, tasks } => self.values.on_downloaded(now, session, &tasks),
-            Event::SessionClosed { session } => self.on_session_closed(now, session),
-            Event::CancelAsked { request, tasks, kill } => {
-                self.on_cancel(now, state, request, tasks, kill, out);
+            ToLeader::Reports(reports) => self.on_reported(now, state, node, reports, out),
+            ToLeader::Released(tasks) => self.on_released(now, state, node, tasks, out),
+            ToLeader::Kept(tasks) => self.on_kept(now, state, node, &tasks),
+            ToLeader::AskForWork { free_slots, cpu_available } => {
+                self.on_work_asked(now, state, node, free_slots, cpu_available);
             }
-            Event::JoinAsked { member } => self.on_join(state, member, out),
-            Event::RegistryArrived { node, registry } => {
-                self.on_registry(state, node, registry, out);
-            }
-            Event::RemovalAsked { node } => self.on_removal_asked(now, node, out),
-            Event::MoveAsked { node, position } => self.on_move_asked(state, node, position, out),
-            Event::InventoryArrived { node, incarnation, held } => {
-                self.on_inventory(now, state, (node, incarnation), &held, out)
-            }
-            Event::StatusArrived { node, status } => self.hear(now, state, node, status, out),
-            Event::Reported { node, reports } => self.on_reported(now, state, node, reports, out),
-            Event::Released { node, tasks } => self.on_released(now, state, node, tasks, out),
-            Event::Kept { node, tasks } => self.on_kept(now, state, node, &tasks),
-            Event::SessionBroken { node, refused } => self.on_broken(now, node, refused, out),
-            Event::WorkAsked { thief, free_slots, cpu_available } => {
-                self.on_work_asked(now, state, thief, free_slots, cpu_available);
-            }
-            // `flush` checks the timers. The other events belong to the worker half.
-            _ => {}
         }
     }
 
     /// Assigns queued tasks and sends the collected messages. Called once per step.
-    pub fn flush(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Vec<Effect>) {
+    pub(crate) fn flush(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
         if !self.leading {
             return;
         }
@@ -334,14 +347,14 @@ impl Scheduler {
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
         while let Some((node, assignments)) = self.dispatch.pop_first() {
-            out.push(Effect::Assign { node, assignments });
+            out.tell_worker(node, ToWorker::Assign(assignments));
         }
         // After the assignments, because a task may be assigned and asked back in the same step.
         while let Some((node, tasks)) = self.asked_back.pop_first() {
-            out.push(Effect::Revoke { node, tasks });
+            out.tell_worker(node, ToWorker::Revoke(tasks));
         }
         while let Some((node, tasks)) = self.settle.pop_first() {
-            out.push(Effect::Settle { node, tasks });
+            out.tell_worker(node, ToWorker::Settle(tasks));
         }
     }
 
@@ -371,21 +384,24 @@ impl Scheduler {
         timers.iter().flatten().min().copied()
     }
 
-    fn on_gained(
+    /// Rebuilds the scheduler from the log. `followed`: this node has heard a leader since it started.
+    pub(crate) fn on_gained(
         &mut self,
         now: MonotonicTime,
-        term: Term,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        (term, voters): (Term, BTreeSet<NodeId>),
+        (wall_ms, followed): (u64, bool),
+        out: &mut Outbox,
     ) {
-        *self = Scheduler { term, ..self.afresh() };
+        self.log_clock.begin(now, state.clock_ms(), wall_ms, followed);
+        *self = Scheduler { term, voters, ..self.afresh() };
         self.leading = true;
         self.rebuilt_at = state.applied();
         self.next_load_record = now;
         self.schedules = Schedules::taken_over(state);
         for member in state.members().values() {
             self.seat(WorkerState::new(member.clone(), now));
-            out.push(Effect::OpenSession { member: member.clone() });
+            out.open_session(member.clone());
         }
         for (task, live) in state.live().iter() {
             self.track_deadlines(now, live);
@@ -406,6 +422,8 @@ impl Scheduler {
             }
         }
         self.adopted = state.rules().copied();
+        self.adopt_rules(state, None, out);
+        self.gathers_until = now.after(self.config.limits.worker_lease);
     }
 
     /// The limits that hold in the cluster while this node leads.
@@ -418,7 +436,7 @@ impl Scheduler {
     }
 
     /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
-    fn adopt_rules(&mut self, state: &ClusterState, raise: Option<u32>, out: &mut Vec<Effect>) {
+    fn adopt_rules(&mut self, state: &ClusterState, raise: Option<u32>, out: &mut Outbox) {
         let votes = |member: &&Member| member.voter || self.voters.contains(&member.id);
         let present = state.members().values().filter(votes).map(|member| member.capacity);
         // A voter that is away may be the smallest one.
@@ -430,14 +448,14 @@ impl Scheduler {
         // Unchanged limits are not written again, because the first tasks would wait for that entry.
         if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
             let raise = raise.map(|level| Command::Raise { level });
-            out.push(Effect::Propose(raise.into_iter().chain([Command::Adopt(rules)]).collect()));
+            out.propose(raise.into_iter().chain([Command::Adopt(rules)]));
         }
     }
 
     /// Queues a task again that the log still assigns to a node that is no longer a member.
-    fn take_from_stranger(&mut self, task: TaskId, token: FencingToken, out: &mut Vec<Effect>) {
+    fn take_from_stranger(&mut self, task: TaskId, token: FencingToken, out: &mut Outbox) {
         let cause = ReleaseCause::NodeLost { started: false };
-        out.push(Effect::Propose(vec![Command::Release { task, replaces: token, cause }]));
+        out.propose([Command::Release { task, replaces: token, cause }]);
     }
 
     /// The limits for this feature level.
@@ -462,14 +480,14 @@ impl Scheduler {
         }
     }
 
-    fn on_lost(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn on_lost(&mut self, out: &mut Outbox) {
         for node in self.workers.keys() {
             out.push(Effect::CloseSession { node });
         }
         *self = self.afresh();
     }
 
-    fn check_timers(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Vec<Effect>) {
+    fn check_timers(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
         while let Some(&(due, task)) = self.delayed.first().filter(|(due, _)| *due <= now) {
             self.delayed.remove(&(due, task));
             self.places.remove(&task);
@@ -483,7 +501,7 @@ impl Scheduler {
         }
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_at = None;
-            out.push(Effect::Propose(std::mem::take(&mut self.retry)));
+            out.propose(std::mem::take(&mut self.retry));
         }
         self.forget_functions(now, state, out);
         self.check_values(now, state, out);
@@ -493,7 +511,7 @@ impl Scheduler {
         if self.next_load_record <= now {
             // In a large cluster the interval grows, so that the number of records stays the same.
             let crowd = (self.workers.len() / LOAD_RECORDED).max(1) as u32;
-            self.next_load_record = now.after(LOAD_RECORDS * crowd);
+            self.next_load_record = now.after(self.load_records * crowd);
             for worker in self.workers.values() {
                 let record = Record::new(RecordKind::Loaded)
                     .term(self.term)
@@ -506,12 +524,12 @@ impl Scheduler {
         }
     }
 
-    fn on_proposal_failed(
+    pub(crate) fn on_proposal_failed(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
         commands: Vec<Command>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         for command in commands {
             match command {
@@ -521,7 +539,10 @@ impl Scheduler {
                         self.withdraw(spec.id);
                     }
                     let (session, task) = (spec.session, spec.id);
-                    out.push(Effect::Reject { session, task, refusal: Refusal::Unknown });
+                    out.tell_client(
+                        session,
+                        ToClient::Rejected { task, refusal: Refusal::Unknown },
+                    );
                 }
                 Command::Assign { task, to, cause: AssignCause::Placed, .. } => {
                     self.unburden(to, task);

@@ -5,7 +5,7 @@ use super::Scheduler;
 use super::stealing::{Steal, StealContext, StealRefusal};
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
 use crate::state::command::{AssignCause, Command, ReleaseCause};
@@ -201,7 +201,7 @@ impl Scheduler {
         state: &ClusterState,
         node: NodeId,
         tasks: Vec<TaskId>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         worker.heard = now;
@@ -248,7 +248,7 @@ impl Scheduler {
             });
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 

@@ -7,7 +7,7 @@ use super::{Place, Scheduler};
 use crate::MonotonicTime;
 use crate::config::Placement;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::registry::Code;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
@@ -128,7 +128,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let mut commands = Vec::new();
         // If one task finds no place, others with the same needs will not either.
@@ -178,7 +178,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 

@@ -7,6 +7,7 @@ use super::Scheduler;
 use crate::MonotonicTime;
 use crate::ids::{FunctionHash, TaskId};
 use crate::messages::{Effect, Refusal};
+use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::state::ClusterState;
@@ -178,7 +179,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         // Schedules need feature level 2.
         let is_said = self.schedules.declared && state.level() >= 2;
@@ -223,12 +224,12 @@ impl Scheduler {
         }
         self.schedules.next = Some(next);
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 
     /// Adds to the history which schedules changed, and which left out runs.
-    fn record_changes(&mut self, state: &ClusterState, out: &mut Vec<Effect>) {
+    fn record_changes(&mut self, state: &ClusterState, out: &mut Outbox) {
         let mut record = |kind, value: u64, detail: String| {
             let record = Record::new(kind).term(self.term).value(value as f64).detail(detail);
             out.push(Effect::Record(record));
@@ -298,7 +299,7 @@ impl Scheduler {
 
     /// Compares the schedules that nodes declare with the log. Writes the newest declaration of each, and removes those
     /// that newer code no longer declares.
-    fn compare_declared(&self, now: MonotonicTime, state: &ClusterState, out: &mut Vec<Effect>) {
+    fn compare_declared(&self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
         let mut newest: BTreeMap<&str, &Arc<Schedule>> = BTreeMap::new();
         let registries = || self.workers.values().filter_map(|w| w.registry.as_deref());
         for schedule in registries().flat_map(Registry::schedules) {
@@ -327,7 +328,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 

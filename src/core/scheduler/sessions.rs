@@ -5,7 +5,8 @@ use crate::MonotonicTime;
 use crate::error::Error;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
-use crate::messages::{Assignment, Effect, Ended, NodeStatus};
+use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
+use crate::outbox::Outbox;
 use crate::registry::Registry;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
@@ -54,7 +55,7 @@ impl Scheduler {
         })
     }
 
-    pub(super) fn on_join(&mut self, state: &ClusterState, member: Member, out: &mut Vec<Effect>) {
+    pub(crate) fn on_join(&mut self, state: &ClusterState, member: Member, out: &mut Outbox) {
         // If the member was moved while running, its position at the start is outdated.
         let member = match state.members().get(&member.id) {
             Some(known)
@@ -84,10 +85,10 @@ impl Scheduler {
         if state.members().get(&member.id) == Some(&member) {
             // The node is a member already, but its session may have been given up.
             if self.workers.get(&member.id).is_some_and(|worker| !worker.open && !worker.lost) {
-                out.push(Effect::OpenSession { member });
+                out.open_session(member);
             }
         } else {
-            out.push(Effect::Propose(vec![Command::Admit(member)]));
+            out.propose([Command::Admit(member)]);
         }
     }
 
@@ -98,7 +99,7 @@ impl Scheduler {
         state: &ClusterState,
         node: NodeId,
         registry: Arc<Registry>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         self.load_failures.forget_node(node);
@@ -110,7 +111,7 @@ impl Scheduler {
         worker.registry = Some(registry);
         let offers = names.chunks(NAMES).map(|names| Command::Offer(names.to_vec()));
         if !names.is_empty() {
-            out.push(Effect::Propose(offers.collect()));
+            out.propose(offers);
         }
     }
 
@@ -120,7 +121,7 @@ impl Scheduler {
         state: &ClusterState,
         (node, incarnation): (NodeId, u64),
         held: &[(TaskId, FencingToken)],
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         // If the node was restarted, it may have started attempts that it no longer holds. They end when the new
         // incarnation joins, and its session opens again then. Until then it gets no work.
@@ -155,7 +156,7 @@ impl Scheduler {
             self.dispatch.entry(node).or_default().extend(assignments);
         }
         if !stale.is_empty() {
-            out.push(Effect::Revoke { node, tasks: stale });
+            out.tell_worker(node, ToWorker::Revoke(stale));
         }
     }
 
@@ -166,7 +167,7 @@ impl Scheduler {
         state: &ClusterState,
         node: NodeId,
         mut status: NodeStatus,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         self.pass_on_progress(state, std::mem::take(&mut status.progress), out);
         self.on_status(now, state, node, status);
@@ -202,7 +203,7 @@ impl Scheduler {
         state: &ClusterState,
         node: NodeId,
         reports: Vec<Ended>,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         if let Some(worker) = self.workers.get_mut(&node) {
             worker.heard = now;
@@ -237,7 +238,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 
@@ -311,16 +312,16 @@ impl Scheduler {
     }
 
     /// An operator sets the position of a member.
-    pub(super) fn on_move_asked(
+    pub(crate) fn on_move_asked(
         &mut self,
         state: &ClusterState,
         node: NodeId,
         position: Position,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         if let Some(member) = state.members().get(&node) {
             let member = Member { position, ..member.clone() };
-            out.push(Effect::Propose(vec![Command::Admit(member)]));
+            out.propose([Command::Admit(member)]);
         }
     }
 
@@ -354,7 +355,7 @@ mod tests {
     fn check(newcomer: &Member, lost: bool, max: f64, expected: Option<&str>) {
         let mut config = Config::default();
         config.set("limits.members", max).unwrap();
-        let mut leader = Scheduler::new(NodeId(1), Arc::new(config), 0);
+        let mut leader = Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 0);
         let mut worker = WorkerState::new(member(1, "a", "h:1"), MonotonicTime(0));
         worker.lost = lost;
         leader.workers.insert(worker);

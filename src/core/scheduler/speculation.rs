@@ -12,7 +12,7 @@ use super::holdings::TaskCost;
 use super::placement::Candidates;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::messages::Effect;
+use crate::outbox::Outbox;
 use crate::scheduler::deadlines::Deadlines;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
@@ -93,7 +93,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         if self.place_at.is_some() || self.copies.paused.is_some_and(|until| until > now) {
             return;
@@ -121,7 +121,7 @@ impl Scheduler {
             }
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands));
+            out.propose(commands);
         }
     }
 

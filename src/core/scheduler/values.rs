@@ -4,7 +4,8 @@ use super::Scheduler;
 use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
-use crate::messages::{Effect, Finished};
+use crate::messages::{Finished, ToWorker};
+use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
@@ -143,7 +144,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        out: &mut Vec<Effect>,
+        out: &mut Outbox,
     ) {
         if now < self.values.next_check {
             return;
@@ -166,7 +167,7 @@ impl Scheduler {
             commands.extend(self.break_deadlock(state, out));
         }
         if !commands.is_empty() {
-            out.push(Effect::Propose(commands.into_iter().map(Command::Value).collect()));
+            out.propose(commands.into_iter().map(Command::Value));
         }
     }
 
@@ -193,18 +194,14 @@ impl Scheduler {
 
     /// Fails the task with the most values if no waiting result can ever get room, because the tasks that hold the
     /// store wait for those results themselves.
-    fn break_deadlock(
-        &mut self,
-        state: &ClusterState,
-        out: &mut Vec<Effect>,
-    ) -> Option<ValueCommand> {
+    fn break_deadlock(&mut self, state: &ClusterState, out: &mut Outbox) -> Option<ValueCommand> {
         let found = self.find_deadlock(state);
         // The statuses of the nodes may be outdated, so the same deadlock must be found twice.
         let before = std::mem::replace(&mut self.values.deadlock, found);
         let (task, bytes) = found.filter(|_| before == found)?;
         let live = state.live().get(&task)?;
         for holder in live.holder.iter().chain(&live.copy) {
-            out.push(Effect::Kill { node: holder.node, tasks: vec![task] });
+            out.tell_worker(holder.node, ToWorker::Kill(vec![task]));
         }
         let (own, limit) = (distinct_bytes(live.blobs()), self.limits.blobs_bytes);
         let reason = format!(

@@ -1,8 +1,7 @@
 //! Unfinished tasks, and counters of finished ones.
 
 use super::history::TaskHistory;
-use super::messages::{Keep, keep_arguments};
-use super::messages::{ids_from_proto, ids_to_proto};
+use super::messages::{Keep, ids_from_proto, ids_to_proto, keep_arguments};
 use super::steps::{StepResult, Steps};
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::proto as pb;

@@ -1,11 +1,10 @@
 //! How attempts end, and what follows for their task: another attempt or the final outcome.
 
-use super::ClusterState;
 use super::active::{ActiveTask, Holder};
 use super::command::{ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSpec};
 use super::failures::FailedTask;
 use super::history::{Step, StepKind};
-use super::output;
+use super::{ClusterState, output};
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Change, Finished, RequeueReason};
 use crate::task::Retry;

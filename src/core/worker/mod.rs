@@ -5,7 +5,8 @@ mod queue;
 
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, FunctionHash, TaskId, Term};
-use crate::messages::{Assignment, Effect, Ended, Event};
+use crate::messages::{Assignment, Effect, Ended, ToLeader, ToWorker};
+use crate::outbox::Outbox;
 use crate::state::command::Member;
 use crate::state::needs::{Needs, Taken};
 use queue::Queue;
@@ -31,6 +32,8 @@ pub struct Worker {
     queue: Queue,
     /// Slots and resources of this node.
     me: Member,
+    /// Free CPU, for requests for work.
+    cpu_available: f64,
     running: BTreeMap<(TaskId, FencingToken), Running>,
     /// Attempts that the runners hold in their queues, in order. A runner that becomes free starts the next one at
     /// once. Attempts that have not started can be taken back.
@@ -63,10 +66,12 @@ struct Staged {
 }
 
 impl Worker {
-    /// `cooldown` is the shortest time between two requests for work.
-    pub fn new(slots: u32, cooldown: Duration) -> Self {
+    /// `cooldown` is the shortest time between two requests for work. Up to `stage` attempts may wait in the queues of
+    /// the runners.
+    pub(crate) fn new(me: Member, cooldown: Duration, stage: usize) -> Self {
         Worker {
-            me: Member { slots: slots.max(1), ..Member::default() },
+            me: Member { slots: me.slots.max(1), ..me },
+            cpu_available: 0.0,
             busy: 0,
             taken: Taken::default(),
             cooldown,
@@ -76,7 +81,7 @@ impl Worker {
             queue: Queue::default(),
             running: BTreeMap::new(),
             staged: VecDeque::new(),
-            stage: 0,
+            stage,
             ended: BTreeMap::new(),
             ask_at: None,
             greatest_token: FencingToken(0),
@@ -84,14 +89,17 @@ impl Worker {
         }
     }
 
-    /// Sets the resources and other properties from `me`. The number of slots stays.
-    pub fn offering(self, me: Member) -> Self {
-        Worker { me: Member { slots: self.me.slots, ..me }, ..self }
+    /// False if a leader of a later term has connected.
+    pub fn obeys(&self, term: Term) -> bool {
+        term >= self.term
     }
 
-    /// Allows up to `stage` attempts in the queues of the runners.
-    pub fn staging(self, stage: usize) -> Self {
-        Worker { stage, ..self }
+    pub(crate) fn is_connected(&self) -> bool {
+        self.connected
+    }
+
+    pub(crate) fn set_cpu_available(&mut self, cpu_available: f64) {
+        self.cpu_available = cpu_available;
     }
 
     /// The highest term of a leader that opened a session.
@@ -144,9 +152,18 @@ impl Worker {
         self.ask_at = None;
     }
 
-    /// The runners gave back a staged attempt that had not started.
-    pub fn on_taken_back(&mut self, task: TaskId, token: FencingToken) {
-        self.staged.retain(|staged| (staged.task, staged.token) != (task, token));
+    /// The runners gave back a staged attempt, or kept it because it has begun.
+    pub(crate) fn on_taken_back(
+        &mut self,
+        attempt: (TaskId, FencingToken),
+        has_begun: bool,
+        out: &mut Outbox,
+    ) {
+        if has_begun {
+            return out.tell_leader(ToLeader::Kept(vec![attempt.0]));
+        }
+        self.unstage(attempt);
+        out.tell_leader(ToLeader::Released(vec![attempt.0]));
     }
 
     /// The runners work on these attempts. Several runners need not start staged attempts in their order; those that
@@ -168,63 +185,52 @@ impl Worker {
         }
     }
 
-    pub fn on_event(&mut self, now: MonotonicTime, event: Event, out: &mut Vec<Effect>) {
-        match event {
-            Event::LeaderConnected { term, leader: _ } => self.on_connected(term, out),
-            Event::TasksAssigned { term, assignments } => {
-                if self.obeys(term, out) {
-                    self.on_assigned(assignments);
-                }
-            }
-            Event::TasksRevoked { term, tasks } => {
-                if self.obeys(term, out) {
-                    self.on_revoked(&tasks, out);
-                }
-            }
-            Event::TasksKilled { term, tasks } => {
-                if self.obeys(term, out) {
-                    self.on_killed(&tasks, out);
-                }
-            }
-            Event::ReportsSettled { term, tasks } => {
-                if self.obeys(term, out) {
-                    self.on_settled(&tasks);
-                }
-            }
-            Event::AttemptEnded(ended) => self.on_ended(ended, out),
-            Event::AttemptPaused { task, token, paused } => self.on_paused((task, token), paused),
-            Event::DrainStarted => self.draining = true,
-            // Other events only need the common steps below.
-            _ => {}
+    pub(crate) fn on_message(
+        &mut self,
+        now: MonotonicTime,
+        term: Term,
+        message: ToWorker,
+        out: &mut Outbox,
+    ) {
+        if !self.obeys(term) {
+            return;
         }
+        match message {
+            ToWorker::Assign(assignments) => self.on_assigned(assignments),
+            ToWorker::Revoke(tasks) => self.on_revoked(&tasks, out),
+            ToWorker::Kill(tasks) => self.on_killed(&tasks, out),
+            ToWorker::Settle(tasks) => self.on_settled(&tasks),
+            // These concern the connections of the node, not its tasks.
+            ToWorker::Members(_) | ToWorker::Heartbeat => return,
+        }
+        self.advance(now, out);
+    }
+
+    /// Takes no more work from now on.
+    pub(crate) fn drain(&mut self) {
+        self.draining = true;
+    }
+
+    /// Does what is possible after a change: hands back, starts and stages attempts, and asks for work.
+    pub(crate) fn advance(&mut self, now: MonotonicTime, out: &mut Outbox) {
         self.hand_back(out);
         self.start_next(out);
         self.stage_next(out);
         self.ask_for_work(now, out);
     }
 
-    fn obeys(&mut self, term: Term, out: &mut Vec<Effect>) -> bool {
-        if term < self.term {
-            out.push(Effect::RefuseStaleLeader { term });
-        }
-        term >= self.term
-    }
-
-    fn on_connected(&mut self, term: Term, out: &mut Vec<Effect>) {
-        if !self.obeys(term, out) {
-            return;
-        }
+    /// Tells a new leader what this node holds.
+    pub(crate) fn on_connected(&mut self, term: Term, out: &mut Outbox) {
         self.term = term;
         self.connected = true;
         self.ask_wait = MIN_ASK_WAIT;
-        let queued = self.queue.iter().map(|a| (a.spec.id, a.token, false));
-        let running = self.running.keys().map(|(task, token)| (*task, *token, true));
-        let ended = self.ended.keys().map(|(task, token)| (*task, *token, false));
-        let staged = self.staged.iter().map(|staged| (staged.task, staged.token, false));
-        let held = staged.chain(queued).chain(running).chain(ended).collect();
-        out.push(Effect::SendInventory { term, held });
+        let staged = self.staged.iter().map(|staged| (staged.task, staged.token));
+        let queued = self.queue.iter().map(|a| (a.spec.id, a.token));
+        let started = self.running.keys().chain(self.ended.keys()).copied();
+        let held = staged.chain(queued).chain(started).collect();
+        out.tell_leader(ToLeader::Inventory { incarnation: self.me.incarnation, held });
         if !self.ended.is_empty() {
-            out.push(Effect::SendReports { reports: self.ended.values().cloned().collect() });
+            out.tell_leader(ToLeader::Reports(self.ended.values().cloned().collect()));
         }
     }
 
@@ -261,23 +267,25 @@ impl Worker {
         }
     }
 
-    fn on_revoked(&mut self, tasks: &[TaskId], out: &mut Vec<Effect>) {
-        let (mut released, mut kept, mut back) = (Vec::new(), Vec::new(), Vec::new());
+    fn on_revoked(&mut self, tasks: &[TaskId], out: &mut Outbox) {
+        let (mut released, mut kept) = (Vec::new(), Vec::new());
         for task in tasks {
             let staged = self.staged.iter().find(|staged| staged.task == *task && !staged.killed);
             match staged {
                 _ if self.queue.remove(*task) => released.push(*task),
-                Some(staged) => back.push((staged.task, staged.token)),
+                Some(staged) => out.push(Effect::TakeBack { task: *task, token: staged.token }),
                 None => kept.push(*task),
             }
         }
-        out.push(match back.is_empty() {
-            true => Effect::SendRelease { released, kept },
-            false => Effect::TakeBack { staged: back, released, kept },
-        });
+        if !released.is_empty() {
+            out.tell_leader(ToLeader::Released(released));
+        }
+        if !kept.is_empty() {
+            out.tell_leader(ToLeader::Kept(kept));
+        }
     }
 
-    fn on_killed(&mut self, tasks: &[TaskId], out: &mut Vec<Effect>) {
+    fn on_killed(&mut self, tasks: &[TaskId], out: &mut Outbox) {
         for task in tasks {
             let all = (*task, FencingToken(0))..=(*task, FencingToken(u64::MAX));
             for ((task, token), running) in self.running.range_mut(all) {
@@ -291,7 +299,7 @@ impl Worker {
         }
     }
 
-    fn on_ended(&mut self, ended: Ended, out: &mut Vec<Effect>) {
+    pub(crate) fn on_ended(&mut self, ended: Ended, out: &mut Outbox) {
         let attempt = (ended.task, ended.token);
         let killed = match self.running.remove(&attempt) {
             Some(running) => {
@@ -306,11 +314,11 @@ impl Worker {
         }
         self.ended.insert(attempt, ended.clone());
         if self.connected {
-            out.push(Effect::SendReports { reports: vec![ended] });
+            out.tell_leader(ToLeader::Reports(vec![ended]));
         }
     }
 
-    fn on_paused(&mut self, attempt: (TaskId, FencingToken), paused: bool) {
+    pub(crate) fn on_paused(&mut self, attempt: (TaskId, FencingToken), paused: bool) {
         if let Some(Staged { killed, .. }) = self.unstage(attempt) {
             // The runners started the attempt before this node noticed.
             self.busy += 1;
@@ -325,17 +333,17 @@ impl Worker {
     }
 
     /// While the node drains, returns queued attempts and new ones to the leader.
-    fn hand_back(&mut self, out: &mut Vec<Effect>) {
+    fn hand_back(&mut self, out: &mut Outbox) {
         if !self.draining || !self.connected || self.queued() == 0 {
             return;
         }
-        let (released, kept) = (self.queue.drain(), Vec::new());
-        let wanted = self.staged.iter().filter(|staged| !staged.killed);
-        let staged: Vec<_> = wanted.map(|staged| (staged.task, staged.token)).collect();
-        out.push(match staged.is_empty() {
-            true => Effect::SendRelease { released, kept },
-            false => Effect::TakeBack { staged, released, kept },
-        });
+        let released = self.queue.drain();
+        if !released.is_empty() {
+            out.tell_leader(ToLeader::Released(released));
+        }
+        for Staged { task, token, .. } in self.staged.iter().filter(|staged| !staged.killed) {
+            out.push(Effect::TakeBack { task: *task, token: *token });
+        }
     }
 
     fn unstage(&mut self, attempt: (TaskId, FencingToken)) -> Option<Staged> {
@@ -345,7 +353,7 @@ impl Worker {
 
     /// Stages attempts, so that a free runner can start the next one at once. Only attempts that need a single slot are
     /// staged, and only in the order of the queue.
-    fn stage_next(&mut self, out: &mut Vec<Effect>) {
+    fn stage_next(&mut self, out: &mut Outbox) {
         let plain = |needs: &Option<Arc<Needs>>| needs.is_none();
         if self.draining || self.stage == 0 || !self.running.values().all(|r| plain(&r.needs)) {
             return;
@@ -362,7 +370,7 @@ impl Worker {
         }
     }
 
-    fn start_next(&mut self, out: &mut Vec<Effect>) {
+    fn start_next(&mut self, out: &mut Outbox) {
         // A slot is free, so its runner has started the first staged attempt by now.
         while self.free_slots() > 0
             && let Some(Staged { task, token, killed }) = self.staged.pop_front()
@@ -404,7 +412,7 @@ impl Worker {
         u64::from(self.me.slots).saturating_sub(self.busy)
     }
 
-    fn ask_for_work(&mut self, now: MonotonicTime, out: &mut Vec<Effect>) {
+    fn ask_for_work(&mut self, now: MonotonicTime, out: &mut Outbox) {
         let free = self.free_slots();
         if !self.connected || self.draining || free == 0 || self.queue.len() > 0 {
             self.ask_at = None;
@@ -414,7 +422,8 @@ impl Worker {
             // The node has just become idle. Assignments from the leader may arrive first.
             None => self.ask_at = Some(now.after(self.ask_wait.max(self.cooldown))),
             Some(at) if at <= now => {
-                out.push(Effect::AskForWork { free_slots: free as u32 });
+                let (free_slots, cpu_available) = (free as u32, self.cpu_available);
+                out.tell_leader(ToLeader::AskForWork { free_slots, cpu_available });
                 let (growth, most) = match self.cooldown.is_zero() {
                     true => (REMINDER_GROWTH, MAX_REMINDER_WAIT),
                     false => (2, MAX_ASK_WAIT),

@@ -2,8 +2,13 @@
 
 use super::queue::MAX_PASSED;
 use super::*;
-use crate::ids::{FunctionHash, NodeId, SessionId};
+use crate::config::Config;
+use crate::engine::{Engine, EngineOptions};
+use crate::ids::{FunctionHash, SessionId};
+use crate::messages::Event;
+use crate::state::ClusterState;
 use crate::state::command::{Codec, FunctionRef, Payload, Report, TaskSpec};
+use crate::testing::Process;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,22 +26,70 @@ fn value() -> Report {
     Report::Value(Payload::inline(Codec::Json, Bytes::new()))
 }
 
-/// Passes one event to the worker and compares all effects.
-fn check(worker: &mut Worker, now_ms: u64, event: Event, expected: &[Effect]) {
-    let mut effects = Vec::new();
-    worker.on_event(MonotonicTime(now_ms * 1_000), event, &mut effects);
-    assert_eq!(effects, expected);
+/// An engine that does not lead.
+struct Node {
+    engine: Engine,
+    process: Process,
 }
 
-fn connected(slots: u32) -> Worker {
-    let mut worker = Worker::new(slots, Duration::ZERO);
-    let hello = Event::LeaderConnected { term: 1, leader: NodeId(9) };
-    check(&mut worker, 0, hello, &[Effect::SendInventory { term: 1, held: vec![] }]);
+impl Node {
+    /// Passes one event, and returns the effects other than statuses.
+    fn handle(&mut self, now: MonotonicTime, event: Event) -> Vec<Effect> {
+        self.engine.handle(now, event, &self.process.view(now, &ClusterState::default()));
+        let effects = std::iter::from_fn(|| self.engine.poll_output());
+        effects.filter(|effect| !matches!(effect, Effect::ToLeader(ToLeader::Status(_)))).collect()
+    }
+}
+
+impl std::ops::Deref for Node {
+    type Target = Worker;
+
+    fn deref(&self) -> &Worker {
+        self.engine.worker()
+    }
+}
+
+/// Passes one event to the worker and compares all effects.
+#[track_caller]
+fn check(worker: &mut Node, now_ms: u64, event: Event, expected: &[Effect]) {
+    assert_eq!(worker.handle(MonotonicTime(now_ms * 1_000), event), expected);
+}
+
+fn connected(slots: u32) -> Node {
+    connected_as(Member { slots, ..Member::default() }, 0)
+}
+
+fn connected_as(me: Member, stage: usize) -> Node {
+    let mut config = Config::default();
+    config.steal.cooldown = Duration::ZERO;
+    let options = EngineOptions { stage, ..EngineOptions::new(Arc::new(config)) };
+    let mut worker = Node { engine: Engine::new(&me, &options, 0), process: Process::default() };
+    check(&mut worker, 0, Event::LeaderConnected { term: 1 }, &[inventory(vec![])]);
     worker
 }
 
+fn inventory(held: Vec<(TaskId, FencingToken)>) -> Effect {
+    Effect::ToLeader(ToLeader::Inventory { incarnation: 0, held })
+}
+
+fn released(id: u128) -> Effect {
+    Effect::ToLeader(ToLeader::Released(vec![TaskId(id)]))
+}
+
+fn kept(ids: &[u128]) -> Effect {
+    Effect::ToLeader(ToLeader::Kept(ids.iter().copied().map(TaskId).collect()))
+}
+
+fn take_back(id: u128) -> Effect {
+    Effect::TakeBack { task: TaskId(id), token: FencingToken(id as u64) }
+}
+
+fn taken_back(id: u128, has_begun: bool) -> Event {
+    Event::TakenBack { task: TaskId(id), token: FencingToken(id as u64), has_begun }
+}
+
 fn assigned(term: Term, assignments: Vec<Assignment>) -> Event {
-    Event::TasksAssigned { term, assignments }
+    Event::FromLeader { term, message: ToWorker::Assign(assignments) }
 }
 
 fn ended(id: u128, token: u64) -> Event {
@@ -49,7 +102,7 @@ fn report(id: u128, token: u64) -> Effect {
     let took = Duration::from_millis(1);
     let (task, token) = (TaskId(id), FencingToken(token));
     let ended = Ended { task, token, report: value(), output: Bytes::new(), took };
-    Effect::SendReports { reports: vec![ended] }
+    Effect::ToLeader(ToLeader::Reports(vec![ended]))
 }
 
 #[test]
@@ -62,14 +115,18 @@ fn work_starts_while_slots_are_free_and_the_rest_waits() {
 }
 
 #[test]
-fn a_lower_term_is_refused_whatever_it_says() {
+fn a_lower_term_is_ignored_whatever_it_says() {
     let mut worker = connected(1);
     let held = vec![];
-    let hello = Event::LeaderConnected { term: 3, leader: NodeId(8) };
-    check(&mut worker, 1, hello, &[Effect::SendInventory { term: 3, held }]);
-    let refused = [Effect::RefuseStaleLeader { term: 2 }];
-    check(&mut worker, 2, assigned(2, vec![assignment(1, 10)]), &refused);
-    check(&mut worker, 2, Event::TasksRevoked { term: 2, tasks: vec![TaskId(1)] }, &refused);
+    let hello = Event::LeaderConnected { term: 3 };
+    check(&mut worker, 1, hello, &[inventory(held)]);
+    check(&mut worker, 2, assigned(2, vec![assignment(1, 10)]), &[]);
+    check(
+        &mut worker,
+        2,
+        Event::FromLeader { term: 2, message: ToWorker::Revoke(vec![TaskId(1)]) },
+        &[],
+    );
 }
 
 #[test]
@@ -87,9 +144,13 @@ fn only_what_has_not_started_is_given_up() {
     let event = assigned(1, vec![assignment(1, 10), assignment(2, 11)]);
     check(&mut worker, 1, event, &[Effect::Run(assignment(1, 10))]);
     let tasks = vec![TaskId(1), TaskId(2), TaskId(3)];
-    let answer =
-        Effect::SendRelease { released: vec![TaskId(2)], kept: vec![TaskId(1), TaskId(3)] };
-    check(&mut worker, 2, Event::TasksRevoked { term: 1, tasks }, &[answer]);
+
+    check(
+        &mut worker,
+        2,
+        Event::FromLeader { term: 1, message: ToWorker::Revoke(tasks) },
+        &[released(2), kept(&[1, 3])],
+    );
     check(&mut worker, 3, ended(1, 10), &[report(1, 10)]);
 }
 
@@ -97,12 +158,17 @@ fn only_what_has_not_started_is_given_up() {
 fn reports_are_repeated_to_a_new_leader_until_they_are_settled() {
     let mut worker = connected(1);
     check(&mut worker, 1, assigned(1, vec![assignment(1, 10)]), &[Effect::Run(assignment(1, 10))]);
-    worker.on_disconnected();
+    check(&mut worker, 1, Event::LeaderDisconnected, &[]);
     check(&mut worker, 2, ended(1, 10), &[]);
-    let hello = Event::LeaderConnected { term: 2, leader: NodeId(8) };
-    let held = vec![(TaskId(1), FencingToken(10), false)];
-    check(&mut worker, 3, hello, &[Effect::SendInventory { term: 2, held }, report(1, 10)]);
-    check(&mut worker, 4, Event::ReportsSettled { term: 2, tasks: vec![TaskId(1)] }, &[]);
+    let hello = Event::LeaderConnected { term: 2 };
+    let held = vec![(TaskId(1), FencingToken(10))];
+    check(&mut worker, 3, hello, &[inventory(held), report(1, 10)]);
+    check(
+        &mut worker,
+        4,
+        Event::FromLeader { term: 2, message: ToWorker::Settle(vec![TaskId(1)]) },
+        &[],
+    );
     assert!(worker.is_idle());
 }
 
@@ -113,10 +179,11 @@ fn an_idle_node_asks_for_work_ever_more_rarely() {
     let mut effects = Vec::new();
     for _ in 0..6 {
         let at = worker.next_deadline().unwrap();
-        worker.on_event(at, Event::TimerFired, &mut effects);
+        effects.extend(worker.handle(at, Event::TimerFired));
         asked.push(at.0 / 1_000);
     }
-    assert!(effects.iter().all(|e| *e == Effect::AskForWork { free_slots: 2 }), "{effects:?}");
+    let ask = Effect::ToLeader(ToLeader::AskForWork { free_slots: 2, cpu_available: 0.0 });
+    assert_eq!(effects, vec![ask; 6]);
     let gaps: Vec<u64> = asked.windows(2).map(|w| w[1] - w[0]).collect();
     assert_eq!(gaps, [64, 1_024, 2_000, 2_000, 2_000]);
 }
@@ -126,11 +193,15 @@ fn a_draining_node_hands_back_what_waits_and_what_still_comes() {
     let mut worker = connected(1);
     let event = assigned(1, vec![assignment(1, 10), assignment(2, 11)]);
     check(&mut worker, 1, event, &[Effect::Run(assignment(1, 10))]);
-    let back = |id| Effect::SendRelease { released: vec![TaskId(id)], kept: vec![] };
-    check(&mut worker, 2, Event::DrainStarted, &[back(2)]);
-    check(&mut worker, 3, assigned(1, vec![assignment(3, 12)]), &[back(3)]);
+    check(&mut worker, 2, Event::DrainStarted, &[released(2)]);
+    check(&mut worker, 3, assigned(1, vec![assignment(3, 12)]), &[released(3)]);
     check(&mut worker, 4, ended(1, 10), &[report(1, 10)]);
-    check(&mut worker, 5, Event::ReportsSettled { term: 1, tasks: vec![TaskId(1)] }, &[]);
+    check(
+        &mut worker,
+        5,
+        Event::FromLeader { term: 1, message: ToWorker::Settle(vec![TaskId(1)]) },
+        &[],
+    );
     assert!(worker.is_idle());
 }
 
@@ -139,7 +210,12 @@ fn a_killed_attempt_is_nobodys_business() {
     let mut worker = connected(1);
     check(&mut worker, 1, assigned(1, vec![assignment(1, 10)]), &[Effect::Run(assignment(1, 10))]);
     let kill = Effect::KillRunner { task: TaskId(1), token: FencingToken(10) };
-    check(&mut worker, 2, Event::TasksKilled { term: 1, tasks: vec![TaskId(1)] }, &[kill]);
+    check(
+        &mut worker,
+        2,
+        Event::FromLeader { term: 1, message: ToWorker::Kill(vec![TaskId(1)]) },
+        &[kill],
+    );
     check(&mut worker, 3, ended(1, 10), &[]);
     assert!(worker.is_idle());
 }
@@ -154,14 +230,13 @@ fn needing(id: u128, slots: u32, gpu: u64) -> Assignment {
 }
 
 /// A connected worker with three slots and two GPUs.
-fn equipped() -> Worker {
+fn equipped(stage: usize) -> Node {
     let resources = BTreeMap::from([("gpu".to_owned(), 2)]);
-    connected(3).offering(Member { resources, ..Member::default() })
+    connected_as(Member { slots: 3, resources, ..Member::default() }, stage)
 }
 
-fn started(worker: &mut Worker, event: Event) -> Vec<u128> {
-    let mut effects = Vec::new();
-    worker.on_event(MonotonicTime(0), event, &mut effects);
+fn started(worker: &mut Node, event: Event) -> Vec<u128> {
+    let effects = worker.handle(MonotonicTime(0), event);
     let run = |effect: &Effect| match effect {
         Effect::Run(assignment) => Some(assignment.spec.id.0),
         _ => None,
@@ -171,12 +246,12 @@ fn started(worker: &mut Worker, event: Event) -> Vec<u128> {
 
 #[test]
 fn no_more_starts_than_slots_and_resources_are_there_for() {
-    let mut worker = equipped();
+    let mut worker = equipped(0);
     let all = vec![needing(1, 2, 0), needing(2, 2, 0), needing(3, 1, 0), needing(4, 1, 0)];
     assert_eq!(started(&mut worker, assigned(1, all)), [1, 3]);
     assert_eq!(started(&mut worker, ended(3, 3)), [4], "one slot is free, the second needs two");
     assert_eq!(started(&mut worker, ended(1, 1)), [2]);
-    let mut worker = equipped();
+    let mut worker = equipped(0);
     let all = vec![needing(1, 1, 2), needing(2, 1, 1), assignment(3, 3)];
     assert_eq!(started(&mut worker, assigned(1, all)), [1, 3]);
     assert_eq!(started(&mut worker, ended(1, 1)), [2]);
@@ -184,7 +259,7 @@ fn no_more_starts_than_slots_and_resources_are_there_for() {
 
 #[test]
 fn the_first_in_the_queue_is_passed_so_often_and_then_waited_for() {
-    let mut worker = equipped();
+    let mut worker = equipped(0);
     assert_eq!(started(&mut worker, assigned(1, vec![needing(1, 1, 2)])), [1]);
     let mut all = vec![needing(2, 1, 2)];
     all.extend((3..100).map(|id| assignment(id, id as u64)));
@@ -200,15 +275,15 @@ fn the_first_in_the_queue_is_passed_so_often_and_then_waited_for() {
 
 #[test]
 fn what_an_idle_node_was_sent_it_starts_whatever_it_takes() {
-    let mut worker = equipped();
+    let mut worker = equipped(0);
     assert_eq!(started(&mut worker, assigned(1, vec![needing(1, 9, 9)])), [1]);
     assert_eq!(started(&mut worker, assigned(1, vec![assignment(2, 2)])), [] as [u128; 0]);
     assert_eq!(started(&mut worker, ended(1, 1)), [2]);
 }
 
 /// A connected worker with one slot that may stage two attempts. It has four: one runs, two are staged, one is queued.
-fn staged() -> Worker {
-    let mut worker = connected(1).staging(2);
+fn staged() -> Node {
+    let mut worker = connected_as(Member { slots: 1, ..Member::default() }, 2);
     let all = (1..=4).map(|id| assignment(id, id as u64)).collect();
     assert_eq!(started(&mut worker, assigned(1, all)), [1, 2, 3]);
     assert_eq!((worker.running(), worker.queued()), (vec![TaskId(1)], 3));
@@ -230,26 +305,26 @@ fn the_runners_are_handed_more_than_they_can_run_and_go_on_by_themselves() {
 #[test]
 fn an_attempt_that_the_runners_passed_over_can_be_taken_back() {
     let mut worker = staged();
-    worker.on_begun(&[(TaskId(1), FencingToken(1))]);
+    let revoke = |ids: &[u128]| {
+        let message = ToWorker::Revoke(ids.iter().copied().map(TaskId).collect());
+        Event::FromLeader { term: 1, message }
+    };
+    worker.process.begun = vec![(TaskId(1), FencingToken(1))];
+    check(&mut worker, 1, revoke(&[1]), &[kept(&[1])]);
     assert_eq!(worker.running(), [TaskId(1)]);
-    worker.on_begun(&[(TaskId(3), FencingToken(3))]);
+    worker.process.begun = vec![(TaskId(3), FencingToken(3))];
+    check(&mut worker, 1, revoke(&[1, 3]), &[take_back(1), kept(&[3])]);
     assert_eq!((worker.running(), worker.queued()), (vec![TaskId(3)], 3));
-    let (staged, kept) = (vec![(TaskId(1), FencingToken(1))], vec![TaskId(3)]);
-    let revoked = Event::TasksRevoked { term: 1, tasks: vec![TaskId(1), TaskId(3)] };
-    check(&mut worker, 1, revoked, &[Effect::TakeBack { staged, released: Vec::new(), kept }]);
 }
 
 #[test]
 fn what_is_staged_is_taken_back_unless_it_began() {
     let mut worker = staged();
-    let tasks = vec![TaskId(1), TaskId(2), TaskId(3), TaskId(4)];
-    let back = Effect::TakeBack {
-        staged: vec![(TaskId(2), FencingToken(2)), (TaskId(3), FencingToken(3))],
-        released: vec![TaskId(4)],
-        kept: vec![TaskId(1)],
-    };
-    check(&mut worker, 1, Event::TasksRevoked { term: 1, tasks }, &[back]);
-    worker.on_taken_back(TaskId(3), FencingToken(3));
+    let message = ToWorker::Revoke(vec![TaskId(1), TaskId(2), TaskId(3), TaskId(4)]);
+    let answers = [take_back(2), take_back(3), released(4), kept(&[1])];
+    check(&mut worker, 1, Event::FromLeader { term: 1, message }, &answers);
+    check(&mut worker, 1, taken_back(2, true), &[kept(&[2])]);
+    check(&mut worker, 1, taken_back(3, false), &[released(3)]);
     check(&mut worker, 2, ended(1, 1), &[report(1, 1)]);
     assert_eq!((worker.running(), worker.queued()), (vec![TaskId(2)], 0));
 }
@@ -257,16 +332,12 @@ fn what_is_staged_is_taken_back_unless_it_began() {
 #[test]
 fn a_draining_node_takes_back_what_is_staged() {
     let mut worker = staged();
-    let back = Effect::TakeBack {
-        staged: vec![(TaskId(2), FencingToken(2)), (TaskId(3), FencingToken(3))],
-        released: vec![TaskId(4)],
-        kept: vec![],
-    };
-    check(&mut worker, 1, Event::DrainStarted, &[back]);
-    worker.on_taken_back(TaskId(2), FencingToken(2));
-    worker.on_taken_back(TaskId(3), FencingToken(3));
+    check(&mut worker, 1, Event::DrainStarted, &[released(4), take_back(2), take_back(3)]);
+    check(&mut worker, 1, taken_back(2, false), &[released(2)]);
+    check(&mut worker, 1, taken_back(3, false), &[released(3)]);
     check(&mut worker, 2, ended(1, 1), &[report(1, 1)]);
-    check(&mut worker, 3, Event::ReportsSettled { term: 1, tasks: vec![TaskId(1)] }, &[]);
+    let message = ToWorker::Settle(vec![TaskId(1)]);
+    check(&mut worker, 3, Event::FromLeader { term: 1, message }, &[]);
     assert!(worker.is_idle());
 }
 
@@ -274,7 +345,12 @@ fn a_draining_node_takes_back_what_is_staged() {
 fn a_staged_attempt_that_is_killed_is_nobodys_business() {
     let mut worker = staged();
     let kill = Effect::KillRunner { task: TaskId(2), token: FencingToken(2) };
-    check(&mut worker, 1, Event::TasksKilled { term: 1, tasks: vec![TaskId(2)] }, &[kill]);
+    check(
+        &mut worker,
+        1,
+        Event::FromLeader { term: 1, message: ToWorker::Kill(vec![TaskId(2)]) },
+        &[kill],
+    );
     let run = Effect::Run(assignment(4, 4));
     check(&mut worker, 2, ended(2, 2), &[run]);
     assert_eq!((worker.running(), worker.queued()), (vec![TaskId(1)], 2));
@@ -282,7 +358,7 @@ fn a_staged_attempt_that_is_killed_is_nobodys_business() {
 
 #[test]
 fn what_takes_more_than_a_slot_is_not_staged() {
-    let mut worker = equipped().staging(8);
+    let mut worker = equipped(8);
     let all = vec![assignment(1, 1), assignment(2, 2), assignment(3, 3)];
     assert_eq!(started(&mut worker, assigned(1, all)), [1, 2, 3]);
     let more = vec![assignment(4, 4), needing(5, 2, 0), assignment(6, 6)];

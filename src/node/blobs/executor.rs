@@ -4,7 +4,6 @@
 use super::Values;
 use super::bodies::Bodies;
 use crate::content::naming::name_in_steps;
-use crate::driver::Input;
 use crate::net::value_transport::{Put, TransferError};
 use crate::platform::lock;
 use crate::runner::executor::TaskExecutor;
@@ -66,7 +65,7 @@ impl BlobExecutor {
                 let end = tokio::select! {
                     biased;
                     end = ends.recv() => end,
-                    () = reporter.values.inputs.closed() => None,
+                    () = reporter.values.driver.closed() => None,
                 };
                 let Some(end) = end else { return };
                 reporter.report(end);
@@ -190,13 +189,12 @@ impl BlobExecutor {
         if let Some(transfer) = transfers.get_mut(&token).filter(|t| t.stage == Stage::Uploading) {
             transfer.stage = Stage::Waiting(size);
             let paused = Event::AttemptPaused { task, token, paused: true };
-            let _ = self.values.inputs.send(Input::Core(paused));
+            self.values.driver.report(paused);
         }
     }
 
     fn tell(&self, end: Ended) {
-        // The send fails only while the node stops.
-        let _ = self.values.inputs.send(Input::Core(Event::AttemptEnded(end)));
+        self.values.driver.report(Event::AttemptEnded(end));
     }
 }
 

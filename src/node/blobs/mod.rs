@@ -16,17 +16,29 @@ pub mod uploading;
 mod voters;
 
 use crate::clock::Clock;
-use crate::driver::Input;
 use crate::net::value_transport::ValueTransport;
 use crate::raft::Consensus;
 use cache::Cache;
+use futures::future::BoxFuture;
 use hustings_core::config::Config;
 use hustings_core::ids::NodeId;
+use hustings_core::messages::Event;
 use hustings_core::state::command::Member;
 use local::LocalCopies;
 use std::sync::Arc;
-use tokio::sync::mpsc::UnboundedSender;
+use uploading::ValueRequest;
 use voters::{Voter, Voters};
+
+/// The task loop, as far as large values need it.
+pub trait DriverPort: Send + Sync {
+    /// Returns false if the loop has ended.
+    fn request(&self, request: ValueRequest) -> bool;
+    /// Reports the pause or the end of an attempt.
+    fn report(&self, event: Event);
+    fn is_closed(&self) -> bool;
+    /// Resolves when the loop has ended.
+    fn closed(&self) -> BoxFuture<'_, ()>;
+}
 
 /// The large values of one node.
 pub struct Values {
@@ -35,8 +47,7 @@ pub struct Values {
     clock: Clock,
     /// `None` on nodes that may not vote.
     consensus: Option<Arc<Consensus>>,
-    /// Inputs of the task loop.
-    inputs: UnboundedSender<Input>,
+    driver: Arc<dyn DriverPort>,
     transport: Arc<dyn ValueTransport>,
     /// The copies that this node keeps as a voter.
     pub local: LocalCopies,
@@ -50,7 +61,7 @@ pub struct ValuesOptions {
     pub config: Arc<Config>,
     pub clock: Clock,
     pub consensus: Option<Arc<Consensus>>,
-    pub inputs: UnboundedSender<Input>,
+    pub driver: Arc<dyn DriverPort>,
     pub transport: Arc<dyn ValueTransport>,
     pub local: LocalCopies,
     /// Bytes of recently used values that stay in memory.
@@ -60,11 +71,11 @@ pub struct ValuesOptions {
 impl Values {
     /// Starts the background work, which ends with the task loop.
     pub fn start(options: ValuesOptions) -> Arc<Self> {
-        let ValuesOptions { me, config, clock, consensus, inputs, transport, local, cache_bytes } =
+        let ValuesOptions { me, config, clock, consensus, driver, transport, local, cache_bytes } =
             options;
         let (cache, voters) = (Cache::new(cache_bytes), Voters::default());
         let values =
-            Values { me, config, clock, consensus, inputs, transport, local, cache, voters };
+            Values { me, config, clock, consensus, driver, transport, local, cache, voters };
         let values = Arc::new(values);
         tokio::spawn(values.clone().maintain());
         tokio::spawn(values.clone().verify_inherited());
@@ -102,6 +113,6 @@ impl Values {
     }
 
     fn is_stopped(&self) -> bool {
-        self.inputs.is_closed()
+        self.driver.is_closed()
     }
 }

@@ -1,8 +1,7 @@
 //! Uploads values: on the leader to a majority of the voters and into the log, on other nodes to the leader.
 
-use super::Values;
 use super::voters::{Voter, copy_to_majority};
-use crate::driver::Input;
+use super::{DriverPort, Values};
 use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
 use crate::platform::random::random_u64;
 use bytes::Bytes;
@@ -12,7 +11,6 @@ use hustings_core::values::{Lease, Stamp, ValueCommand};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 /// How long an upload waits on the leader for room before its sender is told, and the time between checks.
@@ -45,12 +43,12 @@ pub type Listing = Option<oneshot::Receiver<()>>;
 /// An admitted upload. Dropping it frees its room.
 pub struct Ticket {
     pub stamp: Stamp,
-    pub inputs: UnboundedSender<Input>,
+    pub driver: Arc<dyn DriverPort>,
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let _ = self.inputs.send(Input::Value(ValueRequest::End(self.stamp)));
+        self.driver.request(ValueRequest::End(self.stamp));
     }
 }
 
@@ -86,11 +84,7 @@ impl Values {
 
     /// Proposes a command if this node leads. Returns false if it does not.
     pub fn propose(&self, command: ValueCommand) -> bool {
-        self.leads() && self.request(ValueRequest::Propose(command))
-    }
-
-    fn request(&self, request: ValueRequest) -> bool {
-        self.inputs.send(Input::Value(request)).is_ok()
+        self.leads() && self.driver.request(ValueRequest::Propose(command))
     }
 
     async fn keep_copy(
@@ -133,7 +127,7 @@ impl Values {
         let end = self.clock.now().after(ROOM_WAIT);
         loop {
             let (answer, answered) = oneshot::channel();
-            self.request(ValueRequest::Begin {
+            self.driver.request(ValueRequest::Begin {
                 upload: (blob, purpose),
                 nonce: random_u64(),
                 answer,
@@ -172,7 +166,7 @@ impl Values {
         let mut holders = own.and(others)?;
         holders.insert(self.me);
         let (count, (answer, answered)) = (holders.len() as u32, oneshot::channel());
-        self.request(ValueRequest::Finish { stamp, lease, holders, answer });
+        self.driver.request(ValueRequest::Finish { stamp, lease, holders, answer });
         let changed = || unavailable("the leader or the voters changed during the upload");
         let Some(listing) = answered.await.map_err(|_| changed())? else {
             return Ok(Receipt { holders: count, is_listed: false });

@@ -8,8 +8,7 @@ use super::refused::{
 use super::table::hash_of;
 use super::{Client, Grpc, Handle, Phase, wire};
 use crate::clock::Clock;
-use crate::net::address;
-use crate::net::describe;
+use crate::net::{address, describe};
 use crate::platform::lock;
 use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;

@@ -10,7 +10,6 @@ use super::trouble::{Texts, detail};
 use crate::client::messages::Record;
 use crate::client::words::condense;
 use crate::client::{Client, ClientOptions};
-use crate::shared::Shared;
 use hustings_core::error::{Error, Result};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -57,7 +56,8 @@ const CONNECT_TTL: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_secs(1);
 /// The data source for all viewers of a node.
 pub struct Feed {
-    shared: Arc<Shared>,
+    /// The address of this node for clients.
+    address: String,
     /// The folder with the certificate.
     tls: Option<PathBuf>,
     texts: Texts,
@@ -107,9 +107,9 @@ impl Kept {
 
 impl Feed {
     /// Creates a feed. It stays idle until there is a viewer.
-    pub fn start(shared: Arc<Shared>, tls: Option<PathBuf>, texts: Texts) -> Arc<Self> {
+    pub fn start(address: String, tls: Option<PathBuf>, texts: Texts) -> Arc<Self> {
         let feed = Arc::new(Feed {
-            shared,
+            address,
             tls,
             texts,
             kept: Mutex::new(Kept { status: "null".into(), ..Kept::default() }),
@@ -180,7 +180,7 @@ impl Feed {
             }
             let tls = self.tls.clone();
             let options = ClientOptions { timeout: CONNECT_TTL, tls, ..ClientOptions::default() };
-            let address = [self.shared.me.address_for_clients().to_owned()];
+            let address = [self.address.clone()];
             match Client::connect(&address, options).await {
                 Ok(client) => self.follow(Arc::new(client)).await,
                 Err(error) => {

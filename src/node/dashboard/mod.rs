@@ -16,12 +16,11 @@ mod server;
 mod trouble;
 
 pub use page::{DOCUMENT, ICON, MODULE, STYLE};
+pub use scrape::Scrape;
 pub use trouble::{Parameters, Texts, answer as answer_page};
 
 use crate::client;
-use crate::metrics::Metrics;
 use crate::net::listen::resolve;
-use crate::shared::Shared;
 use hustings_core::error::{Error, Result};
 use page::About;
 use server::Site;
@@ -114,18 +113,18 @@ impl Listeners {
     }
 
     /// Serves as long as the node runs.
-    pub fn serve(self, shared: &Arc<Shared>) {
+    pub fn serve(self, scrape: Scrape) {
+        let address = scrape.view.me.address_for_clients().to_owned();
         if let Some((listener, open)) = self.metrics {
-            let metrics = Metrics::new(shared.clone());
-            tokio::spawn(metrics.clone().keep_up());
+            tokio::spawn(scrape.metrics.clone().keep_up());
             // Prometheus uses host names. If metrics are open to the network, the check of names would protect nothing.
             let names = if open { guard::Names::Any } else { guard::Names::Loopback };
-            let site: Arc<dyn Site> = Arc::new(scrape::Scrape::new(shared.clone(), metrics));
+            let site: Arc<dyn Site> = Arc::new(scrape);
             tokio::spawn(server::serve(listener, site, names));
         }
         if let Some((listener, _)) = self.page {
             let site: Arc<dyn Site> =
-                Arc::new(page::Page::start(shared.clone(), self.page_tls, self.about));
+                Arc::new(page::Page::start(address, self.page_tls, self.about));
             tokio::spawn(server::serve(listener, site, guard::Names::Loopback));
         }
     }

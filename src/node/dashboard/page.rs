@@ -9,7 +9,6 @@ use super::trouble::{self, Parameters, Texts, task_id};
 use crate::client::messages::TaskInfo;
 use crate::client::words;
 use crate::clock::Clock;
-use crate::shared::Shared;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -72,9 +71,9 @@ pub struct Page {
 
 impl Page {
     /// A page for one node. With TLS, it connects to the cluster with the certificate in `tls`.
-    pub fn start(shared: Arc<Shared>, tls: Option<PathBuf>, about: About) -> Self {
+    pub fn start(address: String, tls: Option<PathBuf>, about: About) -> Self {
         let has_tls = tls.is_some();
-        let (feed, about) = (Feed::start(shared, tls, about.texts), Arc::new(about));
+        let (feed, about) = (Feed::start(address, tls, about.texts), Arc::new(about));
         Page { feed, about, trouble: Arc::default(), has_tls }
     }
 

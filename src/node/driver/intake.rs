@@ -4,32 +4,16 @@ use crate::clock::Clock;
 use crate::net::wire::{MAX_NAME, check_name};
 use crate::proto as pb;
 use crate::runner::frame::MAX_FUNCTION;
-use crate::shared::Shared;
 use hustings_core::config::Limits;
 use hustings_core::ids::{BlobRef, SessionId};
-use hustings_core::messages::Event;
+use hustings_core::messages::{Event, FromClient};
 use hustings_core::state::command::{Function, FunctionSource};
 use hustings_core::task::{Invalid, PICKLE_REMEDY, TaskSpec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tonic::Status;
 
 /// Converts valid tasks to an event for the leader. Rejects each invalid task separately.
-pub fn sort(
-    shared: &Shared,
-    session: SessionId,
-    request: pb::SubmitRequest,
-) -> (Event, Vec<pb::Rejection>) {
-    if shared.refusing.load(Ordering::Acquire) {
-        let rejected = request.tasks.into_iter().map(|task| stopping(shared, task.task_id));
-        let event = Event::Submitted { session, functions: Vec::new(), tasks: Vec::new() };
-        return (event, rejected.collect());
-    }
-    check(&shared.config.limits, shared.functions.allows_pickle(), session, request)
-}
-
-/// Like [`sort`], with explicit limits and without the check whether the node is stopping.
 pub fn check(
     limits: &Limits,
     allow_pickle: bool,
@@ -66,12 +50,7 @@ pub fn check(
             }
         }
     }
-    (Event::Submitted { session, functions, tasks }, rejected)
-}
-
-fn stopping(shared: &Shared, task_id: bytes::Bytes) -> pb::Rejection {
-    let message = format!("node {} is stopping; use another", shared.me.name);
-    pb::Rejection { task_id, refusal: pb::Refusal::Stopping as i32, message, ..Default::default() }
+    (Event::FromClient { session, message: FromClient::Submit { functions, tasks } }, rejected)
 }
 
 /// Reads a task from a client's message and checks it.

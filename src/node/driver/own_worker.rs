@@ -1,21 +1,23 @@
 //! The leader's stream to the worker on its own node, which needs no network.
 
+use super::handle::DriverHandle;
+use super::leadership::LeaderTracker;
 use super::upstream;
-use crate::driver::Input;
 use crate::net::worker_transport::{
     Answers, End, LeaderMessages, LeaderTransport, WorkAsked, WorkerTransport, end_of,
 };
-use crate::shared::Shared;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use hustings_core::messages::Event;
+use hustings_core::config::Limits;
 use hustings_core::state::command::Member;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Opens streams to this node directly, and to all other nodes with `others`.
 pub struct OwnWorker<T> {
-    pub shared: Arc<Shared>,
+    pub me: Member,
+    pub limits: Limits,
+    pub own: Arc<OwnLeader>,
     pub others: T,
 }
 
@@ -28,11 +30,10 @@ impl<T: WorkerTransport> WorkerTransport for OwnWorker<T> {
         if !self.is_own(to) {
             return self.others.open(to, said);
         }
-        let shared = self.shared.clone();
+        let (own, limits) = (self.own.clone(), self.limits.clone());
         async move {
             let hello = said.next().await.ok_or(End::Closed)?;
-            let answers =
-                upstream::follow(&shared, &hello, said, Arc::new(OwnLeader(shared.clone())));
+            let answers = upstream::follow((own.driver.clone(), limits), &hello, said, own);
             Ok(answers.map(|answer| answer.map_err(|status| end_of(&status))).boxed())
         }
         .boxed()
@@ -46,19 +47,21 @@ impl<T: WorkerTransport> WorkerTransport for OwnWorker<T> {
 impl<T> OwnWorker<T> {
     /// False for a later start of this node, which takes its place.
     fn is_own(&self, member: &Member) -> bool {
-        let Member { id, incarnation, address, .. } = &self.shared.me;
+        let Member { id, incarnation, address, .. } = &self.me;
         (member.id, member.incarnation, &member.address) == (*id, *incarnation, address)
     }
 }
 
 /// The leader on this node.
-struct OwnLeader(Arc<Shared>);
+pub struct OwnLeader {
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+}
 
 impl LeaderTransport for OwnLeader {
     fn ask_for_work(&self, asked: WorkAsked) {
-        let WorkAsked { thief, free_slots, cpu_available, .. } = asked;
-        if self.0.leads() {
-            self.0.tell(Input::Core(Event::WorkAsked { thief, free_slots, cpu_available }));
+        if self.leader.leads() {
+            self.driver.handle(asked.into_event());
         }
     }
 }

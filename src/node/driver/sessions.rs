@@ -4,13 +4,12 @@
 //! slow client wait here as pointers into the replicated state. If the state forgets an outcome, it is dropped here too
 //! and the client is told.
 
-use crate::driver::Input;
-use crate::net::succession::LeaderHint;
-use crate::net::succession::moved;
+use super::handle::{DriverHandle, Input};
+use crate::net::succession::{LeaderHint, moved};
 use crate::net::wire;
 use crate::proto as pb;
 use hustings_core::ids::{SessionId, TaskId};
-use hustings_core::messages::{Finished, Progress, Refusal};
+use hustings_core::messages::{Finished, Progress, ToClient};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -123,53 +122,30 @@ impl Sessions {
         }
     }
 
-    /// Queues the answer that tasks were accepted.
-    pub fn accept(&mut self, id: SessionId, tasks: Vec<TaskId>) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.owed = session.owed.saturating_sub(tasks.len());
-            session.accepted.extend(tasks);
-        }
-    }
-
-    /// Queues the answer that a task joined an existing one with the same key.
-    pub fn join(&mut self, id: SessionId, task: TaskId, existing: TaskId) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.owed = session.owed.saturating_sub(1);
-            session.joined.push(pb::Joined {
-                task_id: wire::id_bytes(task.to_bytes()),
-                existing: wire::id_bytes(existing.to_bytes()),
-            });
-        }
-    }
-
-    /// Queues the answer that a task was refused.
-    pub fn reject(&mut self, id: SessionId, task: TaskId, refusal: &Refusal) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.owed = session.owed.saturating_sub(1);
-            session.rejected.push(wire::rejection_out(task, refusal));
-        }
-    }
-
-    /// Queues outcomes.
-    pub fn deliver(&mut self, id: SessionId, finished: Vec<Arc<Finished>>) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.finished.extend(finished);
-        }
-    }
-
-    /// Queues a task's progress. Dropped if too much is waiting; the next report contains it anyway.
-    pub fn tell_progress(&mut self, id: SessionId, task: TaskId, progress: Progress) {
-        if let Some(session) = self.open.get_mut(&id)
-            && (session.progress.len() < PER_MESSAGE || session.progress.contains_key(&task))
-        {
-            session.progress.insert(task, progress);
-        }
-    }
-
-    /// Queues the answer that the cluster does not know these tasks.
-    pub fn deny(&mut self, id: SessionId, tasks: Vec<TaskId>) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.unknown.extend(tasks);
+    /// Queues a message for a client.
+    pub fn send(&mut self, id: SessionId, message: ToClient) {
+        let Some(session) = self.open.get_mut(&id) else { return };
+        match message {
+            ToClient::Accepted(tasks) => {
+                session.owed = session.owed.saturating_sub(tasks.len());
+                session.accepted.extend(tasks);
+            }
+            ToClient::Joined { task, existing } => {
+                session.owed = session.owed.saturating_sub(1);
+                session.joined.push(wire::joined_out(task, existing));
+            }
+            ToClient::Rejected { task, refusal } => {
+                session.owed = session.owed.saturating_sub(1);
+                session.rejected.push(wire::rejection_out(task, &refusal));
+            }
+            ToClient::Outcomes(finished) => session.finished.extend(finished),
+            // Dropped if too much is waiting; the next report contains it anyway.
+            ToClient::Progress { task, progress } => {
+                if session.progress.len() < PER_MESSAGE || session.progress.contains_key(&task) {
+                    session.progress.insert(task, progress);
+                }
+            }
+            ToClient::Unknown(tasks) => session.unknown.extend(tasks),
         }
     }
 
@@ -182,17 +158,17 @@ impl Sessions {
         }
     }
 
-    /// Sends everything queued, in messages of limited size. When a slow client has room again, `inputs` receives an
+    /// Sends everything queued, in messages of limited size. When a slow client has room again, `driver` receives an
     /// event.
-    pub fn flush(&mut self, inputs: &mpsc::UnboundedSender<Input>) {
+    pub fn flush(&mut self, driver: &DriverHandle) {
         self.open.retain(|id, session| {
             session.flush_submit();
             session.flush_outcomes();
-            session.await_room(*id, inputs);
+            session.await_room(*id, driver);
             let is_open = session.submit.is_some() || session.outcomes.is_some();
             if !is_open {
                 // The leader would protect the large results of this client for ever. No stream has this number.
-                let _ = inputs.send(Input::StreamClosed(*id, u64::MAX));
+                driver.tell(Input::StreamClosed(*id, u64::MAX));
             }
             is_open
         });
@@ -300,17 +276,17 @@ impl Session {
         });
     }
 
-    fn await_room(&mut self, id: SessionId, inputs: &mpsc::UnboundedSender<Input>) {
+    fn await_room(&mut self, id: SessionId, driver: &DriverHandle) {
         let Some((stream, outbox)) = &self.outcomes else { return };
         if self.awaited || (self.finished.is_empty() && self.unknown.is_empty()) {
             return;
         }
         self.awaited = true;
-        let (stream, outbox, inputs) = (*stream, outbox.clone(), inputs.clone());
+        let (stream, outbox, driver) = (*stream, outbox.clone(), driver.clone());
         tokio::spawn(async move {
             // An error means that the client is gone, which the loop must also know.
             drop(outbox.reserve().await);
-            let _ = inputs.send(Input::OutcomesDrained(id, stream));
+            driver.tell(Input::OutcomesDrained(id, stream));
         });
     }
 }
@@ -347,14 +323,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn full_streams_end_once_the_client_reads_again() {
-        let (mut sessions, (inputs, _heard)) = (Sessions::default(), mpsc::unbounded_channel());
+        let (mut sessions, (driver, _heard)) = (Sessions::default(), DriverHandle::new("n1"));
         let ((submit, answers), (outbox, outcomes)) = (mpsc::channel(1), mpsc::channel(1));
         sessions.open_submit(ID, 1, submit.clone());
         sessions.open_outcomes(ID, 2, outbox.clone());
         for task in [TaskId(1), TaskId(2)] {
-            sessions.accept(ID, [task].into());
-            sessions.deny(ID, vec![task]);
-            sessions.flush(&inputs);
+            sessions.send(ID, ToClient::Accepted(vec![task]));
+            sessions.send(ID, ToClient::Unknown(vec![task]));
+            sessions.flush(&driver);
         }
         assert!(last_word(answers).await.contains("were not read"));
         sessions.cut_all(None);

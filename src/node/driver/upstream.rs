@@ -1,22 +1,18 @@
 //! This node's end of the leader's AssignTask stream. The answers of one step are sent together.
 
+use super::handle::{DriverHandle, Input};
 use super::intake;
-use crate::driver::Input;
-use crate::net::succession::LeaderHint;
 use crate::net::wire;
 use crate::net::worker_transport::{LeaderTransport, WorkAsked};
 use crate::proto as pb;
-use crate::shared::Shared;
 use futures::{Stream, StreamExt};
 use hustings_core::MonotonicTime;
 use hustings_core::batching::{HeldReports, is_enough};
 use hustings_core::config::Limits;
-use hustings_core::ids::{FencingToken, NodeId, TaskId, Term};
-use hustings_core::messages::{Assignment, Ended, Event, NodeStatus};
-use hustings_core::registry::Registry;
-use hustings_core::state::command::{Function, Member};
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::messages::{Assignment, Ended, ToLeader, ToWorker};
+use hustings_core::state::command::Function;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
@@ -24,68 +20,54 @@ use tonic::Status;
 /// Target size of one message of reports in bytes.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// The content of one message of the leader. The core must process the fields in this order.
+/// The content of one message of the leader. The task loop must process the fields in this order.
 pub struct Instructions {
+    pub term: Term,
     /// Drop the functions of earlier messages; the leader sends them again when they are needed.
     pub forget_functions: bool,
     /// Functions that the assignments need.
     pub functions: Vec<Arc<Function>>,
-    /// The members, if they changed.
-    pub members: Vec<Member>,
-    /// Everything else.
-    pub events: Vec<Event>,
+    pub messages: Vec<ToWorker>,
 }
 
 /// Reads a message of the leader. Skips invalid parts; the leader sends them again after the next inventory.
-pub fn words(request: pb::AssignTaskRequest, limits: &Limits) -> Instructions {
-    let term = request.term;
-    let mut events = Vec::new();
-    let settled = wire::task_ids(&request.settled).unwrap_or_default();
-    if !settled.is_empty() {
-        events.push(Event::ReportsSettled { term, tasks: settled });
-    }
-    let revoked = wire::task_ids(&request.revoked).unwrap_or_default();
-    if !revoked.is_empty() {
-        events.push(Event::TasksRevoked { term, tasks: revoked });
-    }
-    let killed = wire::task_ids(&request.killed).unwrap_or_default();
-    if !killed.is_empty() {
-        events.push(Event::TasksKilled { term, tasks: killed });
-    }
+pub fn instructions(request: pb::AssignTaskRequest, limits: &Limits) -> Instructions {
+    let ids = |ids: &[bytes::Bytes]| wire::task_ids(ids).unwrap_or_default();
+    let members = request.members.into_iter().map(wire::member_in).filter_map(Result::ok);
     let assignments = request.assignments.into_iter().map(Assignment::from_proto);
-    let assignments: Vec<Assignment> = assignments.filter_map(Result::ok).collect();
-    if !assignments.is_empty() {
-        events.push(Event::TasksAssigned { term, assignments });
-    }
+    let messages = [
+        unless_empty(members.collect(), |members| ToWorker::Members(Arc::new(members))),
+        unless_empty(ids(&request.settled), ToWorker::Settle),
+        unless_empty(ids(&request.revoked), ToWorker::Revoke),
+        unless_empty(ids(&request.killed), ToWorker::Kill),
+        unless_empty(assignments.filter_map(Result::ok).collect(), ToWorker::Assign),
+    ];
     // Pickled functions are accepted here; the check whether they may run comes later.
     let functions = request.functions.into_iter().map(|f| intake::function_in(f, limits, true));
-    let members = request.members.into_iter().map(wire::member_in);
     Instructions {
+        term: request.term,
         forget_functions: request.forget_functions,
         functions: functions.filter_map(Result::ok).collect(),
-        members: members.filter_map(Result::ok).collect(),
-        events,
+        messages: messages.into_iter().flatten().collect(),
     }
+}
+
+fn unless_empty<T>(items: Vec<T>, message: fn(Vec<T>) -> ToWorker) -> Option<ToWorker> {
+    (!items.is_empty()).then(|| message(items))
 }
 
 /// Follows the leader whose greeting is `hello`: passes its further messages to the task loop until they end. Returns
 /// this node's answers. `back` sends requests to the leader.
 pub fn follow(
-    shared: &Arc<Shared>,
+    (driver, limits): (DriverHandle, Limits),
     hello: &pb::AssignTaskRequest,
     messages: impl Stream<Item = pb::AssignTaskRequest> + Send + 'static,
     back: Arc<dyn LeaderTransport>,
 ) -> UnboundedReceiverStream<Result<pb::AssignTaskResponse, Status>> {
     let (outbox, answers) = mpsc::unbounded_channel();
-    let stream = shared.number_stream();
-    let upstream = Upstream::new(hello, shared.me.id, stream, outbox, back);
-    let (term, node, address) = (upstream.term, upstream.leader, upstream.address.clone());
-    shared.saw_leader(LeaderHint { term, node, address });
-    shared.tell(Input::UpstreamOpened(Box::new(upstream)));
-    note_connected(shared);
-    let shared = shared.clone();
+    let stream = driver.number_stream();
+    driver.tell(Input::UpstreamOpened(Box::new(Upstream::new(hello, stream, outbox, back))));
     tokio::spawn(async move {
-        let limits = shared.config.limits.clone();
         let mut messages = std::pin::pin!(messages);
         let mut start = Vec::new();
         while let Some(mut message) = messages.next().await {
@@ -96,23 +78,11 @@ pub fn follow(
                 let Ok(whole) = prost::Message::decode(whole) else { break };
                 message = whole;
             }
-            shared.tell(Input::FromUpstream(stream, words(message, &limits)));
+            driver.tell(Input::FromUpstream(stream, instructions(message, &limits)));
         }
-        shared.tell(Input::UpstreamClosed(stream));
-        note_connected(&shared);
+        driver.tell(Input::UpstreamClosed(stream));
     });
     UnboundedReceiverStream::new(answers)
-}
-
-/// Updates `connected`. Only the task loop knows in which order streams opened and ended.
-fn note_connected(shared: &Arc<Shared>) {
-    let inner = shared.clone();
-    shared.look(move |task_loop| {
-        inner.connected.store(task_loop.upstream.is_some(), Ordering::Release);
-        if task_loop.upstream.is_none() {
-            inner.parted.notify_one();
-        }
-    });
 }
 
 /// The AssignTask stream. The limit of tasks on this node (`limits.node_queue`) bounds its queue.
@@ -141,7 +111,6 @@ impl Upstream {
     /// A stream that the leader has just opened. `back` sends requests to the leader.
     pub fn new(
         hello: &pb::AssignTaskRequest,
-        me: NodeId,
         stream: u64,
         outbox: mpsc::UnboundedSender<Result<pb::AssignTaskResponse, Status>>,
         back: Arc<dyn LeaderTransport>,
@@ -152,7 +121,7 @@ impl Upstream {
             term: hello.term,
             leader: NodeId(envelope.from_node),
             address: hello.leader_address.clone(),
-            me,
+            me: NodeId(envelope.to_node),
             cluster_id: envelope.cluster_id,
             outbox,
             pending: pb::AssignTaskResponse::default(),
@@ -170,50 +139,46 @@ impl Upstream {
         let _ = self.outbox.send(Err(Status::aborted(text)));
     }
 
-    /// Sends the functions and schedules of this node.
-    pub fn registry(&self, registry: &Registry) {
-        let registry = Some(wire::registry_out(registry));
-        self.send(pb::AssignTaskResponse { term: self.term, registry, ..Default::default() });
-    }
-
-    /// Sends all tasks that this node holds, and its status.
-    pub fn inventory(
-        &mut self,
-        term: Term,
-        incarnation: u64,
-        held: &[(TaskId, FencingToken, bool)],
-        status: &NodeStatus,
-    ) {
-        let held = held.iter().map(|(task, token, running)| pb::Held {
-            task_id: wire::id_bytes(task.to_bytes()),
-            token: token.0,
-            running: *running,
-        });
-        let inventory = Some(pb::Inventory { held: held.collect(), incarnation });
-        let status = Some(wire::status_out(status));
-        self.send(pb::AssignTaskResponse { term, inventory, status, ..Default::default() });
-    }
-
-    /// Adds ended attempts to the next message.
-    pub fn report(&mut self, now: MonotonicTime, reports: Vec<Ended>) {
-        for ended in reports {
-            self.pending_bytes += ended.report.size() + ended.output.len() + 64;
-            self.held.add(now, ended.took);
-            self.pending.reports.push(ended.to_proto());
-            if self.pending_bytes > MESSAGE_BYTES {
-                self.flush();
+    /// Sends a message, or adds it to those that are sent together.
+    pub fn send(&mut self, now: MonotonicTime, message: ToLeader) {
+        match message {
+            ToLeader::Registry(registry) => {
+                let registry = Some(wire::registry_out(&registry));
+                self.write(pb::AssignTaskResponse { registry, ..Default::default() });
+            }
+            ToLeader::Status(status) => self.pending.status = Some(wire::status_out(&status)),
+            ToLeader::Inventory { incarnation, held } => {
+                let held = held.into_iter().map(|(task, token)| pb::Held {
+                    task_id: wire::id_bytes(task.to_bytes()),
+                    token: token.0,
+                });
+                let inventory = Some(pb::Inventory { held: held.collect(), incarnation });
+                let status = self.pending.status.take();
+                self.write(pb::AssignTaskResponse { inventory, status, ..Default::default() });
+            }
+            ToLeader::Reports(reports) => reports.iter().for_each(|ended| self.report(now, ended)),
+            ToLeader::Released(tasks) => self.pending.released.extend(wire::task_ids_out(&tasks)),
+            ToLeader::Kept(tasks) => self.pending.kept.extend(wire::task_ids_out(&tasks)),
+            // There is no answer; new assignments arrive on the stream.
+            ToLeader::AskForWork { free_slots, cpu_available } => {
+                self.back.ask_for_work(WorkAsked {
+                    thief: self.me,
+                    leader: self.leader,
+                    cluster_id: self.cluster_id.clone(),
+                    free_slots,
+                    cpu_available,
+                })
             }
         }
     }
 
-    /// Adds revoked tasks: those that this node gives back, and those that it keeps because they have started.
-    pub fn release(&mut self, released: &[TaskId], kept: &[TaskId]) {
-        self.pending.released.extend(wire::task_ids_out(released));
-        self.pending.kept.extend(wire::task_ids_out(kept));
-    }
-
-    pub fn status(&mut self, status: &NodeStatus) {
-        self.pending.status = Some(wire::status_out(status));
+    fn report(&mut self, now: MonotonicTime, ended: &Ended) {
+        self.pending_bytes += ended.report.size() + ended.output.len() + 64;
+        self.held.add(now, ended.took);
+        self.pending.reports.push(ended.to_proto());
+        if self.pending_bytes > MESSAGE_BYTES {
+            self.flush();
+        }
     }
 
     /// Counts reports that are committed.
@@ -239,23 +204,12 @@ impl Upstream {
         let pending = std::mem::take(&mut self.pending);
         (self.pending_bytes, self.held, self.due) = Default::default();
         if pending != pb::AssignTaskResponse::default() {
-            self.send(pb::AssignTaskResponse { term: self.term, ..pending });
+            self.write(pending);
         }
     }
 
-    fn send(&self, response: pb::AssignTaskResponse) {
+    fn write(&self, response: pb::AssignTaskResponse) {
         // The reader notices a closed stream and tells the task loop.
-        let _ = self.outbox.send(Ok(response));
-    }
-
-    /// Asks the leader for work. There is no answer; new assignments arrive on the stream.
-    pub fn ask_for_work(&self, free_slots: u32, cpu_available: f64) {
-        self.back.ask_for_work(WorkAsked {
-            thief: self.me,
-            leader: self.leader,
-            cluster_id: self.cluster_id.clone(),
-            free_slots,
-            cpu_available,
-        });
+        let _ = self.outbox.send(Ok(pb::AssignTaskResponse { term: self.term, ..response }));
     }
 }

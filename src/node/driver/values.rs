@@ -1,45 +1,47 @@
 //! Connects the large values of this node with the scheduler and the log.
 
-use super::TaskLoop;
+use super::task_loop::TaskLoop;
 use crate::blobs::uploading::{Ticket, ValueRequest};
 use hustings_core::ids::LogIndex;
 use hustings_core::messages::Change;
 use hustings_core::state::command::Command;
 use hustings_core::values::ValueChange;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 impl TaskLoop {
     pub(super) fn on_value_request(&mut self, request: ValueRequest) {
-        if !self.leader.leads() {
+        if !self.engine.scheduler().leads() {
             return;
         }
         match request {
             ValueRequest::Begin { upload, nonce, answer } => {
                 let begun =
-                    self.leader.begin_upload(self.clock.now(), &self.state.lock(), upload, nonce);
+                    self.engine.begin_upload(self.host.clock.now(), upload, nonce, &self.host);
                 // If the caller is gone, the ticket is dropped here, which ends the upload.
-                let _ =
-                    answer.send(begun.map(|stamp| Ticket { stamp, inputs: self.inputs.clone() }));
+                let _ = answer.send(
+                    begun.map(|stamp| Ticket { stamp, driver: Arc::new(self.driver.clone()) }),
+                );
             }
             ValueRequest::Finish { stamp, lease, holders, answer } => {
-                let Some(command) = self.leader.finish_upload(stamp, lease, &holders) else {
+                let Some(command) = self.engine.finish_upload(stamp, lease, &holders) else {
                     return;
                 };
-                let lists_uploads = self.state.lock().lists_uploads();
+                let lists_uploads = self.host.state.lock().lists_uploads();
                 let _ = answer.send(lists_uploads.then(|| {
                     let (listed, listing) = oneshot::channel();
                     self.store_answers.insert(stamp, listed);
-                    self.propose(vec![Command::Value(command)]);
+                    self.engine.propose(Command::Value(command));
                     listing
                 }));
             }
             ValueRequest::End(stamp) => {
-                self.leader.end_upload(stamp);
+                self.engine.end_upload(stamp);
                 self.store_answers.remove(&stamp);
             }
             ValueRequest::Propose(command) => {
-                if self.state.lock().lists_uploads() {
-                    self.propose(vec![Command::Value(command)]);
+                if self.host.state.lock().lists_uploads() {
+                    self.engine.propose(Command::Value(command));
                 }
             }
         }
@@ -47,7 +49,18 @@ impl TaskLoop {
 
     /// Tells the copies of this node about an applied entry, and answers the uploads that it ends.
     pub(super) fn follow_values(&mut self, index: LogIndex, changes: &[Change]) {
-        self.values.local.on_applied(index, changes);
+        self.host.values.local.on_applied(index, changes);
+        let moved = |change: &Change| {
+            matches!(
+                change,
+                Change::Admitted { .. }
+                    | Change::Removed { .. }
+                    | Change::Value(ValueChange::Replaced)
+            )
+        };
+        if changes.iter().any(moved) {
+            self.follow_membership();
+        }
         if self.store_answers.is_empty() {
             return;
         }
@@ -62,6 +75,6 @@ impl TaskLoop {
 
     /// Tells the copies of this node whether it is a member and a voter.
     pub(super) fn follow_membership(&self) {
-        self.values.local.see_membership(&self.me, self.voters.contains(&self.me.id));
+        self.host.values.local.see_membership(&self.me, self.engine.voters().contains(&self.me.id));
     }
 }

@@ -1,21 +1,23 @@
 //! Runs the leader's AssignTask streams: one async task for each member connects, sends a greeting, and passes messages
 //! in both directions.
 
+use super::handle::{DriverHandle, Input};
 use crate::clock::Clock;
 use crate::net::wire;
 use crate::net::worker_transport::{End, WorkerTransport};
 use crate::proto as pb;
+use crate::raft::Replica;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::OptionFuture;
-use hustings_core::ids::{FunctionHash, NodeId, TaskId, Term};
-use hustings_core::messages::{Assignment, Ended, Event, NodeStatus};
+use hustings_core::ids::{FunctionHash, NodeId, Term};
+use hustings_core::messages::{Ended, Event, NodeStatus, ToLeader, ToWorker};
 use hustings_core::state::active::spec_bytes;
 use hustings_core::state::command::{Function, Member};
 use hustings_core::values;
 use prost::Message;
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -36,28 +38,74 @@ const SETTLED_FULL: usize = 4;
 /// Longest time to open a stream; enough for a connection and a second in each direction on a slow network.
 const OPEN: Duration = Duration::from_millis(2_500);
 
-/// A message of the leader to a node. The limit of tasks on a node (`limits.node_queue`) bounds the queue.
-#[derive(Debug)]
-pub enum Instruction {
-    /// Run these tasks; the functions that they need are included.
-    Assign(Vec<Assignment>, Vec<Arc<Function>>),
-    /// Give these tasks back if they have not started.
-    Revoke(Vec<TaskId>),
-    /// Kill these tasks.
-    Kill(Vec<TaskId>),
-    /// The reports about these tasks are committed.
-    Settle(Vec<TaskId>),
-    /// The members changed.
-    Members(Arc<Vec<Member>>),
-    /// The leader still leads.
-    Lead,
+/// A message of the leader to a node, with the functions that its assignments need. The limit of tasks on a node
+/// (`limits.node_queue`) bounds the queue.
+type Instruction = (ToWorker, Vec<Arc<Function>>);
+
+/// The leader's links to the members.
+pub(super) struct Links {
+    speaker: Speaker,
+    transport: Arc<dyn WorkerTransport>,
+    driver: DriverHandle,
+    /// The number and the queue of each link.
+    open: BTreeMap<NodeId, (u64, mpsc::UnboundedSender<Instruction>)>,
+}
+
+impl Links {
+    pub(super) fn new(
+        speaker: Speaker,
+        transport: Arc<dyn WorkerTransport>,
+        driver: DriverHandle,
+    ) -> Self {
+        Links { speaker, transport, driver, open: BTreeMap::new() }
+    }
+
+    /// Opens a link, which replaces an earlier one to the same member.
+    pub(super) fn open(&mut self, member: Member, term: Term) {
+        let (node, link, driver) = (member.id, self.driver.number_stream(), self.driver.clone());
+        let (queue, instructions) = mpsc::unbounded_channel();
+        self.open.insert(node, (link, queue));
+        let speaker = Speaker { term, ..self.speaker.clone() };
+        let report = Box::new(move |event| driver.tell(Input::FromLink { node, link, event }));
+        tokio::spawn(run(speaker, self.transport.clone(), member, instructions, report));
+    }
+
+    pub(super) fn close(&mut self, node: NodeId) {
+        self.open.remove(&node);
+    }
+
+    /// False if the link was closed or replaced.
+    pub(super) fn is_current(&self, node: NodeId, link: u64) -> bool {
+        self.open.get(&node).is_some_and(|(current, _)| *current == link)
+    }
+
+    pub(super) fn send(&self, node: NodeId, message: ToWorker, state: &Replica) {
+        let Some((_, queue)) = self.open.get(&node) else { return };
+        let mut functions = Vec::new();
+        if let ToWorker::Assign(assignments) = &message {
+            let all = assignments.iter().map(|assignment| assignment.spec.function.hash);
+            let mut wanted: Vec<FunctionHash> = all.filter(|hash| hash.0 != 0).collect();
+            wanted.sort_unstable();
+            wanted.dedup();
+            let state = state.lock();
+            functions.extend(wanted.iter().filter_map(|hash| state.functions().get(hash).cloned()));
+        }
+        let _ = queue.send((message, functions));
+    }
+
+    pub(super) fn broadcast(&self, message: &ToWorker) {
+        for (_, queue) in self.open.values() {
+            let _ = queue.send((message.clone(), Vec::new()));
+        }
+    }
 }
 
 /// The leader's data for the start of each stream.
 #[derive(Clone, Debug)]
 pub struct Speaker {
     pub node: NodeId,
-    pub cluster_id: bytes::Bytes,
+    /// Set once the cluster is known.
+    pub cluster_id: Arc<OnceLock<Bytes>>,
     pub term: Term,
     pub address: String,
     /// Maximum size of a message in either direction.
@@ -67,20 +115,20 @@ pub struct Speaker {
 
 /// Passes an event of a link to the task loop. The link's number is part of the closure, so events of a replaced link
 /// are recognised.
-pub type Report = Box<dyn Fn(Event) + Send + Sync>;
+type Report = Box<dyn Fn(Event) + Send + Sync>;
 
-/// Serves one member until `words` is closed. Reports each broken connection. If the node's process is gone, the link
+/// Serves one member until `instructions` is closed. Reports each broken connection. If the node's process is gone, the link
 /// ends.
-pub async fn run(
+async fn run(
     speaker: Speaker,
-    lines: Arc<dyn WorkerTransport>,
+    transport: Arc<dyn WorkerTransport>,
     member: Member,
-    mut words: mpsc::UnboundedReceiver<Instruction>,
+    mut instructions: mpsc::UnboundedReceiver<Instruction>,
     report: Report,
 ) {
     let mut refusals = 0;
     loop {
-        match serve(&speaker, lines.as_ref(), &member, &mut words, &report).await {
+        match serve(&speaker, transport.as_ref(), &member, &mut instructions, &report).await {
             End::Closed => return,
             End::Gone => refusals = REFUSALS,
             End::Refused => refusals += 1,
@@ -94,22 +142,22 @@ pub async fn run(
         let wait = if refusals > 0 { REFUSED_WAIT } else { REDIAL_WAIT };
         tokio::select! {
             biased;
-            () = closed(&mut words) => return,
+            () = closed(&mut instructions) => return,
             () = speaker.clock.sleep(wait) => {}
         }
     }
 }
 
 /// Drops messages while there is no connection, until the link is closed. The next inventory shows what the node lacks.
-async fn closed(words: &mut mpsc::UnboundedReceiver<Instruction>) {
-    while words.recv().await.is_some() {}
+async fn closed(instructions: &mut mpsc::UnboundedReceiver<Instruction>) {
+    while instructions.recv().await.is_some() {}
 }
 
 async fn serve(
     speaker: &Speaker,
-    lines: &dyn WorkerTransport,
+    transport: &dyn WorkerTransport,
     member: &Member,
-    words: &mut mpsc::UnboundedReceiver<Instruction>,
+    instructions: &mut mpsc::UnboundedReceiver<Instruction>,
     report: &Report,
 ) -> End {
     let (outbox, requests) = mpsc::unbounded_channel();
@@ -118,7 +166,7 @@ async fn serve(
     }
     let requests = tokio_stream::wrappers::UnboundedReceiverStream::new(requests);
     let within = speaker.clock.stretch(OPEN);
-    let mut answers = match tokio::time::timeout(within, lines.open(member, requests)).await {
+    let mut answers = match tokio::time::timeout(within, transport.open(member, requests)).await {
         Ok(Ok(answers)) => answers,
         Ok(Err(end)) => return end,
         Err(_) => return End::Broken,
@@ -127,15 +175,15 @@ async fn serve(
     let (mut settled, mut settled_due) = (Vec::new(), None);
     loop {
         let waited = OptionFuture::from(settled_due.map(tokio::time::sleep_until));
-        let word = tokio::select! {
+        let instruction = tokio::select! {
             biased;
-            word = words.recv() => {
-                let Some(word) = word else { return End::Closed };
-                word
+            instruction = instructions.recv() => {
+                let Some(instruction) = instruction else { return End::Closed };
+                instruction
             }
             answer = answers.next() => match answer {
                 Some(Ok(answer)) => {
-                    if hear(member, answer, lines, report).is_err() {
+                    if hear(member, answer, transport, report).is_err() {
                         return End::Broken;
                     }
                     continue;
@@ -144,9 +192,9 @@ async fn serve(
                 None => return End::Broken,
             },
             // The committed reports go with any message, and no other came.
-            Some(()) = waited => Instruction::Lead,
+            Some(()) = waited => (ToWorker::Heartbeat, Vec::new()),
         };
-        if let Instruction::Settle(tasks) = &word {
+        if let (ToWorker::Settle(tasks), _) = &instruction {
             settled.extend(tasks);
             if settled.len() < SETTLED_FULL {
                 let clock = &speaker.clock;
@@ -154,7 +202,7 @@ async fn serve(
                 continue;
             }
         }
-        let mut requests = encode(word, speaker, &mut sent);
+        let mut requests = encode(instruction, speaker, &mut sent);
         if let Some(first) = requests.first_mut() {
             first.settled = wire::task_ids_out(&std::mem::take(&mut settled));
             settled_due = None;
@@ -196,7 +244,7 @@ fn split(
 fn hello(speaker: &Speaker, member: &Member) -> pb::AssignTaskRequest {
     pb::AssignTaskRequest {
         envelope: Some(pb::Envelope {
-            cluster_id: speaker.cluster_id.clone(),
+            cluster_id: speaker.cluster_id.get().cloned().unwrap_or_default(),
             from_node: speaker.node.0,
             to_node: member.id.0,
             ..Default::default()
@@ -208,25 +256,25 @@ fn hello(speaker: &Speaker, member: &Member) -> pb::AssignTaskRequest {
 }
 
 fn encode(
-    word: Instruction,
+    (message, functions): Instruction,
     speaker: &Speaker,
     sent: &mut BTreeSet<FunctionHash>,
 ) -> Vec<pb::AssignTaskRequest> {
     let blank = || pb::AssignTaskRequest { term: speaker.term, ..Default::default() };
-    match word {
+    match message {
         // `serve` adds the committed reports, as to any message.
-        Instruction::Lead | Instruction::Settle(_) => vec![blank()],
-        Instruction::Revoke(tasks) => {
+        ToWorker::Heartbeat | ToWorker::Settle(_) => vec![blank()],
+        ToWorker::Revoke(tasks) => {
             vec![pb::AssignTaskRequest { revoked: wire::task_ids_out(&tasks), ..blank() }]
         }
-        Instruction::Kill(tasks) => {
+        ToWorker::Kill(tasks) => {
             vec![pb::AssignTaskRequest { killed: wire::task_ids_out(&tasks), ..blank() }]
         }
-        Instruction::Members(members) => {
+        ToWorker::Members(members) => {
             let members = members.iter().map(Member::to_proto).collect();
             vec![pb::AssignTaskRequest { members, ..blank() }]
         }
-        Instruction::Assign(assignments, functions) => {
+        ToWorker::Assign(assignments) => {
             let forget_functions = sent.len() >= SENT_FUNCTIONS;
             if forget_functions {
                 sent.clear();
@@ -266,19 +314,19 @@ fn encode(
 fn hear(
     member: &Member,
     answer: pb::AssignTaskResponse,
-    lines: &dyn WorkerTransport,
+    transport: &dyn WorkerTransport,
     report: &Report,
 ) -> Result<(), Status> {
-    let node = member.id;
+    let tell = |message| report(Event::FromWorker { node: member.id, message });
     // The status comes first: a draining node must get no tasks, even if its inventory has free slots.
     if let Some(status) = answer.status {
-        let round_trip = lines.round_trip(member);
+        let round_trip = transport.round_trip(member);
         let status = NodeStatus { round_trip, ..wire::status_in(status)? };
-        report(Event::StatusArrived { node, status });
+        tell(ToLeader::Status(Box::new(status)));
     }
     if let Some(registry) = answer.registry {
         let registry = Arc::new(wire::registry_in(registry)?);
-        report(Event::RegistryArrived { node, registry });
+        tell(ToLeader::Registry(registry));
     }
     if let Some(inventory) = answer.inventory {
         let held = inventory
@@ -289,19 +337,19 @@ fn hear(
             })
             .collect::<Result<Vec<_>, Status>>()?;
         let incarnation = inventory.incarnation;
-        report(Event::InventoryArrived { node, incarnation, held });
+        tell(ToLeader::Inventory { incarnation, held });
     }
     if !answer.reports.is_empty() {
         let reports =
             answer.reports.into_iter().map(Ended::from_proto).collect::<Result<Vec<_>, _>>();
         let reports = reports.map_err(Status::invalid_argument)?;
-        report(Event::Reported { node, reports });
+        tell(ToLeader::Reports(reports));
     }
     if !answer.released.is_empty() {
-        report(Event::Released { node, tasks: wire::task_ids(&answer.released)? });
+        tell(ToLeader::Released(wire::task_ids(&answer.released)?));
     }
     if !answer.kept.is_empty() {
-        report(Event::Kept { node, tasks: wire::task_ids(&answer.kept)? });
+        tell(ToLeader::Kept(wire::task_ids(&answer.kept)?));
     }
     Ok(())
 }
@@ -312,6 +360,7 @@ mod tests {
     use crate::net::worker_transport::{Answers, LeaderMessage, LeaderMessages};
     use futures::future::BoxFuture;
     use futures::{FutureExt, future, stream};
+    use hustings_core::ids::TaskId;
 
     /// A member that listens and says nothing.
     struct Listener(mpsc::UnboundedSender<LeaderMessage>);
@@ -334,29 +383,32 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn committed_reports_are_told_with_the_next_message_or_soon() {
         let (listener, mut heard) = mpsc::unbounded_channel();
-        let (say, words) = mpsc::unbounded_channel();
+        let (say, instructions) = mpsc::unbounded_channel();
         let clock = Clock::start();
         let speaker = Speaker {
             node: NodeId(1),
-            cluster_id: bytes::Bytes::new(),
+            cluster_id: Arc::default(),
             term: 3,
             address: String::new(),
             message_bytes: 1 << 20,
             clock: clock.clone(),
         };
-        let lines = Arc::new(Listener(listener));
-        tokio::spawn(run(speaker, lines, Member::default(), words, Box::new(|_| {})));
+        let transport = Arc::new(Listener(listener));
+        tokio::spawn(run(speaker, transport, Member::default(), instructions, Box::new(|_| {})));
         assert!(heard.recv().await.is_some(), "no greeting");
-        let settle =
-            |tasks: std::ops::Range<u128>| Instruction::Settle(tasks.map(TaskId).collect());
+        let settle = |tasks: std::ops::Range<u128>| ToWorker::Settle(tasks.map(TaskId).collect());
         let steps = [
-            (vec![settle(1..2), Instruction::Lead], 1, Duration::ZERO),
+            (vec![settle(1..2), ToWorker::Heartbeat], 1, Duration::ZERO),
             (vec![settle(2..6)], 4, Duration::ZERO),
             (vec![settle(6..8)], 2, SETTLED_WAIT),
         ];
-        for (words, told, after) in steps {
+        for (instructions, told, after) in steps {
             let began = clock.now();
-            assert!(words.into_iter().all(|word| say.send(word).is_ok()));
+            assert!(
+                instructions
+                    .into_iter()
+                    .all(|instruction| say.send((instruction, Vec::new())).is_ok())
+            );
             assert_eq!(heard.recv().await.map(|message| message.settled.len()), Some(told));
             let waited = clock.now().since(began);
             assert!(waited >= after && (after > Duration::ZERO || waited < SETTLED_WAIT));

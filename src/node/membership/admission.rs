@@ -1,17 +1,24 @@
 //! The calls with which a node joins or founds a cluster.
 
 use super::envelope;
+use super::founding::{FounderTransport, FoundingState};
+use super::view::ClusterView;
+use crate::net::dialling::Dialler;
 use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
-use crate::shared::{PROTOCOLS, Shared};
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
+/// Protocol versions that this node speaks (`proto/hustings/v1`, log entries and snapshots included). New fields and
+/// commands need only a new feature level; a new protocol version is for changes that an older node would misread.
+pub const PROTOCOLS: RangeInclusive<u32> = 4..=4;
 /// Timeout of one call to a nearby node.
 pub const CALL: Duration = Duration::from_millis(1_000);
 
@@ -56,69 +63,96 @@ fn said(oldest: u32, newest: u32) -> String {
     if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
-/// Introduces this founder to the founder at `address`.
-pub async fn call_meet(shared: &Shared, address: &str) -> Result<Introduction, Refused> {
-    let me = introduce(shared);
-    let request = pb::MeetRequest {
-        envelope: envelope::address(shared, NodeId(0)),
-        founders: me.addresses,
-        me: Some(me.member.to_proto()),
-        protocol: *PROTOCOLS.end(),
-        oldest_protocol: *PROTOCOLS.start(),
-        score: me.score,
-    };
-    let mut client = PeerServiceClient::new(channel(shared, address)?);
-    let answer = bounded(shared, address, client.meet(request)).await?;
-    let malformed = |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
-    let list = answer.list.into_iter().map(wire::member_in).collect::<Result<Vec<_>, _>>();
-    Ok(Introduction {
-        member: wire::member_in(answer.me.unwrap_or_default()).map_err(malformed)?,
-        score: answer.score,
-        addresses: answer.founders,
-        cluster: ClusterId::from_bytes(&answer.cluster_id),
-        met: answer.met.iter().map(|member| NodeId(member.id)).collect(),
-        list: list.map_err(malformed)?,
-    })
+/// Makes the calls with which this node founds or joins a cluster.
+pub struct AdmissionCalls {
+    pub view: Arc<ClusterView>,
+    /// Progress of founding the cluster.
+    pub founding: FoundingState,
+    pub dialler: Dialler,
+    /// Maximum size of a message to another node.
+    pub message_bytes: usize,
 }
 
-/// This node's introduction to other founders.
-pub fn introduce(shared: &Shared) -> Introduction {
-    let cluster = shared.standing().cluster;
-    shared.founding.lock().introduce(shared.member(), cluster)
+impl FounderTransport for &AdmissionCalls {
+    fn call(&self, address: &str) -> impl Future<Output = Result<Introduction, Refused>> + Send {
+        self.call_meet(address)
+    }
+
+    fn belong(&self, cluster: ClusterId) {
+        self.view.belong(cluster);
+    }
+
+    fn note(&self, trouble: String) {
+        self.view.set_trouble(trouble);
+    }
 }
 
-/// Asks the node at `address` to let this node join.
-pub async fn call_join(shared: &Shared, address: &str) -> Result<Admission, Refused> {
-    let request = pb::JoinRequest {
-        envelope: envelope::address(shared, NodeId(0)),
-        me: Some(shared.member().to_proto()),
-        protocol: *PROTOCOLS.end(),
-        oldest_protocol: *PROTOCOLS.start(),
-    };
-    let mut client = PeerServiceClient::new(channel(shared, address)?)
-        .max_encoding_message_size(crate::net::peer_message_bytes(&shared.config.limits));
-    let answer = bounded(shared, address, client.join(request)).await?;
-    let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
-    Ok(Admission { admitted: answer.admitted, leader_address, removed: answer.removed })
-}
+impl AdmissionCalls {
+    /// Introduces this founder to the founder at `address`.
+    pub async fn call_meet(&self, address: &str) -> Result<Introduction, Refused> {
+        let me = self.introduce();
+        let request = pb::MeetRequest {
+            envelope: envelope::address(&self.view, NodeId(0)),
+            founders: me.addresses,
+            me: Some(me.member.to_proto()),
+            protocol: *PROTOCOLS.end(),
+            oldest_protocol: *PROTOCOLS.start(),
+            score: me.score,
+        };
+        let mut client = PeerServiceClient::new(self.channel(address)?);
+        let answer = self.bounded(address, client.meet(request)).await?;
+        let malformed =
+            |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
+        let list = answer.list.into_iter().map(wire::member_in).collect::<Result<Vec<_>, _>>();
+        Ok(Introduction {
+            member: wire::member_in(answer.me.unwrap_or_default()).map_err(malformed)?,
+            score: answer.score,
+            addresses: answer.founders,
+            cluster: ClusterId::from_bytes(&answer.cluster_id),
+            met: answer.met.iter().map(|member| NodeId(member.id)).collect(),
+            list: list.map_err(malformed)?,
+        })
+    }
 
-fn channel(shared: &Shared, address: &str) -> Result<Channel, Refused> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| {
-        Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") })
-    })?;
-    Ok(shared.dialler.lazily(&endpoint))
-}
+    /// This node's introduction to other founders.
+    pub fn introduce(&self) -> Introduction {
+        let cluster = self.view.cluster();
+        self.founding.lock().introduce(self.view.member(), cluster)
+    }
 
-async fn bounded<T>(
-    shared: &Shared,
-    address: &str,
-    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-) -> Result<T, Refused> {
-    let within = CALL + shared.dialler.way(address);
-    match tokio::time::timeout(within, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(refused(address, &status)),
-        Err(_) => Err(Refused::ForNow(format!("{address}: no answer within {within:?}"))),
+    /// Asks the node at `address` to let this node join.
+    pub async fn call_join(&self, address: &str) -> Result<Admission, Refused> {
+        let request = pb::JoinRequest {
+            envelope: envelope::address(&self.view, NodeId(0)),
+            me: Some(self.view.member().to_proto()),
+            protocol: *PROTOCOLS.end(),
+            oldest_protocol: *PROTOCOLS.start(),
+        };
+        let mut client = PeerServiceClient::new(self.channel(address)?)
+            .max_encoding_message_size(self.message_bytes);
+        let answer = self.bounded(address, client.join(request)).await?;
+        let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
+        Ok(Admission { admitted: answer.admitted, leader_address, removed: answer.removed })
+    }
+
+    fn channel(&self, address: &str) -> Result<Channel, Refused> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| {
+            Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") })
+        })?;
+        Ok(self.dialler.lazily(&endpoint))
+    }
+
+    async fn bounded<T>(
+        &self,
+        address: &str,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, Refused> {
+        let within = CALL + self.dialler.way(address);
+        match tokio::time::timeout(within, call).await {
+            Ok(Ok(answer)) => Ok(answer.into_inner()),
+            Ok(Err(status)) => Err(refused(address, &status)),
+            Err(_) => Err(Refused::ForNow(format!("{address}: no answer within {within:?}"))),
+        }
     }
 }
 

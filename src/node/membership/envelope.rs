@@ -1,13 +1,15 @@
 //! Writes and checks the envelope of each call between nodes. The check keeps clusters apart and refuses processes that
 //! were replaced by a later start of the same node.
 
+use super::view::ClusterView;
+use crate::net::access::PeerIdentities;
 use crate::net::incarnations::Incarnation;
 use crate::proto as pb;
-use crate::shared::Shared;
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::{Code, Status};
 
 /// The details of a refusal because the caller belongs to another cluster. They tell the caller that somebody else uses
@@ -15,108 +17,130 @@ use tonic::{Code, Status};
 pub const STRANGER: &[u8] = b"another cluster";
 
 /// The envelope of a call to `node`; 0 means any node at the address.
-pub fn address(shared: &Shared, node: NodeId) -> Option<pb::Envelope> {
+pub fn address(view: &ClusterView, node: NodeId) -> Option<pb::Envelope> {
     Some(pb::Envelope {
-        cluster_id: shared.cluster_bytes(),
-        from_node: shared.me.id.0,
+        cluster_id: view.cluster_bytes(),
+        from_node: view.me.id.0,
         to_node: node.0,
-        incarnation: shared.life.incarnation,
-        life: shared.life.number,
+        incarnation: view.life.incarnation,
+        life: view.life.number,
         ..Default::default()
     })
 }
 
-/// Refuses calls that are meant for another node or come from another cluster. A node that does not know its cluster
-/// yet joins the cluster of the first caller that knows its id: the leader that added it to the log may be gone before
-/// another node tells it.
-pub fn check_member(shared: &Shared, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
-    let Some(envelope) = envelope else {
-        return Err(Status::invalid_argument("envelope: missing"));
-    };
-    if envelope.to_node != shared.me.id.0 {
-        return Err(wrong_node(shared, envelope));
-    }
-    let ours = shared.standing().cluster;
-    match ClusterId::from_bytes(&envelope.cluster_id) {
-        Some(theirs) if ours.is_none_or(|ours| ours == theirs) => {
-            check_speaker(shared, envelope)?;
-            check_life(shared, envelope)?;
-            if ours.is_none() {
-                shared.belong(theirs);
+/// Number of refused calls from other nodes, by reason. Each of them could have done harm.
+#[derive(Debug, Default)]
+pub struct Refusals {
+    /// The call came from another cluster, or from a node without one.
+    pub wrong_cluster: AtomicU64,
+    /// The call was meant for another node.
+    pub wrong_node: AtomicU64,
+    /// Polls and vote requests from nodes that are not voters here.
+    pub strangers: AtomicU64,
+}
+
+/// Checks the envelopes of incoming calls.
+pub struct EnvelopeCheck {
+    pub view: Arc<ClusterView>,
+    /// The certificate names of other nodes.
+    pub identities: PeerIdentities,
+    pub refusals: Arc<Refusals>,
+}
+
+impl EnvelopeCheck {
+    /// Refuses calls that are meant for another node or come from another cluster. A node that does not know its cluster
+    /// yet joins the cluster of the first caller that knows its id: the leader that added it to the log may be gone before
+    /// another node tells it.
+    pub fn check_member(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
+        let Some(envelope) = envelope else {
+            return Err(Status::invalid_argument("envelope: missing"));
+        };
+        if envelope.to_node != self.view.me.id.0 {
+            return Err(self.wrong_node(envelope));
+        }
+        let ours = self.view.cluster();
+        match ClusterId::from_bytes(&envelope.cluster_id) {
+            Some(theirs) if ours.is_none_or(|ours| ours == theirs) => {
+                self.check_speaker(envelope)?;
+                self.check_life(envelope)?;
+                if ours.is_none() {
+                    self.view.belong(theirs);
+                }
+                Ok(())
             }
-            Ok(())
+            theirs => Err(self.wrong_cluster(theirs)),
         }
-        theirs => Err(wrong_cluster(shared, theirs)),
     }
-}
 
-/// Refuses calls that name another node or another cluster. Callers without a cluster are allowed.
-pub fn check_anybody(shared: &Shared, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
-    let Some(envelope) = envelope else {
-        return Err(Status::invalid_argument("envelope: missing"));
-    };
-    if envelope.to_node != 0 && envelope.to_node != shared.me.id.0 {
-        return Err(wrong_node(shared, envelope));
-    }
-    let ours = shared.standing().cluster;
-    match ClusterId::from_bytes(&envelope.cluster_id) {
-        Some(theirs) if ours.is_some_and(|ours| ours != theirs) => {
-            Err(wrong_cluster(shared, Some(theirs)))
+    /// Refuses calls that name another node or another cluster. Callers without a cluster are allowed.
+    pub fn check_anybody(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
+        let Some(envelope) = envelope else {
+            return Err(Status::invalid_argument("envelope: missing"));
+        };
+        if envelope.to_node != 0 && envelope.to_node != self.view.me.id.0 {
+            return Err(self.wrong_node(envelope));
         }
-        _ => check_life(shared, envelope),
+        let ours = self.view.cluster();
+        match ClusterId::from_bytes(&envelope.cluster_id) {
+            Some(theirs) if ours.is_some_and(|ours| ours != theirs) => {
+                Err(self.wrong_cluster(Some(theirs)))
+            }
+            _ => self.check_life(envelope),
+        }
     }
-}
 
-/// With TLS, refuses a node that uses another node's id: the log or the first use binds each id to a certificate name.
-fn check_speaker(shared: &Shared, envelope: &pb::Envelope) -> Result<(), Status> {
-    let node = NodeId(envelope.from_node);
-    let by_log = shared.consensus.as_ref().and_then(|consensus| {
-        let state = consensus.state();
-        state.lock().members().get(&node).map(|member| member.name.clone())
-    });
-    shared.speakers.check(node, by_log.as_deref())
-}
-
-/// Refuses a caller that was replaced by a later start. If this node itself was replaced, stops it.
-fn check_life(shared: &Shared, envelope: &pb::Envelope) -> Result<(), Status> {
-    let aborted = |error: &Error| Status::aborted(error.to_string());
-    let (node, me) = (NodeId(envelope.from_node), shared.me.id);
-    let speaks = Incarnation { incarnation: envelope.incarnation, number: envelope.life };
-    let meant = Incarnation { incarnation: envelope.to_incarnation, number: envelope.to_life };
-    if shared.life.is_outlived_by(meant) {
-        let mine = shared.life.incarnation;
-        let error = Error::incarnation_mismatch(me, meant.incarnation, mine);
-        let status = aborted(&error);
-        shared.give_way(error);
-        return Err(status);
+    /// With TLS, refuses a node that uses another node's id: the log or the first use binds each id to a certificate name.
+    fn check_speaker(&self, envelope: &pb::Envelope) -> Result<(), Status> {
+        let node = NodeId(envelope.from_node);
+        let by_log = self.view.consensus.as_ref().and_then(|consensus| {
+            let state = consensus.state();
+            state.lock().members().get(&node).map(|member| member.name.clone())
+        });
+        self.identities.check(node, by_log.as_deref())
     }
-    // A second process with this node's id: the first one stays.
-    if node == me && speaks.incarnation > 0 && speaks != shared.life {
-        let (known, given) = (shared.life.incarnation, speaks.incarnation);
-        return Err(aborted(&Error::incarnation_mismatch(node, known, given)));
+
+    /// Refuses a caller that was replaced by a later start. If this node itself was replaced, stops it.
+    fn check_life(&self, envelope: &pb::Envelope) -> Result<(), Status> {
+        let aborted = |error: &Error| Status::aborted(error.to_string());
+        let (node, me) = (NodeId(envelope.from_node), self.view.me.id);
+        let speaks = Incarnation { incarnation: envelope.incarnation, number: envelope.life };
+        let meant = Incarnation { incarnation: envelope.to_incarnation, number: envelope.to_life };
+        if self.view.life.is_outlived_by(meant) {
+            let mine = self.view.life.incarnation;
+            let error = Error::incarnation_mismatch(me, meant.incarnation, mine);
+            let status = aborted(&error);
+            self.view.give_way(error);
+            return Err(status);
+        }
+        // A second process with this node's id: the first one stays.
+        if node == me && speaks.incarnation > 0 && speaks != self.view.life {
+            let (known, given) = (self.view.life.incarnation, speaks.incarnation);
+            return Err(aborted(&Error::incarnation_mismatch(node, known, given)));
+        }
+        self.view.peers.lives().check(node, speaks).map_err(|error| aborted(&error))
     }
-    shared.peers.lives().check(node, speaks).map_err(|error| aborted(&error))
-}
 
-fn wrong_node(shared: &Shared, envelope: &pb::Envelope) -> Status {
-    shared.refusals.wrong_node.fetch_add(1, Ordering::Relaxed);
-    let me = &shared.me;
-    let error = Error::WrongNode {
-        address: me.address.clone(),
-        got: format!("{} ({})", me.name, me.id),
-        want: NodeId(envelope.to_node).to_string(),
-    };
-    Status::failed_precondition(error.to_string())
-}
+    fn wrong_node(&self, envelope: &pb::Envelope) -> Status {
+        self.refusals.wrong_node.fetch_add(1, Ordering::Relaxed);
+        let me = &self.view.me;
+        let error = Error::WrongNode {
+            address: me.address.clone(),
+            got: format!("{} ({})", me.name, me.id),
+            want: NodeId(envelope.to_node).to_string(),
+        };
+        Status::failed_precondition(error.to_string())
+    }
 
-fn wrong_cluster(shared: &Shared, theirs: Option<ClusterId>) -> Status {
-    shared.refusals.wrong_cluster.fetch_add(1, Ordering::Relaxed);
-    let text = |id: Option<ClusterId>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
-    let error = Error::WrongCluster {
-        address: shared.me.address.clone(),
-        got: text(shared.standing().cluster),
-        want: text(theirs),
-    };
-    let details = Bytes::from_static(STRANGER);
-    Status::with_details(Code::FailedPrecondition, error.to_string(), details)
+    fn wrong_cluster(&self, theirs: Option<ClusterId>) -> Status {
+        self.refusals.wrong_cluster.fetch_add(1, Ordering::Relaxed);
+        let text =
+            |id: Option<ClusterId>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
+        let error = Error::WrongCluster {
+            address: self.view.me.address.clone(),
+            got: text(self.view.cluster()),
+            want: text(theirs),
+        };
+        let details = Bytes::from_static(STRANGER);
+        Status::with_details(Code::FailedPrecondition, error.to_string(), details)
+    }
 }

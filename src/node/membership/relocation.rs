@@ -1,23 +1,23 @@
 //! Moves a member to another position: the leader proposes it, and it counts once it is committed.
 
-use crate::driver::Input;
-use crate::raft::State;
-use crate::shared::Shared;
+use crate::driver::DriverHandle;
+use crate::raft::{Consensus, State};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::load::Position;
 use hustings_core::messages::Event;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait until the change is committed.
 const WRITTEN: Duration = Duration::from_secs(5);
 
 /// Sets the position of `node`, on the leader. Returns once that is committed.
-pub async fn relocate(shared: &Arc<Shared>, node: NodeId, position: Position) -> Result<()> {
-    let consensus = shared.consensus.as_ref().ok_or_else(|| Error::NoQuorum {
-        detail: "this node is a worker, it cannot lead".to_owned(),
-    })?;
+pub async fn relocate(
+    consensus: &Consensus,
+    driver: &DriverHandle,
+    node: NodeId,
+    position: Position,
+) -> Result<()> {
     let state = consensus.state();
     let place = |state: &State| state.members().get(&node).map(|member| member.position);
     let find = || {
@@ -25,7 +25,7 @@ pub async fn relocate(shared: &Arc<Shared>, node: NodeId, position: Position) ->
         found.ok_or_else(|| Error::config("node", format!("{node} is no member of this cluster")))
     };
     find()?;
-    shared.tell(Input::Core(Event::MoveAsked { node, position }));
+    driver.handle(Event::MoveAsked { node, position });
     let is_over = |state: &State| place(state).is_none_or(|now| now == position);
     if !state.wait(WRITTEN, is_over).await {
         let what = format!("the move of {node} to be committed");

@@ -1,13 +1,12 @@
 //! Removes a member: first transfers leadership if necessary, then removes it from the voters, then from the members.
 
-use crate::driver::Input;
+use crate::blobs::Values;
+use crate::driver::DriverHandle;
 use crate::raft::{Consensus, State};
-use crate::shared::Shared;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Longest wait until the removal is committed.
@@ -17,17 +16,10 @@ const FORGOTTEN: Duration = Duration::from_secs(5);
 const COPIES: Duration = Duration::from_secs(2);
 
 /// Checks whether the leader would remove `node`. Returns a warning about the remaining group, if there is one.
-pub async fn check(shared: &Arc<Shared>, node: NodeId) -> Result<Option<String>> {
-    let consensus = leading(shared)?;
+pub async fn check(consensus: &Arc<Consensus>, node: NodeId) -> Result<Option<String>> {
     consensus.confirm().await?;
-    find(&consensus, node)?;
+    find(consensus, node)?;
     Ok(consensus.plan_unseat(node).await?.and_then(|plan| plan.warning))
-}
-
-fn leading(shared: &Shared) -> Result<Arc<Consensus>> {
-    shared.consensus.clone().ok_or_else(|| Error::NoQuorum {
-        detail: "this node is a worker, it cannot lead".to_owned(),
-    })
 }
 
 /// True if `node` is a member, false if it was removed before. An unknown id is an error.
@@ -45,11 +37,14 @@ fn find(consensus: &Consensus, node: NodeId) -> Result<bool> {
 
 /// Removes `node`, on the leader. Returns once that is committed, with a warning about the remaining group. A leader
 /// that is to be removed itself transfers leadership and returns `NoQuorum`; the caller must ask the new leader.
-pub async fn remove(shared: &Arc<Shared>, node: NodeId) -> Result<Option<String>> {
-    let consensus = leading(shared)?;
+pub async fn remove(
+    consensus: &Arc<Consensus>,
+    (driver, values): (&DriverHandle, &Arc<Values>),
+    node: NodeId,
+) -> Result<Option<String>> {
     // Without this check, a leader that was cut off could refuse a removal as unsafe although it no longer decides.
     consensus.confirm().await?;
-    if !find(&consensus, node)? {
+    if !find(consensus, node)? {
         return Ok(None); // Removed by an earlier request.
     }
     if let Some(plan) = consensus.plan_unseat(node).await?
@@ -59,30 +54,17 @@ pub async fn remove(shared: &Arc<Shared>, node: NodeId) -> Result<Option<String>
         let detail = format!("leadership went to {to} first; ask again");
         return Err(Error::NoQuorum { detail });
     }
-    if tokio::time::timeout(COPIES, shared.values.await_spare(node)).await.is_err() {
+    if tokio::time::timeout(COPIES, values.await_spare(node)).await.is_err() {
         let detail =
             "the other voters are still fetching large values from it; see `hustings status`";
         return Err(Error::NoQuorum { detail: detail.to_owned() });
     }
     let warning = consensus.unseat(node).await?;
-    shared.tell(Input::Core(Event::RemovalAsked { node }));
+    driver.handle(Event::RemovalAsked { node });
     let is_gone = |state: &State| state.is_expelled(node) && !state.members().contains_key(&node);
     if !consensus.state().wait(FORGOTTEN, is_gone).await {
         let what = format!("the removal of {node} to be committed");
         return Err(Error::WaitTimeout { what, waited: FORGOTTEN });
     }
     Ok(warning)
-}
-
-/// This node learns that it was removed. It takes no part in elections any more and does not join again. It may finish
-/// its running tasks.
-pub async fn accept(shared: &Arc<Shared>) {
-    let error = Error::Removed { node: shared.me.name.clone() };
-    tracing::warn!("{error}");
-    shared.standing().fatal = Some(error);
-    shared.removed.store(true, Ordering::Release);
-    shared.tell(Input::Core(Event::DrainStarted));
-    if let Some(consensus) = &shared.consensus {
-        consensus.shutdown().await;
-    }
 }

@@ -2,8 +2,10 @@
 
 use super::elections::{self, ElectionTally, NonVoterMetrics};
 use super::exposition::{Exposition, Kind};
-use super::gather::{Gathered, LeaderMetrics};
-use super::tasks::{OUTCOMES, PLACES, REASONS, TaskTally};
+use super::gather::Gathered;
+use super::tasks::{PLACES, REASONS, TaskTally};
+use crate::driver::views::LeaderMetrics;
+use crate::outcome_kinds::OUTCOMES;
 use hustings_core::scheduler::schedules::ScheduleRow;
 
 /// The text of one scrape. `non_voter` is given on nodes without Raft.
@@ -17,9 +19,7 @@ pub(super) fn write(
     node(&mut text, gathered);
     leadership(&mut text, gathered, elections, non_voter, now_us);
     fitness(&mut text, gathered);
-    if let Some(tally) = &gathered.seen.tally {
-        tasks(&mut text, tally);
-    }
+    tasks(&mut text, &gathered.tally);
     runners(&mut text, gathered);
     values(&mut text, gathered);
     leader_metrics(&mut text, gathered.seen.leader_metrics.as_ref());

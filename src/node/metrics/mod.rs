@@ -14,9 +14,9 @@ mod gather;
 pub mod tasks;
 
 pub use exposition::CONTENT_TYPE;
+pub use gather::Sources;
 
 use crate::clock::Clock;
-use crate::shared::Shared;
 use elections::{ElectionTally, NonVoterMetrics};
 use hustings_core::MonotonicTime;
 use hustings_core::error::Result;
@@ -28,7 +28,8 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// The metrics that are not counted in the task loop.
 pub struct Metrics {
-    shared: Arc<Shared>,
+    sources: Sources,
+    clock: Clock,
     counted: Mutex<Counted>,
 }
 
@@ -40,13 +41,13 @@ struct Counted {
 
 impl Metrics {
     /// Starts to count; needs [`Metrics::keep_up`].
-    pub fn new(shared: Arc<Shared>) -> Arc<Self> {
+    pub fn new(sources: Sources, clock: Clock) -> Arc<Self> {
         let counted = Counted {
             elections: ElectionTally::new(Clock::wall_us()),
             non_voter: NonVoterMetrics::default(),
-            read_at: shared.clock.now(),
+            read_at: clock.now(),
         };
-        Arc::new(Metrics { shared, counted: Mutex::new(counted) })
+        Arc::new(Metrics { sources, clock, counted: Mutex::new(counted) })
     }
 
     /// Reads the history regularly, as long as the node runs.
@@ -59,9 +60,9 @@ impl Metrics {
 
     /// All metrics as text.
     pub async fn scrape(&self) -> Result<String> {
-        let gathered = gather::gather(&self.shared).await?;
+        let gathered = self.sources.gather().await?;
         let counted = self.read_on();
-        let votes = self.shared.consensus.is_some();
+        let votes = self.sources.view.consensus.is_some();
         let now_us = Clock::wall_us();
         Ok(families::write(
             &gathered,
@@ -73,12 +74,12 @@ impl Metrics {
 
     fn read_on(&self) -> MutexGuard<'_, Counted> {
         let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
-        counted.elections.read_on(&self.shared.history);
-        let now = self.shared.clock.now();
+        counted.elections.read_on(&self.sources.history);
+        let now = self.clock.now();
         let since_s = now.since(counted.read_at).as_secs_f64();
         counted.read_at = now;
-        let leader = self.shared.leader().map(|leader| leader.node);
-        let connected = self.shared.connected.load(std::sync::atomic::Ordering::Acquire);
+        let leader = self.sources.leader.hint().map(|leader| leader.node);
+        let connected = self.sources.leader.is_connected();
         counted.non_voter.note(leader, connected, since_s);
         counted
     }

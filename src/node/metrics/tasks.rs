@@ -3,19 +3,20 @@
 //! Each event is counted once in the cluster, by the leader at that time, so the total is the sum over all nodes. Nodes
 //! count only if metrics are enabled.
 
+use crate::driver::Observer;
 use crate::histogram::{BYTES, Histogram, SECONDS};
-use hustings_core::messages::{Change, Ended, Event, RequeueReason};
+use crate::outcome_kinds::{OUTCOMES, ended};
+use crate::platform::lock;
+use hustings_core::messages::{Change, Ended, Event, RequeueReason, ToLeader};
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{AssignCause, Outcome};
+use hustings_core::state::command::AssignCause;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 /// Maximum number of functions with their own counters. Further ones are counted together as [`OTHERS`].
 pub const MAX_NAMES: usize = 200;
 /// The name for functions beyond [`MAX_NAMES`].
 pub const OTHERS: &str = "(others)";
-/// How a task can end.
-pub const OUTCOMES: [&str; 6] =
-    ["succeeded", "failed", "timed_out", "cancelled", "expired", "lost"];
 /// Why an attempt was started.
 pub const REASONS: [&str; 9] = [
     "first",
@@ -60,6 +61,17 @@ pub struct TaskTally {
     pub payloads: Histogram,
 }
 
+/// The counters, shared by the task loop and the scrapes.
+pub type SharedTally = Arc<Mutex<TaskTally>>;
+
+impl Observer for SharedTally {
+    fn see(&mut self, leads: bool, log_ms: u64, state: &ClusterState, event: &Event) {
+        if leads {
+            lock(self).see(log_ms, state, event);
+        }
+    }
+}
+
 impl Default for TaskTally {
     fn default() -> Self {
         TaskTally {
@@ -96,7 +108,7 @@ impl TaskTally {
             Event::Applied { changes, .. } => {
                 changes.iter().for_each(|change| self.on_change(state, change));
             }
-            Event::Reported { reports, .. } => {
+            Event::FromWorker { message: ToLeader::Reports(reports), .. } => {
                 reports.iter().for_each(|report| self.on_report(log_ms, state, report));
             }
             _ => {}
@@ -175,18 +187,6 @@ fn again(reason: RequeueReason) -> usize {
         RequeueReason::HandedBack | RequeueReason::Stopped => 4,
         RequeueReason::NodeLost => 5,
         RequeueReason::NotLoaded => 8,
-    }
-}
-
-/// The index of the outcome in [`OUTCOMES`].
-pub fn ended(outcome: &Outcome) -> usize {
-    match outcome {
-        Outcome::Value(_) => 0,
-        Outcome::Failure(_) => 1,
-        Outcome::TimedOut(_) => 2,
-        Outcome::Cancelled => 3,
-        Outcome::NeverStarted(_) | Outcome::PastDeadline(_) => 4,
-        Outcome::Lost(_) => 5,
     }
 }
 

@@ -3,8 +3,10 @@
 
 use crate::net::fault_injector::{FaultInjector, RECHECK};
 use crate::net::faults::Passage;
-use crate::net::raft_transport::{AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane};
-use crate::net::raft_transport::{PeerError, RaftTransport, Reply, Target};
+use crate::net::raft_transport::{
+    AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
+    Target,
+};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;

@@ -6,14 +6,16 @@ use super::beats::{Beats, MAX_WAITING};
 use super::dialling::{self, Dialler};
 use super::wire_raft;
 use crate::net::incarnations::{Incarnation, Incarnations};
-use crate::net::raft_transport::{AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane};
-use crate::net::raft_transport::{PeerError, RaftTransport, Reply, Target};
+use crate::net::raft_transport::{
+    AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
+    Target,
+};
 use crate::proto;
 use crate::proto::peer_service_client::PeerServiceClient;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture};
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt, future};
+use futures::{FutureExt, Stream, StreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::ids::{ClusterId, NodeId, Term};
 use std::collections::BTreeMap;

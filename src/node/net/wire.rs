@@ -81,6 +81,10 @@ pub fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
     Ok(known.declaring(schedules, registry.declared_ms).with_options(options))
 }
 
+pub fn joined_out(task: TaskId, existing: TaskId) -> pb::Joined {
+    pb::Joined { task_id: id_bytes(task.to_bytes()), existing: id_bytes(existing.to_bytes()) }
+}
+
 pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
     let (mut retry_after_ms, mut existing) = (0, Bytes::new());
     let (refusal, message) = match refusal {

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use hustings_core::ids::NodeId;
+use hustings_core::messages::{Event, ToLeader};
 use hustings_core::state::command::Member;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
@@ -62,6 +63,17 @@ pub struct WorkAsked {
     pub free_slots: u32,
     /// Available CPU of the idle node, from 0 to 1.
     pub cpu_available: f64,
+}
+
+impl WorkAsked {
+    /// The request as the leader's engine takes it.
+    pub fn into_event(self) -> Event {
+        let WorkAsked { thief, free_slots, cpu_available, .. } = self;
+        Event::FromWorker {
+            node: thief,
+            message: ToLeader::AskForWork { free_slots, cpu_available },
+        }
+    }
 }
 
 /// Sends requests to the leader that opened the AssignTask stream.

@@ -4,7 +4,8 @@
 use openraft_rt::watch::{self, RecvError, SendError, WatchReceiver, WatchSender};
 use openraft_rt::{OptionalSend, OptionalSync};
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 

@@ -2,8 +2,7 @@
 
 use super::{Consensus, stopped};
 use crate::net::raft_transport::{Heartbeat, HeartbeatReply, Lane};
-use crate::storage::raft_messages::{FromProto, ToProto, vote_in};
-use crate::storage::raft_messages::{append_result, transfer_result};
+use crate::storage::raft_messages::{FromProto, ToProto, append_result, transfer_result, vote_in};
 use crate::storage::raft_types::{Snapshot, SnapshotMeta, TypeConfig, position};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
@@ -17,7 +16,8 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest,
 };
 use openraft::vote::RaftLeaderId;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 
 /// Maximum size of a received snapshot in bytes.

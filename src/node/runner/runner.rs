@@ -4,19 +4,17 @@
 //! the programs of its tasks. Its socket is its stdin, so that `std` can use `posix_spawn`. Its stdout and stderr are
 //! pipes. It inherits nothing else.
 
-use super::PoolOptions;
 use super::frame::{self, Frame};
 use super::output::Pipes;
-use super::programs;
+use super::{PoolOptions, programs};
 use std::ffi::OsString;
-use std::io;
 use std::net::Shutdown;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::{io, thread};
 
 /// Stack size of this module's threads.
 pub(super) const STACK: usize = 256 << 10;

@@ -1,14 +1,18 @@
 //! Serves `blob.proto`.
 
+use crate::blobs::Values;
 use crate::content::region::Region;
+use crate::driver::leadership::LeaderTracker;
+use crate::membership::ClusterView;
 use crate::net::blob_calls::BlobPeer;
 use crate::net::blob_wire::{blob_in, collect, error_out, pieces, put_in};
+use crate::net::dialling::Dialler;
 use crate::net::value_transport::{Receipt, Transfer, TransferError};
 use crate::proto as pb;
 use crate::proto::blob_service_server::BlobService;
-use crate::shared::Shared;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use hustings_core::config::Config;
 use hustings_core::ids::{BlobRef, ClusterId};
 use hustings_core::values::ValueCommand;
 use hustings_core::values::uploads::Denial;
@@ -24,20 +28,32 @@ const UNCACHED_PER_COMMAND: usize = 4_096;
 
 #[derive(Clone)]
 pub struct Blobs {
-    shared: Arc<Shared>,
+    pub config: Arc<Config>,
+    pub values: Arc<Values>,
+    pub view: Arc<ClusterView>,
+    pub leader: Arc<LeaderTracker>,
+    pub dialler: Dialler,
+    pub room: Room,
+}
+
+/// The memory for blobs that are passed on. Each listener has its own.
+#[derive(Clone)]
+pub struct Room {
     receiving: Arc<Semaphore>,
     giving: Arc<Semaphore>,
 }
 
-impl Blobs {
-    pub fn new(shared: Arc<Shared>) -> Self {
+impl Default for Room {
+    fn default() -> Self {
         let room = || Arc::new(Semaphore::new(PASSING_MIB as usize));
-        Blobs { shared, receiving: room(), giving: room() }
+        Room { receiving: room(), giving: room() }
     }
+}
 
+impl Blobs {
     /// Checks that the caller belongs to `cluster`, which is empty for clients.
     fn check_cluster(&self, cluster: &[u8]) -> Result<(), Status> {
-        let ours = self.shared.standing().cluster;
+        let ours = self.view.cluster();
         match cluster.is_empty() || ClusterId::from_bytes(cluster) == ours {
             true => Ok(()),
             false => Err(Status::failed_precondition("cluster_id: another cluster")),
@@ -55,7 +71,7 @@ impl Blobs {
         blob: BlobRef,
         receive: impl Future<Output = Transfer<Option<Bytes>>>,
     ) -> Transfer<Receipt> {
-        let limit = self.shared.config.limits.blob_bytes;
+        let limit = self.config.limits.blob_bytes;
         if blob.size > limit {
             return Err(TransferError::Denied(Denial::TooLarge {
                 limit,
@@ -63,9 +79,9 @@ impl Blobs {
             }));
         }
         // The leader bounds its own uploads, and with them the copies.
-        let is_forwarded = head.cluster_id.is_empty() && !self.shared.leads();
-        let _room = if is_forwarded { take(&self.receiving, blob).await } else { None };
-        self.shared.values.put(blob, (put_in(head), head.cluster_id.is_empty()), receive).await
+        let is_forwarded = head.cluster_id.is_empty() && !self.leader.leads();
+        let _room = if is_forwarded { take(&self.room.receiving, blob).await } else { None };
+        self.values.put(blob, (put_in(head), head.cluster_id.is_empty()), receive).await
     }
 
     /// Takes a blob that is here already or in shared memory. `None`: the content must be sent.
@@ -88,7 +104,7 @@ impl Blobs {
             }
             pb::share_request::Request::Find(find) => {
                 let blob = self.check(&find.cluster_id, find.blob.as_ref())?;
-                let region = self.shared.values.peek(blob).and_then(|_| Region::find_open(blob.id));
+                let region = self.values.peek(blob).and_then(|_| Region::find_open(blob.id));
                 response.place = region.map(|region| region.place()).unwrap_or_default();
             }
         }
@@ -152,9 +168,9 @@ impl BlobService for Blobs {
     ) -> Result<Response<Self::GetStream>, Status> {
         let request = request.into_inner();
         let (blob, values) =
-            (self.check(&request.cluster_id, request.blob.as_ref())?, &self.shared.values);
+            (self.check(&request.cluster_id, request.blob.as_ref())?, &self.values);
         let is_read = values.peek(blob).is_none() && values.local.holds(blob);
-        let room = if is_read { take(&self.giving, blob).await } else { None };
+        let room = if is_read { take(&self.room.giving, blob).await } else { None };
         let content = match request.cluster_id.is_empty() {
             // A task on this node can ask no other node itself.
             true if !values.local.holds(blob) => values.fetch(blob).await,
@@ -182,15 +198,13 @@ impl BlobService for Blobs {
         request: Request<pb::UncacheRequest>,
     ) -> Result<Response<pb::UncacheResponse>, Status> {
         let blobs = request.get_ref().blobs.iter().map(blob_in).collect::<Result<Vec<_>, _>>()?;
-        let shared = &self.shared;
         self.check_cluster(&request.get_ref().cluster_id)?;
-        let propose =
-            |some: &[BlobRef]| shared.values.propose(ValueCommand::Uncache(some.to_vec()));
+        let propose = |some: &[BlobRef]| self.values.propose(ValueCommand::Uncache(some.to_vec()));
         if !blobs.chunks(UNCACHED_PER_COMMAND).all(propose) {
-            let leader = shared.leader().filter(|leader| leader.node != shared.me.id);
+            let leader = self.leader.other();
             let leader = leader.filter(|_| request.get_ref().cluster_id.is_empty());
             let leader = leader.ok_or_else(|| Status::unavailable("this node knows no leader"))?;
-            let (dialler, cluster) = (&shared.dialler, &shared.cluster_bytes());
+            let (dialler, cluster) = (&self.dialler, &self.view.cluster_bytes());
             let passed =
                 BlobPeer { dialler, address: &leader.address, cluster }.uncache(&blobs).await;
             passed.map_err(|_| Status::unavailable("the leader does not answer"))?;
@@ -204,7 +218,7 @@ impl BlobService for Blobs {
     ) -> Result<Response<pb::CheckCopiesResponse>, Status> {
         let pb::CheckCopiesRequest { cluster_id, index } = request.into_inner();
         self.check_cluster(&cluster_id)?;
-        let is_complete = self.shared.values.local.with(|copies, _| copies.is_complete(index));
+        let is_complete = self.values.local.with(|copies, _| copies.is_complete(index));
         Ok(Response::new(pb::CheckCopiesResponse { is_complete }))
     }
 }

@@ -1,27 +1,35 @@
 //! Serves `client.proto`: answers if this node leads, otherwise forwards the call to the leader.
 
-use super::client_streams::{read_submissions, read_subscriptions};
-use super::forward::{self, Route};
-use super::{failed, fault_service, schedules, status, steps, stream_service};
-use crate::driver::TaskLoop;
+use super::client_streams::ClientStreams;
+use super::fault_service::FaultService;
+use super::forward::{self, Forwarder, Route};
+use super::status::{self, StatusService};
+use super::{failed, leading, schedules, steps, stream_service, unavailable};
+use crate::blobs::Values;
+use crate::driver::leadership::LeaderTracker;
 use crate::driver::sessions::{OUTBOX, OUTCOMES_OUTBOX};
+use crate::driver::views::TaskQuery;
+use crate::driver::{self, DriverHandle};
+use crate::log::history::History;
 use crate::membership::{relocation, removal};
 use crate::net::access::FORWARDED;
+use crate::net::fault_injector::FaultInjector;
 use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::client_service_server::ClientService;
-use crate::shared::Shared;
+use crate::raft::Consensus;
+use crate::runner::Pool;
+use crate::runner::streams::Streams;
+use crate::shutdown::Shutdown;
 use futures::Stream;
-use hustings_core::ids::{NodeId, TaskId};
+use hustings_core::config::Config;
+use hustings_core::ids::NodeId;
 use hustings_core::load::Position;
-use hustings_core::state::ClusterState;
-use hustings_core::state::command::Outcome;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
@@ -40,37 +48,29 @@ const MAX_LISTED: u32 = 10_000;
 
 /// The service for scripts and operators.
 pub struct Client {
-    shared: Arc<Shared>,
-}
-
-/// Counts a client's open stream until it is dropped.
-pub struct StreamPermit(Arc<Shared>);
-
-impl Drop for StreamPermit {
-    fn drop(&mut self) {
-        self.0.streams.fetch_sub(1, Ordering::AcqRel);
-    }
+    pub config: Arc<Config>,
+    pub allow_pickle: bool,
+    pub consensus: Option<Arc<Consensus>>,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub values: Arc<Values>,
+    pub history: Arc<History>,
+    pub injector: FaultInjector,
+    /// Weak, so that dropping the node ends its runners.
+    pub runners: Weak<Pool>,
+    /// Items that generators on this node yield.
+    pub items: Arc<Streams>,
+    pub streams: Arc<ClientStreams>,
+    pub forwarder: Forwarder,
+    pub status: Arc<StatusService>,
+    pub faults: Arc<FaultService>,
+    pub shutdown: Arc<Shutdown>,
 }
 
 impl Client {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        Client { shared }
-    }
-
-    fn take_seat(&self) -> Result<StreamPermit, Status> {
-        let max = 2 * self.shared.config.limits.sessions as usize;
-        if self.shared.streams.fetch_add(1, Ordering::AcqRel) >= max {
-            self.shared.streams.fetch_sub(1, Ordering::AcqRel);
-            let text =
-                format!("this node serves {} sessions, its limit (limits.sessions)", max / 2);
-            return Err(Status::resource_exhausted(text));
-        }
-        Ok(StreamPermit(self.shared.clone()))
-    }
-
     /// Sends an answer, subject to the faults on the link to `to`, the node that forwarded the call.
     async fn answer<T>(&self, to: NodeId, answer: T) -> Result<Response<T>, Status> {
-        self.shared.injector.answer(to).await;
+        self.injector.answer(to).await;
         Ok(Response::new(answer))
     }
 
@@ -79,23 +79,20 @@ impl Client {
         to: NodeId,
         answers: mpsc::Receiver<Result<T, Status>>,
     ) -> Response<Answers<T>> {
-        Response::new(Box::pin(self.shared.injector.spoken(to, ReceiverStream::new(answers))))
+        Response::new(Box::pin(self.injector.spoken(to, ReceiverStream::new(answers))))
+    }
+
+    async fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> driver::Request,
+    ) -> Result<T, Status> {
+        self.driver.ask(request).await.map_err(unavailable)
     }
 
     /// Confirms with a quorum that this node still leads, so that the following read is up to date.
     async fn confirm(&self) -> Result<(), Status> {
-        let Some(consensus) = &self.shared.consensus else { return Ok(()) };
-        consensus.confirm().await.map_err(|error| Status::unavailable(error.to_string()))
-    }
-
-    fn refuse_when_stopping(&self) -> Result<(), Status> {
-        if self.shared.stopping.load(Ordering::Acquire) {
-            return Err(Status::unavailable(format!(
-                "node {} is stopping; use another",
-                self.shared.me.name
-            )));
-        }
-        Ok(())
+        let Some(consensus) = &self.consensus else { return Ok(()) };
+        consensus.confirm().await.map_err(unavailable)
     }
 }
 
@@ -107,17 +104,17 @@ impl ClientService for Client {
         &self,
         request: Request<Streaming<pb::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStream>, Status> {
-        self.refuse_when_stopping()?;
-        let seat = self.take_seat()?;
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
-            return forward::submit(&self.shared, way, request.into_inner(), seat).await;
+        self.streams.refuse_when_stopping()?;
+        let permit = self.streams.take_permit()?;
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+            return self.forwarder.submit(way, request.into_inner(), permit).await;
         }
         let (outbox, answers) = mpsc::channel(OUTBOX);
-        let (shared, from) = (self.shared.clone(), forward::origin(request.metadata()));
+        let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
+        let requests = self.injector.heard(from, request.into_inner());
         tokio::spawn(async move {
-            let _seat = seat;
-            let requests = shared.injector.heard(from, request.into_inner());
-            read_submissions(&shared, requests, outbox).await;
+            let _permit = permit;
+            streams.read_submissions(requests, outbox).await;
         });
         Ok(self.answers(from, answers))
     }
@@ -128,16 +125,16 @@ impl ClientService for Client {
         &self,
         request: Request<Streaming<pb::OutcomesRequest>>,
     ) -> Result<Response<Self::OutcomesStream>, Status> {
-        let seat = self.take_seat()?;
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
-            return forward::outcomes(&self.shared, way, request.into_inner(), seat).await;
+        let permit = self.streams.take_permit()?;
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+            return self.forwarder.outcomes(way, request.into_inner(), permit).await;
         }
         let (outbox, answers) = mpsc::channel(OUTCOMES_OUTBOX);
-        let (shared, from) = (self.shared.clone(), forward::origin(request.metadata()));
+        let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
+        let requests = self.injector.heard(from, request.into_inner());
         tokio::spawn(async move {
-            let _seat = seat;
-            let requests = shared.injector.heard(from, request.into_inner());
-            read_subscriptions(&shared, requests, outbox).await;
+            let _permit = permit;
+            streams.read_subscriptions(requests, outbox).await;
         });
         Ok(self.answers(from, answers))
     }
@@ -146,35 +143,36 @@ impl ClientService for Client {
         &self,
         request: Request<pb::PullRequest>,
     ) -> Result<Response<pb::PullResponse>, Status> {
-        let _seat = self.take_seat()?;
+        let _permit = self.streams.take_permit()?;
         let passed_on = request.metadata().contains_key(FORWARDED);
         let request = request.into_inner();
-        if !passed_on && let Some(way) = forward::way_to(&self.shared, &request.address).await {
+        if !passed_on && let Some(way) = self.forwarder.way_to(&request.address).await {
             let call = |mut there: Leader, request| async move { there.pull(request).await };
-            return forward::ask(&self.shared, way, request, call).await;
+            return self.forwarder.ask(way, request, call).await;
         }
-        stream_service::pull(&self.shared, request).await.map(Response::new)
+        stream_service::pull(&self.items, &self.config.limits, request).await.map(Response::new)
     }
 
     async fn cancel(
         &self,
         request: Request<pb::CancelRequest>,
     ) -> Result<Response<pb::CancelResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.cancel(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         let request = request.into_inner();
         let tasks = wire::task_ids(&request.task_ids)?;
-        let asked = move |l: &mut TaskLoop| {
-            let found = find_uncancellable(&l.state.lock(), &tasks);
-            (found, l.cancel(tasks, request.kill))
-        };
-        let (found, cancelled) = ask(&self.shared, asked).await?;
+        let kill = request.kill;
+        let found = self.ask(|answer| driver::Request::Cancel { tasks, kill, answer }).await?;
         let deposed = |_| Status::unavailable("this node is not the leader; ask the leader");
-        let cancelled = wire::task_ids_out(&cancelled.await.map_err(deposed)?);
-        self.answer(from, pb::CancelResponse { cancelled, ..found }).await
+        let response = pb::CancelResponse {
+            cancelled: wire::task_ids_out(&found.cancelled.await.map_err(deposed)?),
+            unknown: wire::task_ids_out(&found.unknown),
+            cancelled_before: wire::task_ids_out(&found.cancelled_before),
+        };
+        self.answer(from, response).await
     }
 
     async fn status(
@@ -183,22 +181,22 @@ impl ClientService for Client {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let pb::StatusRequest { after_term, wait_ms } = request.into_inner();
         if wait_ms > 0 {
-            let _seat = self.take_seat()?;
+            let _permit = self.streams.take_permit()?;
             let patience = Duration::from_millis(wait_ms.into()).min(MAX_WAIT);
-            self.shared.wait_newer_leader(after_term, patience).await;
-            return Ok(Response::new(status::of(&self.shared).await?));
+            self.leader.wait_newer_leader(after_term, patience).await;
+            return Ok(Response::new(self.status.current().await?));
         }
-        Ok(Response::new(status::confirmed(&self.shared).await?))
+        Ok(Response::new(self.status.confirmed().await?))
     }
 
     async fn list_tasks(
         &self,
         request: Request<pb::ListTasksRequest>,
     ) -> Result<Response<pb::ListTasksResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.list_tasks(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         let request = request.into_inner();
@@ -208,8 +206,11 @@ impl ClientService for Client {
         let after = (!request.after.is_empty()).then(|| wire::task_id(&request.after));
         let after = after.transpose()?.map(|task| (task, request.after_finished));
         self.confirm().await?;
-        let listed =
-            ask(&self.shared, move |l| status::tasks(l, filter, &wanted, after, limit)).await?;
+        let listed = self
+            .ask(|answer| {
+                driver::Request::Tasks(TaskQuery { filter, wanted, after, limit }, answer)
+            })
+            .await?;
         self.answer(from, listed).await
     }
 
@@ -217,14 +218,16 @@ impl ClientService for Client {
         &self,
         request: Request<pb::ListFailedRequest>,
     ) -> Result<Response<pb::ListFailedResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.list_failed(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         self.confirm().await?;
-        let listed = failed::list(&self.shared, request.into_inner()).await?;
+        let state = leading(&self.consensus)?.state();
+        let listed =
+            failed::list(&state, &self.driver, &self.config.limits, request.into_inner()).await?;
         self.answer(from, listed).await
     }
 
@@ -232,14 +235,15 @@ impl ClientService for Client {
         &self,
         request: Request<pb::RetryRequest>,
     ) -> Result<Response<pb::RetryResponse>, Status> {
-        self.refuse_when_stopping()?;
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        self.streams.refuse_when_stopping()?;
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.retry(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         self.confirm().await?;
-        let retried = failed::retry(&self.shared, request.into_inner()).await?;
+        let state = leading(&self.consensus)?.state();
+        let retried = failed::retry(&state, &self.driver, request.into_inner()).await?;
         self.answer(from, retried).await
     }
 
@@ -247,14 +251,14 @@ impl ClientService for Client {
         &self,
         request: Request<pb::ExplainRequest>,
     ) -> Result<Response<pb::ExplainResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.explain(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         let task = wire::task_id(&request.into_inner().task_id)?;
         self.confirm().await?;
-        let explanation = ask(&self.shared, move |l| l.explain(task)).await?;
+        let explanation = self.ask(|answer| driver::Request::Explain(task, answer)).await?;
         self.answer(from, status::explanation_out(explanation)).await
     }
 
@@ -264,12 +268,12 @@ impl ClientService for Client {
         &self,
         request: Request<pb::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let seat = self.take_seat()?;
+        let permit = self.streams.take_permit()?;
         let (outbox, answers) = mpsc::channel(4);
-        let history = self.shared.history.clone();
+        let history = self.history.clone();
         let mut after = request.into_inner().after_seq;
         tokio::spawn(async move {
-            let _seat = seat;
+            let _permit = permit;
             loop {
                 let (rows, next) = history.after(after, RECORDS_PER_MESSAGE);
                 after = next;
@@ -294,8 +298,8 @@ impl ClientService for Client {
         request: Request<pb::DrainRequest>,
     ) -> Result<Response<pb::DrainResponse>, Status> {
         let grace = Duration::from_millis(request.into_inner().grace_ms.min(3_600_000));
-        let handed_back = ask(&self.shared, |l| l.worker.queued() as u32).await?;
-        if !crate::shutdown::drain(&self.shared, grace).await {
+        let handed_back = self.ask(driver::Request::Worker).await?.queued as u32;
+        if !self.shutdown.drain(grace).await {
             let text = format!("still running after {grace:?}; drain again, or stop the node");
             return Err(Status::deadline_exceeded(text));
         }
@@ -306,8 +310,7 @@ impl ClientService for Client {
         &self,
         _: Request<pb::RestartRunnersRequest>,
     ) -> Result<Response<pb::RestartRunnersResponse>, Status> {
-        let pool = self.shared.runners.get().and_then(|pool| pool.upgrade());
-        let runners = pool.map_or(0, |pool| pool.renew()) as u32;
+        let runners = self.runners.upgrade().map_or(0, |pool| pool.renew()) as u32;
         Ok(Response::new(pb::RestartRunnersResponse { runners }))
     }
 
@@ -315,12 +318,12 @@ impl ClientService for Client {
         &self,
         request: Request<pb::HandoverRequest>,
     ) -> Result<Response<pb::HandoverResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.handover(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
-        let Some(consensus) = self.shared.consensus.clone() else {
+        let Some(consensus) = self.consensus.clone() else {
             return Err(Status::failed_precondition("this node is a worker, it cannot lead"));
         };
         let to = NodeId(request.into_inner().to_node);
@@ -333,17 +336,18 @@ impl ClientService for Client {
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.remove_member(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         let request = request.into_inner();
         let node = NodeId(request.node);
+        let consensus = leading(&self.consensus)?;
         let warning = match request.check_only {
-            true => removal::check(&self.shared, node).await,
-            false => removal::remove(&self.shared, node).await,
+            true => removal::check(consensus, node).await,
+            false => removal::remove(consensus, (&self.driver, &self.values), node).await,
         };
         let warning = warning.map_err(status::of_change)?;
         let warning = warning.unwrap_or_default();
@@ -354,16 +358,18 @@ impl ClientService for Client {
         &self,
         request: Request<pb::MoveMemberRequest>,
     ) -> Result<Response<pb::MoveMemberResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.move_member(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         let pb::MoveMemberRequest { node, x, y } = request.into_inner();
         let position = Position { x, y };
         position.check().map_err(Status::invalid_argument)?;
-        let moved = relocation::relocate(&self.shared, NodeId(node), position).await;
+        let moved =
+            relocation::relocate(leading(&self.consensus)?, &self.driver, NodeId(node), position)
+                .await;
         moved.map_err(status::of_change)?;
         self.answer(from, pb::MoveMemberResponse {}).await
     }
@@ -372,13 +378,15 @@ impl ClientService for Client {
         &self,
         request: Request<pb::ChangeScheduleRequest>,
     ) -> Result<Response<pb::ChangeScheduleResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.change_schedule(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
-        schedules::change(&self.shared, request.into_inner()).await?;
+        let change =
+            schedules::change_in(request.into_inner(), &self.config.limits, self.allow_pickle)?;
+        schedules::change(&leading(&self.consensus)?.state(), &self.driver, change).await?;
         self.answer(from, pb::ChangeScheduleResponse {}).await
     }
 
@@ -386,14 +394,14 @@ impl ClientService for Client {
         &self,
         request: Request<pb::ListSchedulesRequest>,
     ) -> Result<Response<pb::ListSchedulesResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.list_schedules(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
         self.confirm().await?;
-        let rows = ask(&self.shared, |l| l.schedules()).await?;
+        let rows = self.ask(driver::Request::Schedules).await?;
         self.answer(from, schedules::rows_out(rows)).await
     }
 
@@ -401,12 +409,15 @@ impl ClientService for Client {
         &self,
         request: Request<pb::StepsRequest>,
     ) -> Result<Response<pb::StepsResponse>, Status> {
-        if let Route::Leader(way) = forward::route(&self.shared, request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.steps(request).await };
-            return forward::ask(&self.shared, way, request.into_inner(), call).await;
+            return self.forwarder.ask(way, request.into_inner(), call).await;
         }
         let from = forward::origin(request.metadata());
-        let answer = steps::serve(&self.shared, request.into_inner()).await?;
+        let consensus = leading(&self.consensus)?;
+        let answer =
+            steps::serve(consensus, &self.driver, &self.config.limits, request.into_inner())
+                .await?;
         self.answer(from, answer).await
     }
 
@@ -414,27 +425,7 @@ impl ClientService for Client {
         &self,
         request: Request<pb::InjectFaultsRequest>,
     ) -> Result<Response<pb::InjectFaultsResponse>, Status> {
-        fault_service::inject(&self.shared, request.into_inner())?;
+        self.faults.inject(request.into_inner())?;
         Ok(Response::new(pb::InjectFaultsResponse {}))
     }
-}
-
-/// The tasks that are unknown, and those that are cancelled already.
-fn find_uncancellable(state: &ClusterState, tasks: &[TaskId]) -> pb::CancelResponse {
-    let mut found = pb::CancelResponse::default();
-    for task in tasks {
-        if !state.knows(*task) {
-            found.unknown.push(wire::id_bytes(task.to_bytes()));
-        } else if state.outcome(*task).is_some_and(|done| done.outcome == Outcome::Cancelled) {
-            found.cancelled_before.push(wire::id_bytes(task.to_bytes()));
-        }
-    }
-    found
-}
-
-pub(super) async fn ask<T: Send + 'static>(
-    shared: &Shared,
-    look: impl FnOnce(&mut TaskLoop) -> T + Send + 'static,
-) -> Result<T, Status> {
-    shared.ask(look).await.map_err(|e| Status::unavailable(e.to_string()))
 }

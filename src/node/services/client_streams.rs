@@ -1,114 +1,192 @@
 //! Reads the two streams of a client and passes the messages to the task loop in order.
 
-use crate::driver::Input;
-use crate::driver::intake;
 use crate::driver::sessions::{OutcomesOutbox, SubmitOutbox};
+use crate::driver::{DriverHandle, Input, intake};
+use crate::membership::Lifecycle;
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::wire;
 use crate::proto as pb;
-use crate::shared::Shared;
 use futures::StreamExt;
+use hustings_core::config::Config;
 use hustings_core::ids::SessionId;
-use hustings_core::messages::Event;
+use hustings_core::messages::{Event, FromClient};
 use std::sync::Arc;
-use tonic::Streaming;
+use std::sync::atomic::Ordering;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Status, Streaming};
 
-/// Reads a client's batches until its stream ends. The stream is not read while the intake is full, which slows the
-/// client down.
-pub(super) async fn read_submissions(
-    shared: &Arc<Shared>,
-    mut requests: DelayedStream<Streaming<pb::SubmitRequest>>,
-    outbox: SubmitOutbox,
-) {
-    let stream = shared.number_stream();
-    let mut open: Option<SessionId> = None;
-    loop {
-        let request = match requests.next().await {
-            Some(Ok(request)) => request,
-            None => {
-                // The client sends no more tasks. The task loop ends the stream after the last answer.
-                if let Some(session) = open {
-                    shared.tell(Input::SubmitHalfClosed(session, stream));
-                }
-                return;
-            }
-            Some(Err(status)) => {
-                let _ = outbox.try_send(Err(status));
-                break;
-            }
-        };
-        let session = match wire::session_id(&request.session_id) {
-            Ok(session) => session,
-            Err(status) => {
-                let _ = outbox.try_send(Err(status));
-                break;
-            }
-        };
-        if open != Some(session) {
-            open = Some(session);
-            shared.tell(Input::SubmitOpened(session, stream, outbox.clone()));
-        }
-        let kib =
-            (request.tasks.iter().map(|t| t.payload.len() + 256).sum::<usize>() >> 10) as u32 + 1;
-        let room = kib.min(crate::shared::INTAKE_KIB as u32);
-        let Ok(permit) = shared.intake.clone().acquire_many_owned(room).await else { break };
-        let (event, rejected) = intake::sort(shared, session, request);
-        if !rejected.is_empty() {
-            let refused = pb::SubmitResponse { rejected, ..Default::default() };
-            if outbox.send(Ok(refused)).await.is_err() {
-                break;
-            }
-        }
-        shared.tell(Input::Core(event));
-        // Released only after the task loop has taken the event.
-        shared.look(move |_| drop(permit));
-    }
-    if let Some(session) = open {
-        shared.tell(Input::StreamClosed(session, stream));
-    }
+/// KiB of submissions on their way to the task loop. Beyond it, the node stops reading from clients' streams.
+const INTAKE_KIB: usize = 64 << 10;
+
+/// Counts a client's open stream until it is dropped.
+pub type StreamPermit = OwnedSemaphorePermit;
+
+/// The streams of all clients of this node.
+pub struct ClientStreams {
+    /// The name of this node.
+    name: String,
+    config: Arc<Config>,
+    allow_pickle: bool,
+    driver: DriverHandle,
+    lifecycle: Arc<Lifecycle>,
+    /// Permits for submissions on their way to the task loop, in KiB.
+    intake: Arc<Semaphore>,
+    /// Permits for open streams.
+    streams: Arc<Semaphore>,
 }
 
-/// Reads which tasks a client follows and acknowledges, until its stream ends.
-pub(super) async fn read_subscriptions(
-    shared: &Arc<Shared>,
-    mut requests: DelayedStream<Streaming<pb::OutcomesRequest>>,
-    outbox: OutcomesOutbox,
-) {
-    let stream = shared.number_stream();
-    let mut open: Option<SessionId> = None;
-    while let Ok(request) = requests.next().await.transpose() {
-        let Some(request) = request else {
-            // The client follows no more tasks, but receives outcomes until it disconnects.
-            outbox.closed().await;
-            break;
-        };
-        let ids = wire::session_id(&request.session_id).and_then(|session| {
-            let lists = [&request.follow, &request.acknowledge, &request.downloaded];
-            let [follow, acknowledge, downloaded] = lists.map(|list| wire::task_ids(list));
-            Ok((session, follow?, acknowledge?, downloaded?))
-        });
-        let (session, follow, acknowledge, downloaded) = match ids {
-            Ok(ids) => ids,
-            Err(status) => {
-                let _ = outbox.try_send(Err(status));
-                break;
-            }
-        };
-        if open != Some(session) {
-            open = Some(session);
-            shared.tell(Input::OutcomesOpened(session, stream, outbox.clone()));
-        }
-        if request.confirms_downloads || !downloaded.is_empty() {
-            shared.tell(Input::Core(Event::Downloaded { session, tasks: downloaded }));
-        }
-        if !follow.is_empty() {
-            shared.tell(Input::Core(Event::Followed { session, tasks: follow }));
-        }
-        if !acknowledge.is_empty() {
-            shared.tell(Input::Core(Event::Acknowledged { session, tasks: acknowledge }));
+impl ClientStreams {
+    pub fn new(
+        name: String,
+        config: Arc<Config>,
+        allow_pickle: bool,
+        driver: DriverHandle,
+        lifecycle: Arc<Lifecycle>,
+    ) -> Self {
+        let intake = Arc::new(Semaphore::new(INTAKE_KIB));
+        let streams = Arc::new(Semaphore::new(2 * config.limits.sessions as usize));
+        ClientStreams { name, config, allow_pickle, driver, lifecycle, intake, streams }
+    }
+
+    pub(super) fn take_permit(&self) -> Result<StreamPermit, Status> {
+        self.streams.clone().try_acquire_owned().map_err(|_| {
+            let most = self.config.limits.sessions;
+            let text = format!("this node serves {most} sessions, its limit (limits.sessions)");
+            Status::resource_exhausted(text)
+        })
+    }
+
+    /// Returns an error if this node takes no new work.
+    pub(super) fn refuse_when_stopping(&self) -> Result<(), Status> {
+        match self.lifecycle.stopping.load(Ordering::Acquire) {
+            true => Err(Status::unavailable(self.stopping())),
+            false => Ok(()),
         }
     }
-    if let Some(session) = open {
-        shared.tell(Input::StreamClosed(session, stream));
+
+    fn stopping(&self) -> String {
+        format!("node {} is stopping; use another", self.name)
+    }
+
+    /// Converts valid tasks to an event for the leader, and rejects the others.
+    fn sort(&self, session: SessionId, request: pb::SubmitRequest) -> (Event, Vec<pb::Rejection>) {
+        if !self.lifecycle.refusing.load(Ordering::Acquire) {
+            return intake::check(&self.config.limits, self.allow_pickle, session, request);
+        }
+        let reject = |task: pb::TaskSpec| pb::Rejection {
+            task_id: task.task_id,
+            refusal: pb::Refusal::Stopping as i32,
+            message: self.stopping(),
+            ..Default::default()
+        };
+        let message = FromClient::Submit { functions: Vec::new(), tasks: Vec::new() };
+        (Event::FromClient { session, message }, request.tasks.into_iter().map(reject).collect())
+    }
+
+    /// Reads a client's batches until its stream ends. The stream is not read while the intake is full, which slows the
+    /// client down.
+    pub(super) async fn read_submissions(
+        &self,
+        mut requests: DelayedStream<Streaming<pb::SubmitRequest>>,
+        outbox: SubmitOutbox,
+    ) {
+        let stream = self.driver.number_stream();
+        let mut open: Option<SessionId> = None;
+        loop {
+            let request = match requests.next().await {
+                Some(Ok(request)) => request,
+                None => {
+                    // The client sends no more tasks. The task loop ends the stream after the last answer.
+                    if let Some(session) = open {
+                        self.driver.tell(Input::SubmitHalfClosed(session, stream));
+                    }
+                    return;
+                }
+                Some(Err(status)) => {
+                    let _ = outbox.try_send(Err(status));
+                    break;
+                }
+            };
+            let session = match wire::session_id(&request.session_id) {
+                Ok(session) => session,
+                Err(status) => {
+                    let _ = outbox.try_send(Err(status));
+                    break;
+                }
+            };
+            if open != Some(session) {
+                open = Some(session);
+                self.driver.tell(Input::SubmitOpened(session, stream, outbox.clone()));
+            }
+            let kib = (request.tasks.iter().map(|t| t.payload.len() + 256).sum::<usize>() >> 10)
+                as u32
+                + 1;
+            let room = kib.min(INTAKE_KIB as u32);
+            let Ok(permit) = self.intake.clone().acquire_many_owned(room).await else { break };
+            let (event, rejected) = self.sort(session, request);
+            if !rejected.is_empty() {
+                let refused = pb::SubmitResponse { rejected, ..Default::default() };
+                if outbox.send(Ok(refused)).await.is_err() {
+                    break;
+                }
+            }
+            self.driver.handle(event);
+            self.driver.tell(Input::Permit(permit));
+        }
+        if let Some(session) = open {
+            self.driver.tell(Input::StreamClosed(session, stream));
+        }
+    }
+
+    /// Reads which tasks a client follows and acknowledges, until its stream ends.
+    pub(super) async fn read_subscriptions(
+        &self,
+        mut requests: DelayedStream<Streaming<pb::OutcomesRequest>>,
+        outbox: OutcomesOutbox,
+    ) {
+        let stream = self.driver.number_stream();
+        let mut open: Option<SessionId> = None;
+        while let Ok(request) = requests.next().await.transpose() {
+            let Some(request) = request else {
+                // The client follows no more tasks, but receives outcomes until it disconnects.
+                outbox.closed().await;
+                break;
+            };
+            let ids = wire::session_id(&request.session_id).and_then(|session| {
+                let lists = [&request.follow, &request.acknowledge, &request.downloaded];
+                let [follow, acknowledge, downloaded] = lists.map(|list| wire::task_ids(list));
+                Ok((session, follow?, acknowledge?, downloaded?))
+            });
+            let (session, follow, acknowledge, downloaded) = match ids {
+                Ok(ids) => ids,
+                Err(status) => {
+                    let _ = outbox.try_send(Err(status));
+                    break;
+                }
+            };
+            if open != Some(session) {
+                open = Some(session);
+                self.driver.tell(Input::OutcomesOpened(session, stream, outbox.clone()));
+            }
+            if request.confirms_downloads || !downloaded.is_empty() {
+                self.driver.handle(Event::FromClient {
+                    session,
+                    message: FromClient::Downloaded(downloaded),
+                });
+            }
+            if !follow.is_empty() {
+                self.driver
+                    .handle(Event::FromClient { session, message: FromClient::Follow(follow) });
+            }
+            if !acknowledge.is_empty() {
+                self.driver.handle(Event::FromClient {
+                    session,
+                    message: FromClient::Acknowledge(acknowledge),
+                });
+            }
+        }
+        if let Some(session) = open {
+            self.driver.tell(Input::StreamClosed(session, stream));
+        }
     }
 }

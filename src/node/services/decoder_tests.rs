@@ -1,8 +1,7 @@
 //! Damages valid input in thousands of ways: no decoder may panic, and each must read its own samples.
 
 use super::*;
-use crate::storage::raft_messages::ToProto;
-use crate::storage::raft_messages::append_result;
+use crate::storage::raft_messages::{ToProto, append_result};
 use crate::storage::raft_types::{EncodedBatch, Entry, LogId, Vote};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Finished, Progress};

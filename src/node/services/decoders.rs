@@ -5,8 +5,7 @@ use crate::driver::{intake, upstream};
 use crate::net::{blob_wire, wire, wire_raft};
 use crate::proto as pb;
 use crate::runner::frame;
-use crate::storage::raft_messages::FromProto;
-use crate::storage::raft_messages::{self, append_answer};
+use crate::storage::raft_messages::{self, FromProto, append_answer};
 use crate::storage::raft_types::{SnapshotMeta, TypeConfig};
 use crate::tls::{authority, tokens};
 use hustings_core::config::Limits;
@@ -93,8 +92,8 @@ fn submit(bytes: &[u8]) -> bool {
 
 fn assign(bytes: &[u8]) -> bool {
     let Ok(request) = pb::AssignTaskRequest::decode(bytes) else { return false };
-    let words = upstream::words(request, &Limits::default());
-    !(words.functions.is_empty() && words.members.is_empty() && words.events.is_empty())
+    let read = upstream::instructions(request, &Limits::default());
+    !(read.functions.is_empty() && read.messages.is_empty())
 }
 
 fn assign_answer(bytes: &[u8]) -> bool {

@@ -1,16 +1,18 @@
 //! Lists failed tasks and runs them again.
 
-use super::client::ask;
+use super::unavailable;
 use crate::clock::Clock;
-use crate::driver::{Input, TaskLoop};
+use crate::driver::{DriverHandle, Input, Request};
 use crate::net::wire;
 use crate::platform::random::random_u64;
 use crate::proto as pb;
-use crate::shared::Shared;
+use crate::raft::Replica;
 use bytes::Bytes;
+use hustings_core::config::Limits;
 use hustings_core::ids::{SessionId, TaskId};
-use hustings_core::messages::Event;
+use hustings_core::messages::{Event, FromClient};
 use hustings_core::proto::Message;
+use hustings_core::scheduler::LogClock;
 use hustings_core::state::ClusterState;
 use hustings_core::state::failures::FailedTask;
 use hustings_core::task::{GivenId, Outcome, TaskSpec, Timing};
@@ -41,9 +43,9 @@ impl Filter {
         Ok(Filter { ids: wire::task_ids(&told.task_ids)?, told })
     }
 
-    fn fits(&self, task_loop: &TaskLoop, failed: &FailedTask) -> bool {
+    fn fits(&self, clock: LogClock, failed: &FailedTask) -> bool {
         let pb::FailedFilter { function_name, key, node, since_ms, until_ms, .. } = &self.told;
-        let at_ms = task_loop.leader.on_the_wall(failed.done.finished_ms);
+        let at_ms = clock.on_the_wall(failed.done.finished_ms);
         let name = &failed.spec.function.name;
         let short =
             || name.strip_suffix(function_name.as_str()).is_some_and(|front| front.ends_with('.'));
@@ -65,43 +67,42 @@ fn key_of(spec: &TaskSpec) -> &str {
 
 /// Returns one page of failed tasks, the latest first.
 pub async fn list(
-    shared: &Shared,
+    state: &Replica,
+    driver: &DriverHandle,
+    limits: &Limits,
     request: pb::ListFailedRequest,
 ) -> Result<pb::ListFailedResponse, Status> {
     let filter = Filter::new(request.filter)?;
     let before =
         (!request.before.is_empty()).then(|| wire::task_id(&request.before)).transpose()?;
     let limit = if request.limit == 0 { 1_000 } else { request.limit as usize }.min(MAX_LISTED);
-    let (whole, room) = (request.whole, shared.config.limits.message_bytes as usize / 2);
-    ask(shared, move |task_loop| {
-        let state = task_loop.state.clone();
-        let state = state.lock();
-        let mut listed = pb::ListFailedResponse::default();
-        let (mut bytes, mut begun) = (0, before.is_none());
-        for failed in state.failures().latest() {
-            let here = begun;
-            begun |= before == Some(failed.spec.id);
-            if !filter.fits(task_loop, failed) {
-                continue;
-            }
-            listed.total += 1;
-            if !here || listed.more {
-                continue;
-            }
-            let told = failed_out(task_loop, failed, whole);
-            bytes += told.encoded_len();
-            if listed.tasks.len() >= limit || (bytes > room && !listed.tasks.is_empty()) {
-                listed.more = true;
-            } else {
-                listed.tasks.push(told);
-            }
+    let (whole, room) = (request.whole, limits.message_bytes as usize / 2);
+    let (_, clock) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
+    let state = state.lock();
+    let mut listed = pb::ListFailedResponse::default();
+    let (mut bytes, mut begun) = (0, before.is_none());
+    for failed in state.failures().latest() {
+        let here = begun;
+        begun |= before == Some(failed.spec.id);
+        if !filter.fits(clock, failed) {
+            continue;
         }
-        listed
-    })
-    .await
+        listed.total += 1;
+        if !here || listed.more {
+            continue;
+        }
+        let told = failed_out(clock, failed, whole);
+        bytes += told.encoded_len();
+        if listed.tasks.len() >= limit || (bytes > room && !listed.tasks.is_empty()) {
+            listed.more = true;
+        } else {
+            listed.tasks.push(told);
+        }
+    }
+    Ok(listed)
 }
 
-fn failed_out(task_loop: &TaskLoop, failed: &FailedTask, whole: bool) -> pb::FailedTask {
+fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTask {
     let (done, finished) = (&failed.done, &failed.done.finished);
     let spec = TaskSpec { payload: Bytes::new(), ..(*failed.spec).clone() };
     let mut task = spec.to_proto();
@@ -137,8 +138,8 @@ fn failed_out(task_loop: &TaskLoop, failed: &FailedTask, whole: bool) -> pb::Fai
         }),
         task: Some(task),
         node_name: failed.node_name.clone(),
-        submitted_ms: task_loop.leader.on_the_wall(done.story.submitted_ms),
-        finished_ms: task_loop.leader.on_the_wall(done.finished_ms),
+        submitted_ms: clock.on_the_wall(done.story.submitted_ms),
+        finished_ms: clock.on_the_wall(done.finished_ms),
         has_arguments: failed.has_arguments,
         retried_as: failed.retried_as.map_or_else(Bytes::new, |id| wire::id_bytes(id.to_bytes())),
         error: finished.outcome.error().unwrap_or_default(),
@@ -184,25 +185,25 @@ fn new_id() -> TaskId {
 
 /// Runs failed tasks again. Tasks that were retried before are skipped unless the caller names them.
 pub async fn retry(
-    shared: &Arc<Shared>,
+    state: &Replica,
+    driver: &DriverHandle,
     request: pb::RetryRequest,
 ) -> Result<pb::RetryResponse, Status> {
     let filter = Filter::new(request.filter)?;
     let session = SessionId(u128::from(random_u64()) << 64 | u128::from(random_u64()) | 1);
-    let (plans, unknown, left) = ask(shared, move |task_loop| {
-        let state = task_loop.state.clone();
+    let (_, clock) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
+    let (plans, unknown, left) = {
         let state = state.lock();
         let known = |id: &&TaskId| state.failures().get(**id).is_some();
         let unknown: Vec<TaskId> = filter.ids.iter().filter(|id| !known(id)).copied().collect();
         let is_due =
             |failed: &&Arc<FailedTask>| !filter.ids.is_empty() || failed.retried_as.is_none();
-        let all = state.failures().latest().filter(|failed| filter.fits(task_loop, failed));
+        let all = state.failures().latest().filter(|failed| filter.fits(clock, failed));
         let mut due = all.filter(is_due);
         let plan = |failed: &Arc<FailedTask>| (failed.spec.id, plan(&state, failed, session));
         let plans: Vec<(TaskId, Plan)> = due.by_ref().take(MAX_RETRIED).map(plan).collect();
         (plans, unknown, due.count() as u64)
-    })
-    .await?;
+    };
     let refused = |id: TaskId, why: &str| pb::Retried {
         task_id: wire::id_bytes(id.to_bytes()),
         refused: why.to_owned(),
@@ -219,7 +220,7 @@ pub async fn retry(
         }
     }
     let tasks = specs.iter().map(|(_, spec)| spec.clone()).collect();
-    let mut answers = submit(shared, session, tasks).await;
+    let mut answers = submit(driver, session, tasks).await;
     retried.extend(specs.into_iter().map(|(id, spec)| {
         let answer = answers.remove(&id).or_else(|| answers.remove(&spec.id));
         match answer {
@@ -238,7 +239,7 @@ fn retried_as(id: TaskId, task: TaskId) -> pb::Retried {
 
 /// Submits tasks like a client. Returns for each the id of the accepted task, or the reason for the refusal.
 async fn submit(
-    shared: &Arc<Shared>,
+    driver: &DriverHandle,
     session: SessionId,
     tasks: Vec<Arc<TaskSpec>>,
 ) -> BTreeMap<TaskId, Result<TaskId, String>> {
@@ -247,9 +248,12 @@ async fn submit(
         return told;
     }
     let (outbox, mut answers) = mpsc::channel(count + 1);
-    let stream = shared.number_stream();
-    shared.tell(Input::SubmitOpened(session, stream, outbox));
-    shared.tell(Input::Core(Event::Submitted { session, functions: Vec::new(), tasks }));
+    let stream = driver.number_stream();
+    driver.tell(Input::SubmitOpened(session, stream, outbox));
+    driver.handle(Event::FromClient {
+        session,
+        message: FromClient::Submit { functions: Vec::new(), tasks },
+    });
     let hear = async {
         while told.len() < count
             && let Some(Ok(answer)) = answers.recv().await
@@ -271,6 +275,6 @@ async fn submit(
     };
     // Tasks without an answer by now may still be accepted.
     let _ = tokio::time::timeout(ACCEPTED, hear).await;
-    shared.tell(Input::StreamClosed(session, stream));
+    driver.tell(Input::StreamClosed(session, stream));
     told
 }

@@ -1,64 +1,86 @@
 //! Sets and removes faults on this node when a client calls `InjectFaults`, and records them in the history.
 
-use crate::clock::RATES;
+use crate::clock::{Clock, RATES};
+use crate::log::history::History;
+use crate::net::fault_injector::FaultInjector;
 use crate::net::faults::{LinkFault, MAX_DELAY};
 use crate::proto as pb;
-use crate::shared::Shared;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::record::{Record, RecordKind};
+use hustings_core::state::command::Member;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
-/// Applies all requested faults, or none if one is invalid.
-pub fn inject(shared: &Shared, request: pb::InjectFaultsRequest) -> Result<(), Status> {
-    if !shared.allow_faults {
-        let error = Error::FaultInjectionDisabled { node: shared.me.name.clone() };
-        return Err(Status::permission_denied(error.to_string()));
-    }
-    let invalid = |error: Error| Status::invalid_argument(error.to_string());
-    let links = request.links.iter().map(|link| link_in(link, shared.me.id));
-    let links = links.collect::<Result<Vec<_>>>().map_err(invalid)?;
-    let rate = request.clock_rate.map(check_rate).transpose().map_err(invalid)?;
-    let mut rows = Vec::new();
-    if request.heal {
-        shared.injector.table().heal();
-        rows.extend(set_clock(shared, 1.0));
-    }
-    for (from, to, fault) in links {
-        let before = shared.injector.table().fault(from, to);
-        shared.injector.table().set(from, to, fault).map_err(invalid)?;
-        // Only the sender's node records a link fault, so that the cluster's history has it once.
-        if from == shared.me.id {
-            rows.extend(changes(before, fault, to));
-        }
-    }
-    if let Some(rate) = rate {
-        rows.extend(set_clock(shared, rate));
-    }
-    if request.quiet {
-        rows.clear();
-    }
-    if !request.note.is_empty() {
-        rows.push(Record::new(RecordKind::Fault).detail(request.note));
-    }
-    for row in rows {
-        shared.record(row);
-    }
-    Ok(())
+pub struct FaultService {
+    pub me: Member,
+    /// True if clients may set faults on this node.
+    pub is_allowed: bool,
+    pub injector: FaultInjector,
+    pub clock: Clock,
+    pub history: Arc<History>,
 }
 
-/// All faults on links of this node.
-pub fn links_out(shared: &Shared) -> Vec<pb::LinkFault> {
-    let out = |(from, to, fault): (NodeId, NodeId, LinkFault)| pb::LinkFault {
-        from_node: from.0,
-        to_node: to.0,
-        cut: fault.cut,
-        drop_ratio: fault.drop_ratio,
-        delay_s: fault.delay.as_secs_f64(),
-        jitter_s: fault.jitter.as_secs_f64(),
-    };
-    shared.injector.table().faults().into_iter().map(out).collect()
+impl FaultService {
+    /// Applies all requested faults, or none if one is invalid.
+    pub fn inject(&self, request: pb::InjectFaultsRequest) -> Result<(), Status> {
+        if !self.is_allowed {
+            let error = Error::FaultInjectionDisabled { node: self.me.name.clone() };
+            return Err(Status::permission_denied(error.to_string()));
+        }
+        let invalid = |error: Error| Status::invalid_argument(error.to_string());
+        let links = request.links.iter().map(|link| link_in(link, self.me.id));
+        let links = links.collect::<Result<Vec<_>>>().map_err(invalid)?;
+        let rate = request.clock_rate.map(check_rate).transpose().map_err(invalid)?;
+        let mut rows = Vec::new();
+        if request.heal {
+            self.injector.table().heal();
+            rows.extend(self.set_clock(1.0));
+        }
+        for (from, to, fault) in links {
+            let before = self.injector.table().fault(from, to);
+            self.injector.table().set(from, to, fault).map_err(invalid)?;
+            // Only the sender's node records a link fault, so that the cluster's history has it once.
+            if from == self.me.id {
+                rows.extend(changes(before, fault, to));
+            }
+        }
+        if let Some(rate) = rate {
+            rows.extend(self.set_clock(rate));
+        }
+        if request.quiet {
+            rows.clear();
+        }
+        if !request.note.is_empty() {
+            rows.push(Record::new(RecordKind::Fault).detail(request.note));
+        }
+        for row in rows {
+            self.history.push(row);
+        }
+        Ok(())
+    }
+
+    /// All faults on links of this node.
+    pub fn links_out(&self) -> Vec<pb::LinkFault> {
+        let out = |(from, to, fault): (NodeId, NodeId, LinkFault)| pb::LinkFault {
+            from_node: from.0,
+            to_node: to.0,
+            cut: fault.cut,
+            drop_ratio: fault.drop_ratio,
+            delay_s: fault.delay.as_secs_f64(),
+            jitter_s: fault.jitter.as_secs_f64(),
+        };
+        self.injector.table().faults().into_iter().map(out).collect()
+    }
+
+    fn set_clock(&self, rate: f64) -> Option<Record> {
+        if self.clock.rate() == rate {
+            return None;
+        }
+        self.clock.set_rate(rate);
+        Some(Record::new(RecordKind::Fault).subject(self.me.id).value(rate).detail("clock"))
+    }
 }
 
 fn link_in(link: &pb::LinkFault, me: NodeId) -> Result<(NodeId, NodeId, LinkFault)> {
@@ -92,14 +114,6 @@ fn check_rate(rate: f64) -> Result<f64> {
     }
     let problem = format!("{rate} is out of bounds; it must lie in [{least}, {most}]");
     Err(Error::config("clock_rate", problem))
-}
-
-fn set_clock(shared: &Shared, rate: f64) -> Option<Record> {
-    if shared.clock.rate() == rate {
-        return None;
-    }
-    shared.clock.set_rate(rate);
-    Some(Record::new(RecordKind::Fault).subject(shared.me.id).value(rate).detail("clock"))
 }
 
 /// The history records for a changed fault on the link to `to`.

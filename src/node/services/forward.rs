@@ -1,11 +1,15 @@
 //! Forwards a client's calls to the leader if this node does not lead.
 
-use super::client::StreamPermit;
+use super::client_streams::StreamPermit;
+use crate::driver::leadership::LeaderTracker;
+use crate::driver::{self, DriverHandle};
 use crate::net::access::FORWARDED;
+use crate::net::dialling::Dialler;
+use crate::net::fault_injector::FaultInjector;
 use crate::net::succession;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
-use crate::shared::Shared;
+use crate::raft::Replica;
 use futures::{Stream, StreamExt};
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
@@ -45,88 +49,154 @@ pub fn origin(metadata: &MetadataMap) -> NodeId {
     NodeId(text.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0))
 }
 
-/// Decides which node serves a call. Waits for a leader if there is none.
-pub async fn route(shared: &Arc<Shared>, metadata: &MetadataMap) -> Result<Route, Status> {
-    shared.injector.hear(origin(metadata)).await;
-    if let Some(term) = succession::expected_in(metadata) {
-        shared.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
-    }
-    if shared.leads() {
-        return Ok(Route::Here);
-    }
-    if metadata.contains_key(FORWARDED) {
-        return Err(Status::unavailable(format!("{} does not lead (any more)", shared.me.name)));
-    }
-    let Some(leader) = shared.wait_leader(PATIENCE).await else {
-        let text =
-            format!("{} knows no leader; a majority of the voters may be down", shared.me.name);
-        return Err(Status::unavailable(text));
-    };
-    if leader.node == shared.me.id {
-        return Ok(Route::Here);
-    }
-    let endpoint = Endpoint::from_shared(format!("http://{}", leader.address))
-        .map_err(|e| Status::internal(e.to_string()))?;
-    let within = CONNECT + shared.dialler.way(&leader.address);
-    let channel = shared.dialler.lazily(&endpoint.connect_timeout(within));
-    Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
+pub struct Forwarder {
+    pub me: Member,
+    /// Maximum size of a client's message.
+    pub message_bytes: usize,
+    /// The replicated state; empty on non-voters.
+    pub state: Replica,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub dialler: Dialler,
+    pub injector: FaultInjector,
 }
 
-/// Connects to the member with this client address. `None` if it is this node or no known member.
-pub async fn way_to(shared: &Arc<Shared>, address: &str) -> Option<Way> {
-    if address.is_empty() || address == shared.me.address_for_clients() {
-        return None;
-    }
-    let is_meant = |member: &&Member| member.address_for_clients() == address;
-    let known = shared.consensus.as_ref().and_then(|consensus| {
-        let state = consensus.state();
-        let state = state.lock();
-        state.members().values().find(is_meant).cloned()
-    });
-    let member = match known {
-        Some(member) => member,
-        None => {
-            let told = shared.ask(|task_loop| task_loop.told_members.clone()).await.ok()?;
-            told.iter().find(is_meant).cloned()?
+impl Forwarder {
+    /// Decides which node serves a call. Waits for a leader if there is none.
+    pub async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+        self.injector.hear(origin(metadata)).await;
+        if let Some(term) = succession::expected_in(metadata) {
+            self.leader.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
         }
-    };
-    let endpoint = Endpoint::from_shared(format!("http://{}", member.address)).ok()?;
-    let within = CONNECT + shared.dialler.way(&member.address);
-    let channel = shared.dialler.lazily(&endpoint.connect_timeout(within));
-    Some(Way { node: member.id, term: 0, channel })
-}
-
-/// A client for the leader, with this node's message limits.
-fn client(shared: &Shared, channel: Channel) -> ClientServiceClient<Channel> {
-    let bytes = shared.config.limits.message_bytes as usize;
-    ClientServiceClient::new(channel)
-        .max_decoding_message_size(bytes)
-        .max_encoding_message_size(bytes)
-}
-
-/// Marks a request as forwarded by this node.
-fn mark<T>(shared: &Shared, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    if let Ok(me) = MetadataValue::try_from(shared.me.id.to_string()) {
-        request.metadata_mut().insert(FORWARDED, me);
+        if self.leader.leads() {
+            return Ok(Route::Here);
+        }
+        if metadata.contains_key(FORWARDED) {
+            return Err(Status::unavailable(format!("{} does not lead (any more)", self.me.name)));
+        }
+        let Some(leader) = self.leader.wait_leader(PATIENCE).await else {
+            let text =
+                format!("{} knows no leader; a majority of the voters may be down", self.me.name);
+            return Err(Status::unavailable(text));
+        };
+        if leader.node == self.me.id {
+            return Ok(Route::Here);
+        }
+        let endpoint = Endpoint::from_shared(format!("http://{}", leader.address))
+            .map_err(|e| Status::internal(e.to_string()))?;
+        let within = CONNECT + self.dialler.way(&leader.address);
+        let channel = self.dialler.lazily(&endpoint.connect_timeout(within));
+        Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
     }
-    request
-}
 
-/// Forwards one request.
-pub async fn ask<M, T, F>(
-    shared: &Shared,
-    way: Way,
-    message: M,
-    call: impl FnOnce(ClientServiceClient<Channel>, Request<M>) -> F,
-) -> Result<Response<T>, Status>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    if !shared.injector.speak(way.node).await {
-        return Err(unreachable(&way).await);
+    /// Connects to the member with this client address. `None` if it is this node or no known member.
+    pub async fn way_to(&self, address: &str) -> Option<Way> {
+        if address.is_empty() || address == self.me.address_for_clients() {
+            return None;
+        }
+        let is_meant = |member: &&Member| member.address_for_clients() == address;
+        let known = self.state.lock().members().values().find(is_meant).cloned();
+        let member = match known {
+            Some(member) => member,
+            None => {
+                let told = self.driver.ask(driver::Request::Members).await.ok()?;
+                told.iter().find(is_meant).cloned()?
+            }
+        };
+        let endpoint = Endpoint::from_shared(format!("http://{}", member.address)).ok()?;
+        let within = CONNECT + self.dialler.way(&member.address);
+        let channel = self.dialler.lazily(&endpoint.connect_timeout(within));
+        Some(Way { node: member.id, term: 0, channel })
     }
-    call(client(shared, way.channel), mark(shared, message)).await
+
+    /// A client for the leader, with this node's message limits.
+    fn client(&self, channel: Channel) -> ClientServiceClient<Channel> {
+        let bytes = self.message_bytes;
+        ClientServiceClient::new(channel)
+            .max_decoding_message_size(bytes)
+            .max_encoding_message_size(bytes)
+    }
+
+    /// Marks a request as forwarded by this node.
+    fn mark<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Ok(me) = MetadataValue::try_from(self.me.id.to_string()) {
+            request.metadata_mut().insert(FORWARDED, me);
+        }
+        request
+    }
+
+    /// Forwards one request.
+    pub async fn ask<M, T, F>(
+        &self,
+        way: Way,
+        message: M,
+        call: impl FnOnce(ClientServiceClient<Channel>, Request<M>) -> F,
+    ) -> Result<Response<T>, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        if !self.injector.speak(way.node).await {
+            return Err(unreachable(&way).await);
+        }
+        call(self.client(way.channel), self.mark(message)).await
+    }
+
+    /// Forwards a Submit stream in both directions until one end closes.
+    pub async fn submit(
+        &self,
+        way: Way,
+        requests: Streaming<pb::SubmitRequest>,
+        permit: StreamPermit,
+    ) -> Result<Response<Answers<pb::SubmitResponse>>, Status> {
+        if self.injector.is_cut(way.node) {
+            return Err(unreachable(&way).await);
+        }
+        let term = way.term;
+        let requests = self.injector.spoken(way.node, until_broken(requests));
+        let answers = self.client(way.channel).submit(self.mark(requests)).await?.into_inner();
+        Ok(Response::new(self.hold(term, answers, permit)))
+    }
+
+    /// Forwards an Outcomes stream in both directions until one end closes.
+    pub async fn outcomes(
+        &self,
+        way: Way,
+        requests: Streaming<pb::OutcomesRequest>,
+        permit: StreamPermit,
+    ) -> Result<Response<Answers<pb::OutcomesResponse>>, Status> {
+        if self.injector.is_cut(way.node) {
+            return Err(unreachable(&way).await);
+        }
+        let term = way.term;
+        let requests = self.injector.spoken(way.node, until_broken(requests));
+        let answers = self.client(way.channel).outcomes(self.mark(requests)).await?.into_inner();
+        Ok(Response::new(self.hold(term, answers, permit)))
+    }
+
+    /// Counts the client's stream until it is dropped. Errors of the leader become `Unavailable`, so that the client tries
+    /// again.
+    fn hold<T: Send + 'static>(
+        &self,
+        term: u64,
+        answers: Streaming<T>,
+        permit: StreamPermit,
+    ) -> Answers<T> {
+        // A frozen leader does not end its stream, so this also ends the stream when there is a newer leader.
+        let leader = self.leader.clone();
+        let replaced = Box::pin(async move { leader.wait_newer_leader(term, FOR_EVER).await });
+        let moved = |status: Status| match status.code() {
+            tonic::Code::InvalidArgument | tonic::Code::ResourceExhausted => status,
+            _ => Status::unavailable(format!("the leader's stream broke: {}", status.message())),
+        };
+        let answers = answers.map(move |answer| {
+            let _held = &permit;
+            answer.map_err(moved)
+        });
+        // If the leader closes the stream normally, the client must look for the next leader as well.
+        let end = futures::stream::once(async { Err(succession::moved(None)) });
+        Box::pin(answers.take_until(replaced).chain(end))
+    }
 }
 
 async fn unreachable(way: &Way) -> Status {
@@ -136,64 +206,8 @@ async fn unreachable(way: &Way) -> Status {
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Forwards a Submit stream in both directions until one end closes.
-pub async fn submit(
-    shared: &Arc<Shared>,
-    way: Way,
-    requests: Streaming<pb::SubmitRequest>,
-    seat: StreamPermit,
-) -> Result<Response<Answers<pb::SubmitResponse>>, Status> {
-    if shared.injector.is_cut(way.node) {
-        return Err(unreachable(&way).await);
-    }
-    let term = way.term;
-    let requests = shared.injector.spoken(way.node, until_broken(requests));
-    let answers = client(shared, way.channel).submit(mark(shared, requests)).await?.into_inner();
-    Ok(Response::new(hold(shared, term, answers, seat)))
-}
-
-/// Forwards an Outcomes stream in both directions until one end closes.
-pub async fn outcomes(
-    shared: &Arc<Shared>,
-    way: Way,
-    requests: Streaming<pb::OutcomesRequest>,
-    seat: StreamPermit,
-) -> Result<Response<Answers<pb::OutcomesResponse>>, Status> {
-    if shared.injector.is_cut(way.node) {
-        return Err(unreachable(&way).await);
-    }
-    let term = way.term;
-    let requests = shared.injector.spoken(way.node, until_broken(requests));
-    let answers = client(shared, way.channel).outcomes(mark(shared, requests)).await?.into_inner();
-    Ok(Response::new(hold(shared, term, answers, seat)))
-}
-
 /// The client's messages until the stream ends or fails.
 fn until_broken<T: Send + 'static>(requests: Streaming<T>) -> impl Stream<Item = T> + Send + Unpin {
     use std::future::ready;
     requests.take_while(|r| ready(r.is_ok())).filter_map(|r| ready(r.ok()))
-}
-
-/// Counts the client's stream until it is dropped. Errors of the leader become `Unavailable`, so that the client tries
-/// again.
-fn hold<T: Send + 'static>(
-    shared: &Arc<Shared>,
-    term: u64,
-    answers: Streaming<T>,
-    seat: StreamPermit,
-) -> Answers<T> {
-    // A frozen leader does not end its stream, so this also ends the stream when there is a newer leader.
-    let shared = shared.clone();
-    let replaced = Box::pin(async move { shared.wait_newer_leader(term, FOR_EVER).await });
-    let moved = |status: Status| match status.code() {
-        tonic::Code::InvalidArgument | tonic::Code::ResourceExhausted => status,
-        _ => Status::unavailable(format!("the leader's stream broke: {}", status.message())),
-    };
-    let answers = answers.map(move |answer| {
-        let _held = &seat;
-        answer.map_err(moved)
-    });
-    // If the leader closes the stream normally, the client must look for the next leader as well.
-    let end = futures::stream::once(async { Err(succession::moved(None)) });
-    Box::pin(answers.take_until(replaced).chain(end))
 }

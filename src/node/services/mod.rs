@@ -2,7 +2,7 @@
 
 pub mod blob;
 pub mod client;
-mod client_streams;
+pub mod client_streams;
 pub mod decoders;
 pub mod enrolment;
 pub mod failed;
@@ -15,3 +15,18 @@ pub mod server;
 pub mod status;
 pub mod steps;
 mod stream_service;
+
+use crate::raft::Consensus;
+use hustings_core::error::Error;
+use std::sync::Arc;
+use tonic::Status;
+
+/// The status for an error after which the caller should try again, here or elsewhere.
+fn unavailable(error: Error) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+/// Raft on a node that is asked to act as the leader.
+fn leading(consensus: &Option<Arc<Consensus>>) -> Result<&Arc<Consensus>, Status> {
+    consensus.as_ref().ok_or_else(|| Status::unavailable("this node cannot lead"))
+}

@@ -1,26 +1,28 @@
 //! Serves `peer.proto`: checks the envelope and passes the message on.
 
-use crate::driver::Input;
-use crate::driver::upstream;
-use crate::membership::admission;
-use crate::membership::envelope;
-use crate::net::access;
+use super::unavailable;
+use crate::driver::leadership::LeaderTracker;
+use crate::driver::{self, DriverHandle, upstream};
+use crate::membership::ClusterView;
+use crate::membership::admission::{self, AdmissionCalls};
+use crate::membership::envelope::EnvelopeCheck;
+use crate::membership::seating::seat_voter;
 use crate::net::delayed_stream::DelayedStream;
-use crate::net::fault_injector::HELD;
+use crate::net::dialling::Dialler;
+use crate::net::fault_injector::{FaultInjector, HELD};
 use crate::net::raft_transport::Lane;
-use crate::net::wire;
-use crate::net::wire_raft;
 use crate::net::worker_transport::GrpcLeaderTransport;
+use crate::net::{access, wire, wire_raft};
 use crate::proto as pb;
 use crate::proto::peer_service_server::PeerService;
 use crate::raft::{Consensus, State};
-use crate::shared::Shared;
 use futures::future::ready;
 use futures::{Stream, StreamExt};
+use hustings_core::config::Config;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
-use hustings_core::messages::Event;
+use hustings_core::messages::{Event, ToLeader};
 use hustings_core::state::command::Member;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,16 +38,19 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service for other nodes.
 pub struct Peer {
-    shared: Arc<Shared>,
+    pub config: Arc<Config>,
+    pub view: Arc<ClusterView>,
+    pub envelopes: EnvelopeCheck,
+    pub admission: Arc<AdmissionCalls>,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub dialler: Dialler,
+    pub injector: FaultInjector,
 }
 
 impl Peer {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        Peer { shared }
-    }
-
     fn consensus(&self) -> Result<&Arc<Consensus>, Status> {
-        self.shared
+        self.view
             .consensus
             .as_ref()
             .ok_or_else(|| Status::failed_precondition("this node is a worker, it does not vote"))
@@ -56,7 +61,7 @@ impl Peer {
         if !matches!(error, Error::InvalidPeers { .. }) {
             return internal(error);
         }
-        self.shared.refusals.strangers.fetch_add(1, Ordering::Relaxed);
+        self.envelopes.refusals.strangers.fetch_add(1, Ordering::Relaxed);
         Status::failed_precondition(error.to_string())
     }
 
@@ -66,7 +71,7 @@ impl Peer {
         envelope: Option<pb::Envelope>,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<Response<T>, Status> {
-        let checked = envelope::check_member(&self.shared, envelope.as_ref());
+        let checked = self.envelopes.check_member(envelope.as_ref());
         self.exchange(envelope, checked, work).await
     }
 
@@ -76,7 +81,7 @@ impl Peer {
         envelope: Option<pb::Envelope>,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<Response<T>, Status> {
-        let checked = envelope::check_anybody(&self.shared, envelope.as_ref());
+        let checked = self.envelopes.check_anybody(envelope.as_ref());
         self.exchange(envelope, checked, work).await
     }
 
@@ -88,12 +93,12 @@ impl Peer {
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<Response<T>, Status> {
         let from = sender(envelope.as_ref());
-        self.shared.injector.hear(from).await;
+        self.injector.hear(from).await;
         let answer = match checked {
             Ok(()) => work.await,
             Err(refused) => Err(refused),
         };
-        if !self.shared.injector.answer(from).await {
+        if !self.injector.answer(from).await {
             // The answer is lost. The caller must not notice that, so nothing is sent until it has given up.
             tokio::time::sleep(HELD).await;
         }
@@ -110,9 +115,9 @@ impl Peer {
         let first = first.ok_or_else(|| Status::invalid_argument("empty stream"))?;
         let envelope = envelope(&first);
         let from = sender(envelope.as_ref());
-        self.shared.injector.hear(from).await;
-        envelope::check_member(&self.shared, envelope.as_ref())?;
-        Ok((first, from, self.shared.injector.heard(from, requests)))
+        self.injector.hear(from).await;
+        self.envelopes.check_member(envelope.as_ref())?;
+        Ok((first, from, self.injector.heard(from, requests)))
     }
 }
 
@@ -167,7 +172,7 @@ impl PeerService for Peer {
             let answer = answer.map(|result| pb::AppendResponse { result: Some(result) });
             answer.map_err(internal)
         });
-        Ok(Response::new(Box::pin(self.shared.injector.spoken(from, answers))))
+        Ok(Response::new(Box::pin(self.injector.spoken(from, answers))))
     }
 
     async fn install_snapshot(
@@ -216,8 +221,8 @@ impl PeerService for Peer {
         request: Request<pb::TetherRequest>,
     ) -> Result<Response<Self::TetherStream>, Status> {
         let envelope = request.into_inner().envelope;
-        self.shared.injector.hear(sender(envelope.as_ref())).await;
-        envelope::check_member(&self.shared, envelope.as_ref())?;
+        self.injector.hear(sender(envelope.as_ref())).await;
+        self.envelopes.check_member(envelope.as_ref())?;
         // A tether carries no messages, so link faults do not apply.
         Ok(Response::new(self.consensus()?.on_tether()))
     }
@@ -251,14 +256,18 @@ impl PeerService for Peer {
             self.open(request.into_inner(), |hello| hello.envelope.clone()).await?;
         let back = Endpoint::from_shared(format!("http://{}", hello.leader_address))
             .map_err(|e| Status::invalid_argument(format!("leader_address: {e}")))?;
-        let back = self.shared.dialler.lazily(&back);
-        let back =
-            Arc::new(GrpcLeaderTransport { channel: back, injector: self.shared.injector.clone() });
+        let back = self.dialler.lazily(&back);
+        let back = Arc::new(GrpcLeaderTransport { channel: back, injector: self.injector.clone() });
         // A broken stream ends here.
         let requests = requests.take_while(|request| ready(request.is_ok()));
         let requests = requests.filter_map(|request| ready(request.ok()));
-        let answers = upstream::follow(&self.shared, &hello, requests, back);
-        Ok(Response::new(Box::pin(self.shared.injector.spoken(leader, answers))))
+        let answers = upstream::follow(
+            (self.driver.clone(), self.config.limits.clone()),
+            &hello,
+            requests,
+            back,
+        );
+        Ok(Response::new(Box::pin(self.injector.spoken(leader, answers))))
     }
 
     async fn work_request(
@@ -268,13 +277,16 @@ impl PeerService for Peer {
         let request = request.into_inner();
         let thief = sender(request.envelope.as_ref());
         let work = async {
-            let asked = self.shared.leads();
+            let asked = self.leader.leads();
             if asked {
                 let cpu = request.cpu_available;
                 let cpu_available = if cpu.is_finite() { cpu.clamp(0.0, 1.0) } else { 0.0 };
                 let free_slots = request.free_slots;
-                let asked = Event::WorkAsked { thief, free_slots, cpu_available };
-                self.shared.tell(Input::Core(asked));
+                let asked = Event::FromWorker {
+                    node: thief,
+                    message: ToLeader::AskForWork { free_slots, cpu_available },
+                };
+                self.driver.handle(asked);
             }
             Ok(pb::WorkRequestResponse { asked })
         };
@@ -292,13 +304,13 @@ impl Peer {
         admission::check_protocol(request.protocol, request.oldest_protocol)?;
         let member = wire::member_in(request.me.unwrap_or_default())?;
         access::check_name(&member.name)?;
-        let is_founded = self.shared.standing().cluster.is_some();
-        let ours = self.shared.founding.lock().addresses().to_vec();
+        let is_founded = self.view.cluster().is_some();
+        let ours = self.admission.founding.lock().addresses().to_vec();
         let differ = !ours.is_empty() && ours != request.founders;
         if differ && !(is_founded && self.may_differ(&ours, &request.founders, &member)) {
             return Err(Status::failed_precondition(format!(
                 "founders differ: {} was given [{}], {} was given [{}]; give every founder the same --join list",
-                self.shared.me.address,
+                self.view.me.address,
                 ours.join(", "),
                 member.address,
                 request.founders.join(", "),
@@ -308,9 +320,9 @@ impl Peer {
             let (score, addresses) = (request.score, request.founders);
             let them =
                 Introduction { member, score, addresses, cluster, ..Introduction::default() };
-            self.shared.founding.on_called(&self.shared.me, &them);
+            self.admission.founding.on_called(&self.view.me, &them);
         }
-        let me = admission::introduce(&self.shared);
+        let me = self.admission.introduce();
         let known = |id: &NodeId| pb::Member { id: id.0, ..Default::default() };
         Ok(pb::MeetResponse {
             cluster_id: me
@@ -328,7 +340,7 @@ impl Peer {
     /// a voter, or the cluster began with one node. Any other founder would become one more voter, and a mistyped list
     /// could cost the cluster its quorum.
     fn may_differ(&self, ours: &[String], theirs: &[String], member: &Member) -> bool {
-        let voters = self.shared.consensus.as_ref().map(|consensus| consensus.voters());
+        let voters = self.view.consensus.as_ref().map(|consensus| consensus.voters());
         let has_seat = voters.unwrap_or_default().iter().any(|(id, voter)| {
             *id == member.id || voter.name == member.name || voter.address == member.address
         });
@@ -340,13 +352,13 @@ impl Peer {
         admission::check_protocol(request.protocol, request.oldest_protocol)?;
         let member = wire::member_in(request.me.unwrap_or_default())?;
         access::check_name(&member.name)?;
-        let cluster = self.shared.standing().cluster;
+        let cluster = self.view.cluster();
         let mut response = pb::JoinResponse {
             cluster_id: cluster.map_or_else(Default::default, |id| wire::id_bytes(id.to_bytes())),
             ..Default::default()
         };
-        if !self.shared.leads() {
-            let leader = self.shared.leader().filter(|leader| leader.node != self.shared.me.id);
+        if !self.leader.leads() {
+            let leader = self.leader.other();
             response.leader_address = leader.map(|leader| leader.address).unwrap_or_default();
             return Ok(response);
         }
@@ -358,9 +370,9 @@ impl Peer {
             }
             Some(refused) => return Err(unwelcome(&refused)),
         }
-        self.shared.tell(Input::Core(Event::JoinAsked { member: member.clone() }));
+        self.driver.handle(Event::JoinAsked { member: member.clone() });
         if member.voter {
-            crate::membership::seat_voter(self.shared.clone(), member.clone());
+            seat_voter(&self.view, member.clone());
         }
         self.await_admission(&member).await?;
         response.admitted = true;
@@ -386,14 +398,8 @@ impl Peer {
             let seat = self.consensus()?.check_seat(member);
             seat.map_err(|e| Status::failed_precondition(e.to_string()))?;
         }
-        let newcomer = member.clone();
-        self.shared
-            .ask(move |task_loop| {
-                let state = task_loop.state.lock();
-                task_loop.leader.refuse_newcomer(&state, &newcomer)
-            })
-            .await
-            .map_err(|e| Status::unavailable(e.to_string()))
+        let request = |answer| driver::Request::CheckNewcomer(member.clone(), answer);
+        self.driver.ask(request).await.map_err(unavailable)
     }
 }
 

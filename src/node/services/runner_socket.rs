@@ -8,7 +8,6 @@ use crate::net::local_socket::{PAUSE, RESUME, WAITS, YES, address};
 use crate::net::socket::{Socket, Wire};
 use crate::platform::random::random_u64;
 use crate::runner::Pool;
-use crate::shared::Shared;
 use crate::tls::{Identity, Role};
 use hustings_core::error::{Error, Result};
 use std::io;
@@ -47,11 +46,11 @@ impl RunnerSocket {
     }
 
     /// Serves the tasks of `pool` until the node ends.
-    pub fn serve(self, shared: &Arc<Shared>, pool: Arc<Pool>) {
+    pub fn serve(self, node: &str, services: server::Services, pool: Arc<Pool>) {
         let (sender, sockets) = mpsc::channel(WAITING);
         let sockets = ReceiverStream::new(sockets);
-        tokio::spawn(server::serve_all(shared.clone(), sockets, Entrance::Common));
-        let name = format!("tasks of {}", shared.me.name);
+        tokio::spawn(server::serve_all(services, sockets, Entrance::Common));
+        let name = format!("tasks of {node}");
         let me = Arc::new(Identity { cluster: String::new(), role: Role::Client, name });
         tokio::spawn(self.accept(me, pool, sender));
     }

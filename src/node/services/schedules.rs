@@ -1,17 +1,16 @@
 //! Handles clients' calls about schedules on the leader. A change is answered once it is committed.
 
-use crate::driver::intake;
+use super::unavailable;
+use crate::driver::{DriverHandle, Request, intake};
 use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
-use crate::shared::Shared;
 use hustings_core::ids::TaskId;
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
 use hustings_core::state::schedules::Schedule;
 use hustings_core::task::id_bytes;
-use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
@@ -48,20 +47,15 @@ pub fn change_in(
 
 /// Applies a change on this node, which leads. Returns once the change is committed.
 pub async fn change(
-    shared: &Arc<Shared>,
-    request: pb::ChangeScheduleRequest,
+    state: &Replica,
+    driver: &DriverHandle,
+    change: ScheduleChange,
 ) -> Result<(), Status> {
-    let allow_pickle = shared.functions.allows_pickle();
-    let change = change_in(request, &shared.config.limits, allow_pickle)?;
-    let consensus = shared.consensus.as_ref();
-    let consensus = consensus.ok_or_else(|| Status::unavailable("this node cannot lead"))?;
-    let state = consensus.state();
     // Whether the level suffices is checked with the change.
-    let _ = await_level(&state, LEVEL).await;
+    let _ = await_level(state, LEVEL).await;
     let is_written = is_written(&change);
-    let asked = shared.ask(move |task_loop| task_loop.change_schedule(change)).await;
-    let asked = asked.map_err(|error| Status::unavailable(error.to_string()))?;
-    asked.map_err(Status::invalid_argument)?;
+    let asked = driver.ask(|answer| Request::ChangeSchedule(change, answer)).await;
+    asked.map_err(unavailable)?.map_err(Status::invalid_argument)?;
     match state.wait(WRITTEN, is_written).await {
         true => Ok(()),
         false => Err(Status::deadline_exceeded("the schedule is not committed yet; look again")),

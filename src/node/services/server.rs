@@ -1,6 +1,6 @@
-//! Binds the listeners and serves gRPC on them.
+//! Serves gRPC on the listeners of a node.
 
-use super::blob::Blobs;
+use super::blob::{Blobs, Room};
 use super::client::Client;
 use super::peer::Peer;
 use crate::net::acceptor::{Acceptor, TlsSource};
@@ -10,7 +10,6 @@ use crate::net::socket::Socket;
 use crate::proto::blob_service_server::BlobServiceServer;
 use crate::proto::client_service_server::ClientServiceServer;
 use crate::proto::peer_service_server::PeerServiceServer;
-use crate::shared::Shared;
 use crate::tls::Tls;
 use std::io;
 use std::sync::Arc;
@@ -33,29 +32,37 @@ const HASTY_RESETS: usize = 64;
 /// A connection is closed after more than this many streams were reset because of the caller's errors.
 const FAULTY_RESETS: usize = 1_024;
 
+/// The services of a node. All its listeners share them.
+#[derive(Clone)]
+pub struct Services {
+    pub client: Arc<Client>,
+    pub peer: Arc<Peer>,
+    pub blobs: Blobs,
+}
+
 /// Serves the callers that `entrance` allows, until the future is dropped.
 pub async fn serve(
-    shared: Arc<Shared>,
+    services: Services,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     entrance: Entrance,
 ) {
     let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource);
-    serve_all(shared, Acceptor::NODE.open(listener, secrecy), entrance).await;
+    serve_all(services, Acceptor::NODE.open(listener, secrecy), entrance).await;
 }
 
 /// Serves incoming connections until the future is dropped.
 pub async fn serve_all(
-    shared: Arc<Shared>,
+    services: Services,
     incoming: ReceiverStream<io::Result<Socket>>,
     entrance: Entrance,
 ) {
-    let bytes = shared.config.limits.message_bytes as usize;
-    let peer_bytes = crate::net::peer_message_bytes(&shared.config.limits);
-    let peer = PeerServiceServer::new(Peer::new(shared.clone()))
+    let bytes = services.client.config.limits.message_bytes as usize;
+    let peer_bytes = crate::net::peer_message_bytes(&services.client.config.limits);
+    let peer = PeerServiceServer::from_arc(services.peer)
         .max_decoding_message_size(peer_bytes)
         .max_encoding_message_size(peer_bytes);
-    let client = ClientServiceServer::new(Client::new(shared.clone()))
+    let client = ClientServiceServer::from_arc(services.client)
         .max_decoding_message_size(bytes)
         .max_encoding_message_size(bytes);
     let (reporter, health) = tonic_health::server::health_reporter();
@@ -80,7 +87,7 @@ pub async fn serve_all(
         .add_optional_service(reflection.ok())
         .add_service(peer)
         .add_service(client)
-        .add_service(BlobServiceServer::new(Blobs::new(shared.clone())))
+        .add_service(BlobServiceServer::new(Blobs { room: Room::default(), ..services.blobs }))
         .serve_with_incoming(incoming);
     // The server ends only with the node; it retries after accept errors.
     let _ = server.await;

@@ -1,10 +1,12 @@
 //! Stores the results of steps for attempts, and tells later attempts what is stored. Runs on the leader.
 
-use super::client::ask;
 use super::schedules::await_level;
+use super::unavailable;
+use crate::driver::{DriverHandle, Request};
 use crate::net::wire;
 use crate::proto as pb;
-use crate::shared::Shared;
+use crate::raft::Consensus;
+use hustings_core::config::Limits;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Batch, Command};
@@ -80,12 +82,12 @@ impl Asked {
 
 /// Serves a request on this node, which leads. Returns once a majority has stored the step.
 pub async fn serve(
-    shared: &Arc<Shared>,
+    consensus: &Arc<Consensus>,
+    driver: &DriverHandle,
+    limits: &Limits,
     request: pb::StepsRequest,
 ) -> Result<pb::StepsResponse, Status> {
-    let (asked, limits) = (Asked::new(request)?, &shared.config.limits);
-    let consensus = shared.consensus.as_ref();
-    let consensus = consensus.ok_or_else(|| Status::unavailable("this node cannot lead"))?;
+    let asked = Asked::new(request)?;
     let state = consensus.state();
     if let Some(step) = &asked.store {
         if !await_level(&state, LEVEL).await {
@@ -105,13 +107,13 @@ pub async fn serve(
         Some(command) => {
             // The time is left out, as the clock of the log need not advance for a step.
             let batch = Batch { at_ms: 0, commands: vec![command] };
-            let term = ask(shared, |task_loop| task_loop.leader.term()).await?;
+            let (term, _) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
             let proposal = consensus.propose(term, batch).await;
             proposal.await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         None => {
             let confirmed = consensus.confirm().await;
-            confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
+            confirmed.map_err(unavailable)?;
         }
     }
     let answer = asked.answer(&state.lock(), limits.message_bytes as usize / 2);

@@ -2,10 +2,11 @@
 
 use crate::net::wire::task_id;
 use crate::proto as pb;
-use crate::runner::streams::{Pull, PullRefused, Pulled};
-use crate::shared::Shared;
+use crate::runner::streams::{Pull, PullRefused, Pulled, Streams};
+use hustings_core::config::Limits;
 use hustings_core::ids::FencingToken;
 use hustings_core::task::Codec;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
@@ -13,8 +14,11 @@ use tonic::Status;
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Returns the available items; waits for the first one if there is none.
-pub async fn pull(shared: &Shared, request: pb::PullRequest) -> Result<pb::PullResponse, Status> {
-    let limits = &shared.config.limits;
+pub async fn pull(
+    streams: &Arc<Streams>,
+    limits: &Limits,
+    request: pb::PullRequest,
+) -> Result<pb::PullResponse, Status> {
     let patience = Duration::from_millis(request.wait_ms.into()).min(MAX_WAIT);
     let pull = Pull {
         task: task_id(&request.task_id)?,
@@ -26,7 +30,7 @@ pub async fn pull(shared: &Shared, request: pb::PullRequest) -> Result<pb::PullR
         // The other half leaves room for the overhead of each item.
         bytes: u64::from(request.max_bytes).min(limits.message_bytes / 2) as usize,
     };
-    let pulled = shared.streams_of_items.pull(pull, patience).await;
+    let pulled = streams.pull(pull, patience).await;
     let Pulled { open, codec, items } = pulled.map_err(refused)?;
     let codec = codec.map_or(0, Codec::to_proto);
     Ok(pb::PullResponse { open, codec, items })

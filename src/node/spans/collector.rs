@@ -5,10 +5,13 @@
 //! these, only the assignment is known. Their span then includes the waiting time on the node, and has the attribute
 //! `hustings.approximate`.
 
-use super::{Span, SpanKind, SpanQueue, Value, place_of};
-use crate::metrics::tasks::{OUTCOMES, ended};
+use super::{Span, SpanKind, SpanQueue, Value, place_of, within_run};
+use crate::driver::Observer;
+use crate::outcome_kinds::{OUTCOMES, ended};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
-use hustings_core::messages::{Change, Ended, Event, Finished, RequeueReason};
+use hustings_core::messages::{
+    Assignment, Change, Ended, Event, Finished, RequeueReason, ToLeader,
+};
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::{AssignCause, Outcome, Report, TaskSpec};
@@ -49,26 +52,30 @@ struct Attempt {
     is_told: bool,
 }
 
-impl Collector {
-    /// A collector that puts its spans into `queue`.
-    pub fn new(queue: Arc<SpanQueue>) -> Self {
-        Collector { queue, open: BTreeMap::new() }
-    }
-
-    /// Handles an event before the scheduler does. `leads` is true if this node leads; `log_ms` is the time of the
-    /// log's clock.
-    pub fn see(&mut self, leads: bool, log_ms: u64, state: &ClusterState, event: &Event) {
+impl Observer for Collector {
+    fn see(&mut self, leads: bool, log_ms: u64, state: &ClusterState, event: &Event) {
         match event {
             Event::LeadershipGained { .. } => self.take_over(state),
             Event::LeadershipLost => self.open.clear(),
             Event::Applied { changes, .. } if leads => {
                 changes.iter().for_each(|change| self.on_change(log_ms, state, change));
             }
-            Event::Reported { reports, .. } if leads => {
+            Event::FromWorker { message: ToLeader::Reports(reports), .. } if leads => {
                 reports.iter().for_each(|report| self.on_report(log_ms, state, report));
             }
             _ => {}
         }
+    }
+
+    fn before_run(&self, assignment: Assignment) -> Assignment {
+        within_run(assignment)
+    }
+}
+
+impl Collector {
+    /// A collector that puts its spans into `queue`.
+    pub fn new(queue: Arc<SpanQueue>) -> Self {
+        Collector { queue, open: BTreeMap::new() }
     }
 
     /// Continues the work of the previous leader.

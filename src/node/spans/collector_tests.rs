@@ -79,7 +79,8 @@ impl Bench {
         took: Duration,
     ) -> Vec<Span> {
         let ended = Ended { task: TASK, token, report: report.clone(), output: "".into(), took };
-        let mut spans = self.see(&Event::Reported { node, reports: vec![ended] });
+        let mut spans =
+            self.see(&Event::FromWorker { node, message: ToLeader::Reports(vec![ended]) });
         let output = "".into();
         spans.extend(self.say(Command::Complete { task: TASK, token, node, report, output }));
         spans
@@ -179,7 +180,10 @@ fn each_attempt_is_told_once_and_no_words_of_an_exception() {
     let mut spans = bench.at(1_100).end(A, first, failure(), 50 * MS);
     assert_eq!(told(&spans), [(Run, 1_050, 1_100, "failed", "failed: app.Sold")]);
     let again = Ended { task: TASK, token: first, report: failure(), output: "".into(), took: MS };
-    assert_eq!(bench.see(&Event::Reported { node: A, reports: vec![again] }), []);
+    assert_eq!(
+        bench.see(&Event::FromWorker { node: A, message: ToLeader::Reports(vec![again]) }),
+        []
+    );
     spans.extend(bench.at(1_400).assign(B, AssignCause::Placed));
     assert_eq!(told(&spans[1..]), [(Assign, 1_100, 1_400, "placed", "")]);
     let token = bench.token();
@@ -246,8 +250,7 @@ fn the_next_leader_goes_on_in_the_same_tree() {
     let before = bench.submit(spec(Some(CALLER)), Some(A));
     let (queue, queued) = SpanQueue::new(64);
     (bench.collector, bench.queued) = (Collector::new(queue), queued);
-    let voters = [A, B].into();
-    let gained = Event::LeadershipGained { term: 2, wall_ms: 1_100, followed: true, voters };
+    let gained = Event::LeadershipGained { term: 2 };
     assert_eq!(bench.see(&gained), []);
     let token = bench.token();
     // The previous leader received the report; this one only sees the log entry.

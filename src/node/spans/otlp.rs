@@ -3,8 +3,7 @@
 
 use super::{MAX_QUEUED, Span, SpanKind, SpanQueue, Value};
 use hustings_core::error::{Error, Result};
-use opentelemetry::trace as api;
-use opentelemetry::{InstrumentationScope, KeyValue};
+use opentelemetry::{InstrumentationScope, KeyValue, trace as api};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};

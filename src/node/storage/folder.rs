@@ -1,7 +1,6 @@
 //! Implements [`Disk`] with a folder: private, locked, and synced including the file names.
 
-use super::disk::UNFINISHED;
-use super::disk::{Disk, DiskFile, Open, Pace};
+use super::disk::{Disk, DiskFile, Open, Pace, UNFINISHED};
 use hustings_core::error::{Error, Result};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};

@@ -1,11 +1,10 @@
 //! TLS for a node that has a token but no certificate yet. It shows no certificate, and recognises the authority by its
 //! fingerprint.
 
-use super::authority;
-use super::files;
 use super::material::{Tls, now, provider};
 use super::tokens::Token;
 use super::verify::{Nodes, below_tls13};
+use super::{authority, files};
 use hustings_core::error::{Error, Result};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::client::WebPkiServerVerifier;

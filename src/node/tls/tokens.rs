@@ -9,10 +9,9 @@ use hustings_core::error::{Error, Result};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use sha2::{Digest, Sha256};
-use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, fs};
 use subtle::ConstantTimeEq;
 
 /// How long a token is valid.

@@ -8,8 +8,7 @@ use pyo3::types::{
     PyByteArray, PyBytes, PyComplex, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PySet, PyString,
     PyTuple,
 };
-use rmp::Marker;
-use rmp::decode as msgpack;
+use rmp::{Marker, decode as msgpack};
 
 struct Decoder<'py, 'a> {
     body: &'a Bound<'py, PyAny>,

@@ -1,57 +1,32 @@
 //! The queue of future events. Simultaneous events keep the order in which they were added.
 
 use hustings_core::MonotonicTime;
-use hustings_core::ids::{TaskId, Term};
-use hustings_core::messages::{Ended, Event};
-use hustings_core::state::command::Command;
+use hustings_core::ids::{FencingToken, TaskId, Term};
+use hustings_core::messages::Event;
+use hustings_core::state::command::Report;
+use hustings_core::testing::Delivery;
 use std::collections::BTreeMap;
 
 /// Something that reaches the process of a machine. While the process is frozen, it waits.
 #[derive(Debug)]
 pub enum Input {
-    /// A leader opens a stream.
-    Hello {
-        leader: usize,
-        term: Term,
-        stream: u64,
-    },
-    FromLeader {
-        stream: u64,
-        event: Event,
-    },
-    FromWorker {
-        stream: u64,
-        event: Event,
-    },
-    /// The stream to the leader has ended.
-    StreamEnded {
-        stream: u64,
-    },
-    /// The stream to a worker has ended.
-    Broken {
-        worker: usize,
-        stream: u64,
-        refused: bool,
-    },
-    /// A majority holds the first entries in flight.
+    /// This many messages arrive.
+    Deliver(Delivery, usize),
+    /// A majority holds this many of the entries in flight.
     Committed {
         term: Term,
-        up_to: u64,
+        count: usize,
     },
-    /// A proposal of an earlier term was given up.
-    Failed {
-        commands: Vec<Command>,
-    },
+    /// The proposals of earlier terms are given up.
+    Failed,
     /// There is a leader of a higher term.
     Deposed {
         term: Term,
     },
     /// A client, or a machine without a stream, speaks to the leader.
     Asked(Event),
-    AttemptEnded(Ended),
-    LeaderWakes,
-    WorkerWakes,
-    Status,
+    AttemptEnded((TaskId, FencingToken), Report),
+    Wake,
     /// Ask to join, unless there is a stream.
     Join {
         again: u32,
@@ -59,7 +34,7 @@ pub enum Input {
 }
 
 #[derive(Debug)]
-pub enum Happening {
+pub enum Action {
     /// `life` counts the starts of the process; a later one gets nothing of this.
     To {
         machine: usize,
@@ -74,7 +49,7 @@ pub enum Happening {
     Strike {
         machine: usize,
     },
-    Mend {
+    Repair {
         machine: usize,
     },
     /// All machines go down.
@@ -92,18 +67,18 @@ pub enum Happening {
 
 #[derive(Debug, Default)]
 pub struct Agenda {
-    items: BTreeMap<(MonotonicTime, u64), Happening>,
+    items: BTreeMap<(MonotonicTime, u64), Action>,
     number: u64,
 }
 
 impl Agenda {
-    pub fn add(&mut self, at: MonotonicTime, what: Happening) {
+    pub fn add(&mut self, at: MonotonicTime, what: Action) {
         self.number += 1;
         self.items.insert((at, self.number), what);
     }
 
     /// Takes the next event, if it is not after `end`.
-    pub fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, Happening)> {
+    pub fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, Action)> {
         let first = self.items.first_entry().filter(|item| item.key().0 <= end)?;
         let ((at, _), what) = first.remove_entry();
         Some((at, what))

@@ -1,7 +1,8 @@
 //! Faults: machines are killed, frozen and cut off, leaders change for no reason, and now and then everything is down.
 
 use super::HoursSim;
-use super::agenda::Happening;
+use super::agenda::Action;
+use super::machines::id_of;
 use std::time::Duration;
 
 /// Mean time between two faults of one machine.
@@ -12,32 +13,32 @@ const BLACKOUT: Duration = Duration::from_secs(3_600);
 
 impl HoursSim {
     pub(super) fn plan_fault(&mut self, machine: usize) {
-        let at = self.now.after(self.about(CALM));
-        self.agenda.add(at, Happening::Fault { machine });
+        let at = self.cluster.now.after(self.about(CALM));
+        self.agenda.add(at, Action::Fault { machine });
     }
 
     pub(super) fn plan_blackout(&mut self) {
-        let at = self.now.after(self.about(BLACKOUTS));
-        self.agenda.add(at, Happening::Blackout);
+        let at = self.cluster.now.after(self.about(BLACKOUTS));
+        self.agenda.add(at, Action::Blackout);
     }
 
     pub(super) fn fail(&mut self, machine: usize) {
         self.plan_fault(machine);
-        self.hurt(machine);
+        self.inject_fault(machine);
     }
 
     /// A fault of a leader, just when it matters.
     pub(super) fn strike(&mut self, leader: usize) {
-        let at = self.now.after(Duration::from_micros(self.chance.below(6_000) as u64));
-        self.agenda.add(at, Happening::Strike { machine: leader });
+        let at = self.cluster.now.after(Duration::from_micros(self.rng.below(6_000) as u64));
+        self.agenda.add(at, Action::Strike { machine: leader });
     }
 
-    pub(super) fn hurt(&mut self, machine: usize) {
-        let host = &mut self.machines[machine];
-        if self.now >= self.end || !host.is_able() || host.side != 0 {
+    pub(super) fn inject_fault(&mut self, machine: usize) {
+        if self.cluster.now >= self.end || !self.is_able(machine) || self.node(machine).side() != 0
+        {
             return;
         }
-        let kind = match self.chance.below(10) {
+        let kind = match self.rng.below(10) {
             0..4 => "kills",
             4..7 => "freezes",
             7..9 => "partitions",
@@ -48,61 +49,52 @@ impl HoursSim {
             "kills" => self.kill(machine),
             "freezes" => self.machines[machine].frozen = true,
             "partitions" => self.cut_off(machine),
-            _ => return self.replace_chief(),
+            _ => return self.replace_leader(),
         }
-        let mean = match self.chance.below(100) {
+        let mean = match self.rng.below(100) {
             0 => 3_600,
             1..10 => 240,
             _ => 12,
         };
-        let back = self.now.after(self.about(Duration::from_secs(mean)));
-        self.agenda.add(back, Happening::Mend { machine });
+        let back = self.cluster.now.after(self.about(Duration::from_secs(mean)));
+        self.agenda.add(back, Action::Repair { machine });
         self.reconsider();
     }
 
     /// Moves a machine to one of two far sides, perhaps together with others.
     fn cut_off(&mut self, machine: usize) {
-        self.machines[machine].side = 1 + self.chance.below(2) as u8;
-        let apart = |(_, (leader, worker)): &(&u64, &(usize, usize))| {
-            self.machines[*leader].side != self.machines[*worker].side
-        };
-        let cut: Vec<u64> = self.streams.iter().filter(apart).map(|(stream, _)| *stream).collect();
-        for stream in cut {
-            self.end_stream(stream);
-        }
+        self.cluster.set_side(id_of(machine), 1 + self.rng.below(2) as u8);
+        self.react(machine);
     }
 
-    pub(super) fn mend(&mut self, machine: usize) {
-        let host = &mut self.machines[machine];
-        host.side = 0;
-        if !host.up {
+    pub(super) fn repair(&mut self, machine: usize) {
+        if !self.node(machine).is_up() {
             self.start(machine);
-        } else if host.frozen {
-            host.frozen = false;
-            for input in std::mem::take(&mut host.held) {
-                self.take(machine, input);
-            }
         }
+        self.cluster.set_side(id_of(machine), 0);
+        self.machines[machine].frozen = false;
+        for input in std::mem::take(&mut self.machines[machine].held) {
+            self.take(machine, input);
+        }
+        self.react(machine);
         self.reconsider();
     }
 
-    pub(super) fn mend_all(&mut self) {
-        (0..self.machines.len()).for_each(|machine| self.mend(machine));
+    pub(super) fn repair_all(&mut self) {
+        (0..self.machines.len()).for_each(|machine| self.repair(machine));
     }
 
     pub(super) fn black_out(&mut self) {
         self.plan_blackout();
-        if self.now >= self.end {
+        if self.cluster.now >= self.end {
             return;
         }
         *self.run.faults.entry("blackouts").or_default() += 1;
         let dark = self.about(BLACKOUT);
         for machine in 0..self.machines.len() {
-            if self.machines[machine].up {
-                self.kill(machine);
-            }
-            let back = self.now.after(dark + self.about(Duration::from_secs(5)));
-            self.agenda.add(back, Happening::Mend { machine });
+            self.kill(machine);
+            let back = self.cluster.now.after(dark + self.about(Duration::from_secs(5)));
+            self.agenda.add(back, Action::Repair { machine });
         }
         self.reconsider();
     }

@@ -18,20 +18,19 @@ pub struct Log {
 }
 
 impl Log {
-    pub fn next(&self) -> LogIndex {
-        self.last + 1
-    }
-
     pub fn trace(&self) -> u64 {
         self.trace
     }
 
-    /// Adds an entry. `state` includes it.
-    pub fn add(&mut self, batch: &Batch, state: &ClusterState) {
+    pub fn add(&mut self, batch: &Batch) {
         let encoded = EncodedBatch::from(batch);
         self.last += 1;
         self.trace = xxh3_64_with_seed(&encoded.bytes, self.trace);
         self.entries.push((self.last, encoded));
+    }
+
+    /// Takes a snapshot if one is due. `state` includes all entries.
+    pub fn compact(&mut self, state: &ClusterState) {
         if self.entries.len() >= ENTRIES {
             let mut snapshot = Vec::with_capacity(self.snapshot.len());
             if state.encode(&mut snapshot).is_ok() {

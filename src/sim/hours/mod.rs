@@ -1,14 +1,14 @@
 //! Thousands of virtual hours of schedules and of tasks that wait for others, in minutes.
 //!
-//! Real are the replicated state with the encoding of its entries and snapshots, the leader's scheduler and the
-//! workers. Instead of Raft there is one log: an entry is committed while a majority of voters is together. A leader
-//! that loses them goes on for a while; a part of what it had proposed may still enter the log under the next leader,
-//! and neither knows. Time jumps from event to event, and statuses are rare, so an hour takes some milliseconds.
+//! It runs a [`TestCluster`] whose log is encoded and restored as nodes do it. An entry is committed while a majority of
+//! voters is together. A leader that loses them goes on for a while; a part of what it had proposed may still enter the
+//! log under the next leader, and neither knows. Time jumps from event to event, and statuses are rare, so an hour takes
+//! some milliseconds.
 //!
 //! ```text
-//!   orders (schedules, graphs of tasks) ──▶ leaders ──▶ log ──▶ invariants
+//!   workload (schedules, task graphs) ────▶ leaders ──▶ log ──▶ invariants
 //!                                            │  ▲        ▲
-//!   weather (kills, freezes, partitions) ──▶ machines    └── snapshots, entries ──▶ next leader
+//!   faults (kills, freezes, partitions) ───▶ machines    └── snapshots, entries ──▶ next leader
 //! ```
 
 mod agenda;
@@ -22,26 +22,26 @@ mod workload;
 use crate::bugs::Bug;
 use crate::invariants::g17_schedules::{Flaw, Runs, Schedules};
 use crate::invariants::g18_inputs::Inputs;
-use agenda::{Agenda, Happening};
+use agenda::{Action, Agenda};
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
+use hustings_core::engine::{EngineOptions, Intervals};
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::Term;
 use hustings_core::rng::SeededRng;
+use hustings_core::testing::TestCluster;
 use hustings_node::clock::START;
-use leaders::Reign;
 use limits::Limits;
 use log::Log;
 use machines::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use workload::Orders;
+use workload::Workload;
 
 /// Virtual hours of one run.
 pub const MAX_HOURS: f64 = 10_000.0;
 const HOUR: Duration = Duration::from_secs(3_600);
-/// After the last hour everything is mended, and all tasks must end within this time.
+/// After the last hour everything is repaired, and all tasks must end within this time.
 const DRAINING: Duration = Duration::from_secs(6 * 3_600);
 /// Silence after which a worker's tasks are given to others. Longer than usual, so that statuses can be rare.
 const WORKER_LEASE: Duration = Duration::from_secs(60);
@@ -130,27 +130,20 @@ pub struct HoursRun {
 
 pub(super) struct HoursSim {
     bug: Option<Bug>,
-    config: Arc<Config>,
-    now: MonotonicTime,
+    cluster: TestCluster,
     end: MonotonicTime,
     agenda: Agenda,
-    chance: SeededRng,
+    rng: SeededRng,
     machines: Vec<Machine>,
-    /// The machine whose entries are committed.
-    chief: Option<usize>,
-    term: Term,
+    /// The first so many machines vote.
+    voters: usize,
     electing: bool,
     /// Since when the leader has had its majority.
     steady_since: MonotonicTime,
+    /// Until when the leader may dispatch without a majority.
+    lease_until: MonotonicTime,
     log: Log,
-    /// When the last entry was committed.
-    log_seen: MonotonicTime,
-    /// The last leader, if it was killed.
-    fallen: Option<Reign>,
-    /// Leader and worker of each stream that works.
-    streams: BTreeMap<u64, (usize, usize)>,
-    next_stream: u64,
-    orders: Orders,
+    workload: Workload,
     schedules: Schedules,
     inputs: Inputs,
     limits: Limits,
@@ -165,7 +158,7 @@ pub fn run(spec: &HoursSpec) -> Result<HoursRun> {
     }
     let mut sim = HoursSim::open(spec);
     sim.pass_until(sim.end);
-    sim.mend_all();
+    sim.repair_all();
     sim.drain();
     Ok(HoursRun { runs: sim.schedules.runs, hours: spec.hours, trace: sim.log.trace(), ..sim.run })
 }
@@ -176,27 +169,22 @@ impl HoursSim {
         config.limits.worker_lease = WORKER_LEASE;
         // Idle nodes ask for work now and then, not every two seconds.
         config.steal.cooldown = WORKER_LEASE;
-        let config = Arc::new(config);
+        let intervals = Intervals { heartbeat: HOUR, ..Intervals::all(WORKER_LEASE / 3) };
+        let options = EngineOptions { intervals, ..EngineOptions::new(Arc::new(config)) };
         let voters = if spec.seed.is_multiple_of(2) { 3 } else { 5 };
-        let machines = (0..voters + 2).map(|at| Machine::new(at, at < voters, &config)).collect();
         let mut sim = HoursSim {
             bug: spec.bug,
-            config,
-            now: START,
+            cluster: TestCluster::new(START, options),
             end: START.after(HOUR.mul_f64(spec.hours)),
             agenda: Agenda::default(),
-            chance: SeededRng::seeded(spec.seed),
-            machines,
-            chief: None,
-            term: 0,
+            rng: SeededRng::seeded(spec.seed),
+            machines: (0..voters + 2).map(|_| Machine::default()).collect(),
+            voters,
             electing: false,
             steady_since: START,
+            lease_until: START,
             log: Log::default(),
-            log_seen: START,
-            fallen: None,
-            streams: BTreeMap::new(),
-            next_stream: 0,
-            orders: Orders::default(),
+            workload: Workload::default(),
             schedules: Schedules::default(),
             inputs: Inputs::default(),
             limits: Limits::default(),
@@ -208,42 +196,42 @@ impl HoursSim {
             sim.plan_fault(machine);
         }
         sim.plan_blackout();
-        sim.agenda.add(sim.now, Happening::Order);
-        sim.agenda.add(sim.now, Happening::Operate);
+        sim.agenda.add(START, Action::Order);
+        sim.agenda.add(START, Action::Operate);
         sim
     }
 
     fn pass_until(&mut self, end: MonotonicTime) {
         while let Some((at, what)) = self.agenda.next_before(end) {
-            self.now = at;
+            self.cluster.now = at;
             self.happen(what);
         }
-        self.now = end;
+        self.cluster.now = end;
     }
 
-    fn happen(&mut self, what: Happening) {
+    fn happen(&mut self, what: Action) {
         match what {
-            Happening::To { machine, life, input } => self.reach(machine, life, *input),
-            Happening::Elect => self.elect(),
-            Happening::Fault { machine } => self.fail(machine),
-            Happening::Strike { machine } => self.hurt(machine),
-            Happening::Mend { machine } => self.mend(machine),
-            Happening::Blackout => self.black_out(),
-            Happening::Order => self.order(),
-            Happening::Resend => self.resend(),
-            Happening::Cancel { task } => self.cancel(task),
-            Happening::Operate => self.operate(),
+            Action::To { machine, life, input } => self.reach(machine, life, *input),
+            Action::Elect => self.elect(),
+            Action::Fault { machine } => self.fail(machine),
+            Action::Strike { machine } => self.inject_fault(machine),
+            Action::Repair { machine } => self.repair(machine),
+            Action::Blackout => self.black_out(),
+            Action::Order => self.order(),
+            Action::Resend => self.resend(),
+            Action::Cancel { task } => self.cancel(task),
+            Action::Operate => self.operate(),
         }
     }
 
     /// No more schedules and orders: all tasks must end, since nothing fails any more.
     fn drain(&mut self) {
         // The runs that were missed are made up for first.
-        self.pass_until(self.now.after(Duration::from_secs(600)));
-        self.orders.close();
-        let limit = self.now.after(DRAINING);
-        while self.now < limit && !self.is_drained() {
-            self.pass_until(self.now.after(Duration::from_secs(60)));
+        self.pass_until(self.cluster.now.after(Duration::from_secs(600)));
+        self.workload.close();
+        let limit = self.cluster.now.after(DRAINING);
+        while self.cluster.now < limit && !self.is_drained() {
+            self.pass_until(self.cluster.now.after(Duration::from_secs(60)));
         }
         if !self.is_drained() {
             let left = self.left();
@@ -253,7 +241,7 @@ impl HoursSim {
 
     fn find(&mut self, kind: Broken, problem: String) {
         if self.run.findings.len() < MAX_FINDINGS {
-            self.run.findings.push(Finding { kind, at: self.now.since(START), problem });
+            self.run.findings.push(Finding { kind, at: self.cluster.now.since(START), problem });
         }
     }
 
@@ -268,18 +256,18 @@ impl HoursSim {
 
     /// A random duration with this mean, exponentially distributed.
     fn about(&mut self, mean: Duration) -> Duration {
-        crate::loads::exponential(&mut self.chance, mean)
+        crate::loads::exponential(&mut self.rng, mean)
     }
 
     /// True once in `times`, at random.
     fn once_in(&mut self, times: usize) -> bool {
-        self.chance.below(times) == 0
+        self.rng.below(times) == 0
     }
 
     /// How long a message takes; now and then very long.
     fn latency(&mut self) -> Duration {
         let most_us = if self.once_in(100) { 2_000_000 } else { 600 };
-        Duration::from_micros(200 + self.chance.below(most_us) as u64)
+        Duration::from_micros(200 + self.rng.below(most_us) as u64)
     }
 }
 

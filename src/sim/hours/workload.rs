@@ -1,9 +1,10 @@
-//! What people want: schedules of every kind, and graphs of tasks that wait for each other.
+//! The workload: schedules of every kind, and graphs of tasks that wait for each other.
 
-use super::agenda::{Happening, Input};
+use super::agenda::{Action, Input};
+use super::machines::id_of;
 use super::{Broken, EPOCH_MS, HoursSim};
 use hustings_core::ids::{SessionId, TaskId};
-use hustings_core::messages::{Event, Refusal};
+use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
 use hustings_core::state::command::{Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
@@ -47,7 +48,7 @@ pub fn mean_of(payload: &[u8]) -> Duration {
 }
 
 #[derive(Default)]
-pub struct Orders {
+pub struct Workload {
     /// Submitted, and not known to be accepted.
     open: BTreeMap<TaskId, Arc<TaskSpec>>,
     /// The last tasks, for later ones to wait for.
@@ -60,7 +61,7 @@ pub struct Orders {
     resends: bool,
 }
 
-impl Orders {
+impl Workload {
     pub fn on_accepted(&mut self, tasks: &[TaskId]) {
         for task in tasks {
             self.open.remove(task);
@@ -74,7 +75,7 @@ impl Orders {
 }
 
 fn function() -> Arc<Function> {
-    let source = FunctionSource::Reference("imagined:work".to_owned());
+    let source = FunctionSource::Reference("simulated:work".to_owned());
     Arc::new(Function::new("work".to_owned(), source))
 }
 
@@ -96,11 +97,11 @@ fn schedule((name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
 
 impl HoursSim {
     fn new_id(&mut self) -> TaskId {
-        let ms = u128::from(EPOCH_MS + self.now.since(START).as_millis() as u64);
+        let ms = u128::from(EPOCH_MS + self.cluster.now.since(START).as_millis() as u64);
         // Ids of one millisecond keep their order, so that inputs come before what waits for them.
-        self.orders.numbered = (self.orders.numbered + 1) % (1 << 12);
-        let number = u128::from(self.orders.numbered);
-        let random = u128::from(self.chance.draw() >> 2);
+        self.workload.numbered = (self.workload.numbered + 1) % (1 << 12);
+        let number = u128::from(self.workload.numbered);
+        let random = u128::from(self.rng.draw() >> 2);
         TaskId((ms << 80) | (7 << 76) | (number << 64) | (2 << 62) | random)
     }
 
@@ -113,7 +114,7 @@ impl HoursSim {
             position: if only_order { 0 } else { at as u32 + 1 },
             ..Awaited::of(*task)
         };
-        let limit = LIMITS.get(self.chance.below(2 * LIMITS.len()));
+        let limit = LIMITS.get(self.rng.below(2 * LIMITS.len()));
         let limit = limit.map(|(key, concurrent, per_second)| {
             let (concurrent, per_second) = (*concurrent, *per_second);
             Arc::new(Limit { key: (*key).into(), concurrent, per_second })
@@ -123,68 +124,87 @@ impl HoursSim {
         }
         let spec = TaskSpec {
             limit,
-            payload: self.chance.draw().to_be_bytes().to_vec().into(),
-            retries: self.chance.below(2) as u32,
+            payload: self.rng.draw().to_be_bytes().to_vec().into(),
+            retries: self.rng.below(2) as u32,
             backoff_ms: 500,
             inputs: inputs.iter().enumerate().map(awaited).collect(),
             ..TaskSpec::new(id, SESSION, function().to_ref())
         };
-        self.orders.open.insert(id, Arc::new(spec));
-        self.orders.recent.push(id);
+        self.workload.open.insert(id, Arc::new(spec));
+        self.workload.recent.push(id);
         if self.once_in(25) {
-            let at = self.now.after(self.about(SHORT * 2));
-            self.agenda.add(at, Happening::Cancel { task: id });
+            let at = self.cluster.now.after(self.about(SHORT * 2));
+            self.agenda.add(at, Action::Cancel { task: id });
         }
         id
     }
 
     /// A client wants a graph: one task, some that wait for it, and one that waits for these.
     pub(super) fn order(&mut self) {
-        if self.orders.closed {
+        if self.workload.closed {
             return;
         }
-        let next = self.now.after(self.about(ORDERS));
-        self.agenda.add(next, Happening::Order);
-        let old = self.orders.recent.get(self.chance.below(40)).copied();
+        let next = self.cluster.now.after(self.about(ORDERS));
+        self.agenda.add(next, Action::Order);
+        let old = self.workload.recent.get(self.rng.below(40)).copied();
         let old: Vec<TaskId> = old.filter(|_| self.once_in(4)).into_iter().collect();
         let root = self.new_task(&old);
-        let width = self.chance.below(4);
+        let width = self.rng.below(4);
         let middle: Vec<TaskId> = (0..width).map(|_| self.new_task(&[root])).collect();
         if !middle.is_empty() {
             self.new_task(&middle);
         }
-        let excess = self.orders.recent.len().saturating_sub(20);
-        self.orders.recent.drain(..excess);
+        let excess = self.workload.recent.len().saturating_sub(20);
+        self.workload.recent.drain(..excess);
         self.submit_open();
-        if !std::mem::replace(&mut self.orders.resends, true) {
-            self.agenda.add(self.now.after(RESEND), Happening::Resend);
+        if !std::mem::replace(&mut self.workload.resends, true) {
+            self.agenda.add(self.cluster.now.after(RESEND), Action::Resend);
         }
     }
 
     fn ask(&mut self, event: Event) {
-        if let Some(chief) = self.chief.filter(|chief| self.machines[*chief].up) {
+        if let Some(leader) = self.leader() {
             let latency = self.latency();
-            self.tell(chief, latency, Input::Asked(event));
+            self.tell(leader, latency, Input::Asked(event));
         }
     }
 
     fn submit_open(&mut self) {
-        if self.chief.is_some() {
-            let tasks = self.orders.open.values().cloned().collect();
-            let functions = vec![function()];
-            self.ask(Event::Submitted { session: SESSION, functions, tasks });
+        let tasks = self.workload.open.values().cloned().collect();
+        let message = FromClient::Submit { functions: vec![function()], tasks };
+        self.ask(Event::FromClient { session: SESSION, message });
+    }
+
+    /// The leader on machine `at` answers a client.
+    pub(super) fn on_answer(&mut self, at: usize, session: SessionId, message: ToClient) {
+        match message {
+            ToClient::Accepted(tasks) => self.workload.on_accepted(&tasks),
+            ToClient::Rejected { task, refusal } => self.on_refused(task, &refusal),
+            // Nobody waits for the runs of schedules.
+            ToClient::Outcomes(_) if session == SessionId::default() => {}
+            ToClient::Outcomes(outcomes) => {
+                let message =
+                    FromClient::Acknowledge(outcomes.iter().map(|one| one.task).collect());
+                self.tell(
+                    at,
+                    Duration::from_secs(1),
+                    Input::Asked(Event::FromClient { session, message }),
+                );
+            }
+            // These tasks have no keys, report no progress and are not followed.
+            ToClient::Joined { .. } | ToClient::Progress { .. } | ToClient::Unknown(_) => {}
         }
     }
 
     pub(super) fn resend(&mut self) {
-        self.orders.resends = !self.orders.open.is_empty();
-        if self.orders.resends {
+        self.workload.resends = !self.workload.open.is_empty();
+        if self.workload.resends {
             self.submit_open();
-            self.agenda.add(self.now.after(RESEND), Happening::Resend);
+            self.agenda.add(self.cluster.now.after(RESEND), Action::Resend);
         }
     }
 
-    pub(super) fn on_refused(&mut self, task: TaskId, refusal: &Refusal) {
+    fn on_refused(&mut self, task: TaskId, refusal: &Refusal) {
         match refusal {
             Refusal::NotLeader
             | Refusal::Unknown
@@ -195,31 +215,36 @@ impl HoursSim {
             Refusal::UnknownInput { .. } | Refusal::IdExpired | Refusal::OutcomeDropped => {}
             other => self.find(Broken::Lost, format!("{task} is refused: {other:?}")),
         }
-        self.orders.open.remove(&task);
+        self.workload.open.remove(&task);
     }
 
     pub(super) fn cancel(&mut self, task: TaskId) {
         let kill = self.once_in(2);
-        self.ask(Event::CancelAsked { request: self.now.0, tasks: vec![task], kill });
+        self.ask(Event::CancelAsked { request: self.cluster.now.0, tasks: vec![task], kill });
     }
 
     /// An operator sees to it that all schedules are there, and now and then changes one.
     pub(super) fn operate(&mut self) {
-        self.agenda.add(self.now.after(OPERATE), Happening::Operate);
-        let Some(chief) = self.chief.filter(|chief| self.has_majority(*chief)) else { return };
-        let log_ms = self.machines[chief].leader.log_ms(self.now);
-        if self.now.since(self.steady_since) > STEADY
-            && let Some(flaw) = self.schedules.be_steady(log_ms, self.wall_ms(chief))
+        self.agenda.add(self.cluster.now.after(OPERATE), Action::Operate);
+        let Some(leader) = self.leader().filter(|leader| self.has_majority(*leader)) else {
+            return;
+        };
+        let node = self.node(leader);
+        let (log_ms, wall_ms) = (
+            node.engine.scheduler().log_ms(self.cluster.now),
+            node.process.wall_ms(self.cluster.now),
+        );
+        if self.cluster.now.since(self.steady_since) > STEADY
+            && let Some(flaw) = self.schedules.be_steady(log_ms, wall_ms)
         {
             self.find_run(flaw);
         }
-        let Some(reign) = &self.machines[chief].reign else { return };
         let mut changes = Vec::new();
         for wanted in SCHEDULES {
             let name = wanted.0;
-            let paused = reign.state.schedules().get(name).map(|known| known.paused);
-            let is_paused = self.orders.paused.contains(name);
-            changes.extend(match (paused, self.orders.closed) {
+            let paused = self.cluster.state().schedules().get(name).map(|known| known.paused);
+            let is_paused = self.workload.paused.contains(name);
+            changes.extend(match (paused, self.workload.closed) {
                 (None, false) => Some(ScheduleChange::Put(schedule(wanted), vec![function()])),
                 (Some(_), true) => Some(ScheduleChange::Remove(name.to_owned())),
                 (Some(paused), false) if paused != is_paused => {
@@ -228,48 +253,35 @@ impl HoursSim {
                 _ => None,
             });
         }
-        let name = SCHEDULES[self.chance.below(SCHEDULES.len())].0;
-        match self.chance.below(600) {
-            _ if self.orders.closed || !changes.is_empty() => {}
-            0..=3 => drop(self.orders.paused.insert(name)),
+        let name = SCHEDULES[self.rng.below(SCHEDULES.len())].0;
+        match self.rng.below(600) {
+            _ if self.workload.closed || !changes.is_empty() => {}
+            0..=3 => drop(self.workload.paused.insert(name)),
             4 => changes.push(ScheduleChange::Remove(name.to_owned())),
             5..=7 => changes.push(ScheduleChange::Run(name.to_owned(), self.new_id())),
-            8..=57 => self.orders.paused.clear(),
+            8..=57 => self.workload.paused.clear(),
             _ => {}
         }
-        let mut commands = Vec::new();
+        self.renew_lease(leader);
         for change in changes {
-            let host = &mut self.machines[chief];
-            let Some(reign) = &host.reign else { return };
             // Until the cluster has its feature level, schedules are refused.
-            let told = host.leader.change_schedule(self.now, &reign.state, change);
-            commands.extend(told.unwrap_or_default());
+            let _ = self.cluster.change_schedule(id_of(leader), change);
         }
-        if !commands.is_empty() {
-            self.command(chief, commands);
-        }
-    }
-
-    fn live(&self) -> Option<&hustings_core::state::ClusterState> {
-        let reign = self.chief.and_then(|chief| self.machines[chief].reign.as_ref());
-        reign.map(|reign| &reign.state)
+        self.react(leader);
     }
 
     /// Nothing is left to do.
     pub(super) fn is_drained(&self) -> bool {
-        let empty = |state: &hustings_core::state::ClusterState| {
-            state.live().is_empty() && state.schedules().is_empty()
-        };
-        self.orders.open.is_empty() && self.live().is_some_and(empty)
+        let state = self.cluster.state();
+        self.workload.open.is_empty() && state.live().is_empty() && state.schedules().is_empty()
     }
 
     /// Some of what is left, for a report.
     pub(super) fn left(&self) -> String {
-        let live = self.live().map(|state| {
-            let some = state.live().iter().take(3);
-            let some = some.map(|(task, live)| (task.to_string(), live.holder, live.is_blocked()));
-            (state.live().len(), some.collect::<Vec<_>>())
-        });
-        format!("{} not accepted, live {live:?}", self.orders.open.len())
+        let live = self.cluster.state().live();
+        let some =
+            live.iter().map(|(task, live)| (task.to_string(), live.holder, live.is_blocked()));
+        let some: Vec<_> = some.take(3).collect();
+        format!("{} not accepted, {} live: {some:?}", self.workload.open.len(), live.len())
     }
 }

@@ -2,65 +2,35 @@
 
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId, Term};
-use hustings_core::messages::Event;
-use hustings_core::state::command::{Batch, Report};
+use hustings_core::messages::FromClient;
+use hustings_core::state::command::Report;
+use hustings_core::testing::Delivery;
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
 /// A future event. Machines are numbered from 0.
 #[derive(Debug)]
-pub enum Happening {
-    /// Messages of a machine arrive at the leader on this stream.
-    ToLeader {
-        machine: usize,
-        stream: u64,
-        events: Vec<Event>,
-    },
-    /// A request of a machine for work arrives at the leader.
-    Call {
-        machine: usize,
-        life: u32,
-        event: Event,
-    },
-    /// Messages of the leader arrive at a machine on this stream.
-    ToMachine {
-        machine: usize,
-        stream: u64,
-        events: Vec<Event>,
-    },
-    /// The leader's new stream arrives at a machine.
-    Hello {
-        machine: usize,
-        stream: u64,
-        term: Term,
-    },
-    /// The leader notices that a stream has ended.
-    Broken {
-        machine: usize,
-        stream: u64,
-    },
-    /// An entry is committed, unless its leader was replaced.
+pub enum Action {
+    /// This many messages arrive.
+    Deliver(Delivery, usize),
+    /// The oldest entry is committed, unless its leader was replaced.
     Committed {
-        reign: u64,
-        batch: Batch,
+        term: Term,
     },
     /// An attempt ends.
     Ended {
         machine: usize,
-        life: u32,
         task: TaskId,
         token: FencingToken,
         report: Report,
     },
-    /// A timer of the leader.
-    LeaderWakes,
     /// A timer of a machine.
-    MachineWakes {
+    Wake {
         machine: usize,
     },
     /// A message of the client arrives at the leader.
-    FromClient(Event),
+    FromClient(FromClient),
     /// The client submits these tasks, except finished ones.
     Submit(Range<usize>),
     /// The client acknowledges the outcomes that it has received.
@@ -68,7 +38,6 @@ pub enum Happening {
     /// A machine asks to join, and repeats this until it is a member.
     Join {
         machine: usize,
-        life: u32,
     },
     Die {
         machine: usize,
@@ -88,7 +57,7 @@ struct Item {
     at: MonotonicTime,
     number: u64,
     /// Boxed, because the heap moves its items about.
-    what: Box<Happening>,
+    what: Box<Action>,
 }
 
 // `BinaryHeap` returns the greatest item first, so the order is reversed.
@@ -121,7 +90,7 @@ pub struct Agenda {
 }
 
 impl Agenda {
-    pub fn add(&mut self, at: MonotonicTime, what: Happening) {
+    pub fn add(&mut self, at: MonotonicTime, what: Action) {
         self.number += 1;
         let item = Item { at, number: self.number, what: Box::new(what) };
         match self.in_order.back().is_none_or(|last| last.at <= at) {
@@ -130,7 +99,7 @@ impl Agenda {
         }
     }
 
-    pub fn next(&mut self) -> Option<(MonotonicTime, Happening)> {
+    pub fn next(&mut self) -> Option<(MonotonicTime, Action)> {
         let item = match self.in_order.front() > self.items.peek() {
             true => self.in_order.pop_front(),
             false => self.items.pop(),

@@ -1,7 +1,7 @@
 //! The only client of the simulation. It submits tasks, follows them after a change of leader, acknowledges outcomes,
 //! and measures how long tasks take.
 
-use super::agenda::Happening;
+use super::agenda::Action;
 use super::ideal::lower_bound;
 use super::spec::SchedulerSpec;
 use super::workload::Job;
@@ -9,7 +9,7 @@ use super::{OPENING, SchedulerSim};
 use crate::total_queue::Kind;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{SessionId, TaskId};
-use hustings_core::messages::{Event, Finished, Refusal};
+use hustings_core::messages::{Finished, FromClient, Refusal, ToClient};
 use hustings_core::state::command::{Function, FunctionSource, Outcome, TaskSpec};
 use hustings_node::clock::START;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-const SESSION: SessionId = SessionId(1);
+pub(super) const SESSION: SessionId = SessionId(1);
 /// Tasks in one message.
 const CHUNK: usize = 256;
 /// When a temporarily refused task is submitted again.
@@ -132,7 +132,7 @@ impl SchedulerSim<'_> {
         let at = START.after(OPENING);
         match self.client.lessons {
             0 => self.submit_work(at),
-            count => self.agenda.add(at, Happening::Submit(0..count)),
+            count => self.agenda.add(at, Action::Submit(0..count)),
         }
     }
 
@@ -144,13 +144,13 @@ impl SchedulerSim<'_> {
         if self.spec.workload.rho.is_some() {
             for index in first..last {
                 let comes = at.after(self.client.jobs[index].comes);
-                self.agenda.add(comes, Happening::Submit(index..index + 1));
+                self.agenda.add(comes, Action::Submit(index..index + 1));
             }
             return;
         }
         for (chunk, from) in (first..last).step_by(CHUNK).enumerate() {
             let at = at.after(Duration::from_micros(200 * chunk as u64));
-            self.agenda.add(at, Happening::Submit(from..(from + CHUNK).min(last)));
+            self.agenda.add(at, Action::Submit(from..(from + CHUNK).min(last)));
         }
     }
 
@@ -164,23 +164,23 @@ impl SchedulerSim<'_> {
         let mut tasks = Vec::with_capacity(open.len());
         for index in open {
             if self.client.sent[index].is_none() {
-                self.client.sent[index] = Some(self.now);
+                self.client.sent[index] = Some(self.cluster.now);
                 self.see(Kind::Submitted, id_of(index));
             }
             tasks.push(self.client.spec(index));
         }
         let functions = self.client.functions();
-        self.tell_leader(Event::Submitted { session: SESSION, functions, tasks });
+        self.send(FromClient::Submit { functions, tasks });
     }
 
-    fn tell_leader(&mut self, event: Event) {
-        let at = self.now.after(self.latency());
-        self.agenda.add(at, Happening::FromClient(event));
+    fn send(&mut self, message: FromClient) {
+        let at = self.cluster.now.after(self.latency());
+        self.agenda.add(at, Action::FromClient(message));
     }
 
     fn see(&mut self, kind: Kind, task: TaskId) {
         if self.spec.detail {
-            let at = self.now.since(START);
+            let at = self.cluster.now.since(START);
             self.diary.client_saw(at, kind, task, &Arc::from("c1"));
         }
     }
@@ -193,15 +193,25 @@ impl SchedulerSim<'_> {
         let (accepted, lost): (Vec<usize>, Vec<usize>) =
             open.into_iter().partition(|index| client.accepted[*index]);
         for index in lost {
-            self.agenda.add(self.now, Happening::Submit(index..index + 1));
+            self.agenda.add(self.cluster.now, Action::Submit(index..index + 1));
         }
         if !accepted.is_empty() {
             let tasks = accepted.into_iter().map(id_of).collect();
-            self.tell_leader(Event::Followed { session: SESSION, tasks });
+            self.send(FromClient::Follow(tasks));
         }
     }
 
-    pub(super) fn on_accepted(&mut self, tasks: &[TaskId]) {
+    pub(super) fn on_answer(&mut self, message: ToClient) {
+        match message {
+            ToClient::Accepted(tasks) => self.on_accepted(&tasks),
+            ToClient::Rejected { task, refusal } => self.on_refused(task, &refusal),
+            ToClient::Outcomes(outcomes) => self.on_outcomes(&outcomes),
+            // These tasks have no keys and report no progress. An unknown one stays unfinished, which the run reports.
+            ToClient::Joined { .. } | ToClient::Progress { .. } | ToClient::Unknown(_) => {}
+        }
+    }
+
+    fn on_accepted(&mut self, tasks: &[TaskId]) {
         for task in tasks {
             let accepted = &mut self.client.accepted[index_of(*task)];
             if !std::mem::replace(accepted, true) {
@@ -210,15 +220,15 @@ impl SchedulerSim<'_> {
         }
     }
 
-    pub(super) fn on_refused(&mut self, task: TaskId, refusal: &Refusal) {
+    fn on_refused(&mut self, task: TaskId, refusal: &Refusal) {
         let index = index_of(task);
         match refusal {
             Refusal::NotLeader
             | Refusal::Unknown
             | Refusal::Gathering
             | Refusal::QueueFull { .. } => {
-                let at = self.now.after(SEND_AGAIN);
-                self.agenda.add(at, Happening::Submit(index..index + 1));
+                let at = self.cluster.now.after(SEND_AGAIN);
+                self.agenda.add(at, Action::Submit(index..index + 1));
             }
             _ => {
                 self.client.failed += 1;
@@ -227,18 +237,18 @@ impl SchedulerSim<'_> {
         }
     }
 
-    pub(super) fn on_outcomes(&mut self, outcomes: &[Arc<Finished>]) {
+    fn on_outcomes(&mut self, outcomes: &[Arc<Finished>]) {
         for finished in outcomes {
             let word = crate::work::word(&finished.outcome);
             if self.spec.detail {
-                let at = self.now.since(START);
+                let at = self.cluster.now.since(START);
                 self.diary.outcome(at, finished.task, &Arc::from("c1"), true, &word);
             }
             if !matches!(finished.outcome, Outcome::Value(_)) {
                 self.client.failed += 1;
             }
             if self.client.held.is_empty() {
-                self.agenda.add(self.now.after(ACKNOWLEDGE), Happening::Acknowledge);
+                self.agenda.add(self.cluster.now.after(ACKNOWLEDGE), Action::Acknowledge);
             }
             self.client.held.push(finished.task);
             self.finish(index_of(finished.task));
@@ -249,16 +259,16 @@ impl SchedulerSim<'_> {
         if self.client.done[index].is_some() {
             return;
         }
-        self.client.done[index] = Some(self.now.after(self.latency()));
+        self.client.done[index] = Some(self.cluster.now.after(self.latency()));
         self.client.left -= 1;
         let lessons = self.client.lessons;
         if index < lessons && self.client.done[..lessons].iter().all(Option::is_some) {
-            self.submit_work(self.now.after(OPENING));
+            self.submit_work(self.cluster.now.after(OPENING));
         }
     }
 
     pub(super) fn acknowledge(&mut self) {
         let tasks = std::mem::take(&mut self.client.held);
-        self.tell_leader(Event::Acknowledged { session: SESSION, tasks });
+        self.send(FromClient::Acknowledge(tasks));
     }
 }

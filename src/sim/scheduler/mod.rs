@@ -1,11 +1,4 @@
-//! A simulation for measuring the scheduler: one leader, many machines and many tasks. Leader and workers are the real
-//! ones of the core.
-//!
-//! ```text
-//!   client ──tasks──▶ head: core's Leader + ClusterState ──assign, revoke──▶ machines: core's Worker, attempts
-//!          ◀─outcomes─      │ ▲ an entry is committed after a delay         ◀──reports, releases, requests for work──
-//!                           └─┘
-//! ```
+//! A scenario for measuring the scheduler: one leader, many machines and many tasks in a [`TestCluster`].
 //!
 //! Unlike the rest of `sim`, there are no elections, no Raft and no task loop. An entry of the log is committed after a
 //! random delay, and a new leader starts when the scenario says so. Thousands of machines and runs are therefore cheap.
@@ -14,30 +7,33 @@
 mod agenda;
 mod client;
 mod figures;
-mod head;
 pub mod ideal;
+mod leaders;
 mod machines;
+mod meter;
 mod spec;
 mod starving;
 pub mod workload;
 
 pub use figures::{Figures, Stays};
-pub use head::{Meter, Phase, Unmeasured};
+pub use meter::{Meter, Phase, Unmeasured};
 pub use spec::{Churn, SchedulerSpec};
 
 use crate::diary::{Diary, TaskRow};
 use crate::loads::exponential;
 use crate::total_queue::Verdict;
 use crate::world::Row;
-use agenda::{Agenda, Happening};
+use agenda::{Action, Agenda};
 use client::Client;
 use figures::Tally;
-use head::Head;
 use hustings_core::MonotonicTime;
-use hustings_core::config::Config;
+use hustings_core::engine::EngineOptions;
 use hustings_core::error::Result;
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::messages::Event;
 use hustings_core::rng::SeededRng;
+use hustings_core::state::command::Report;
+use hustings_core::testing::{Delivery, Notice, TestCluster, TestNode};
 use hustings_node::clock::START;
 use machines::Machine;
 use starving::Starving;
@@ -50,6 +46,8 @@ const OPENING: Duration = Duration::from_secs(1);
 const LATE: Duration = Duration::from_millis(100);
 /// Time without a leader after a leader died.
 const FAILOVER: Duration = Duration::from_millis(20);
+/// How long the leader needs to notice that a process has ended: three refused connections.
+const REFUSALS: Duration = Duration::from_millis(20);
 /// Longest run: this many times the lower bound, but at least this duration.
 const PATIENCE: (u32, Duration) = (100, Duration::from_secs(600));
 
@@ -69,14 +67,17 @@ pub struct SchedulerRun {
 
 pub(super) struct SchedulerSim<'a> {
     spec: &'a SchedulerSpec,
-    config: Arc<Config>,
-    now: MonotonicTime,
+    cluster: TestCluster,
     agenda: Agenda,
     /// Random delays of messages and entries.
     wires: SeededRng,
     /// Random deaths of machines.
     fates: SeededRng,
-    head: Head,
+    /// The machine that leads or led last, and the number of its election.
+    leader: usize,
+    term: Term,
+    /// When the last entry will be committed. Later ones do not overtake it.
+    committed_until: MonotonicTime,
     machines: Vec<Machine>,
     client: Client,
     starving: Starving,
@@ -94,9 +95,9 @@ pub fn run(spec: &SchedulerSpec) -> Result<SchedulerRun> {
 /// Like [`run`], and tells `meter` when the leader starts and ends its work.
 pub fn run_measured(spec: &SchedulerSpec, meter: &mut dyn Meter) -> Result<SchedulerRun> {
     spec.check()?;
-    let mut shop = SchedulerSim::open(spec, meter);
-    shop.work_off();
-    Ok(shop.close())
+    let mut sim = SchedulerSim::open(spec, meter);
+    sim.work_off();
+    Ok(sim.close())
 }
 
 pub(super) fn id_of(machine: usize) -> NodeId {
@@ -109,44 +110,42 @@ pub(super) fn machine_of(node: NodeId) -> usize {
 
 impl<'a> SchedulerSim<'a> {
     fn open(spec: &'a SchedulerSpec, meter: &'a mut dyn Meter) -> Self {
-        let config = Arc::new(spec.config.clone());
         let places = spec.places();
         let seeded = |salt: u64| SeededRng::seeded(spec.seed ^ (salt << 48));
-        let machines = (0..spec.machines).map(|i| Machine::new(i, spec, places[i])).collect();
-        let mut shop = SchedulerSim {
-            now: START,
+        let mut sim = SchedulerSim {
+            cluster: TestCluster::new(START, EngineOptions::new(Arc::new(spec.config.clone()))),
             agenda: Agenda::default(),
             wires: seeded(1),
             fates: seeded(2),
-            head: Head::new(id_of(spec.first_leader()), config.clone(), spec.seed),
+            leader: spec.first_leader(),
+            term: 0,
+            committed_until: START,
+            machines: (0..spec.machines).map(|i| Machine::new(i, spec, places[i])).collect(),
             client: Client::new(spec),
             starving: Starving::new(&places, spec.config.steal.reach),
             tally: Tally::default(),
             diary: Diary::default(),
             rows: Vec::new(),
-            machines,
-            config,
             spec,
             meter,
         };
-        shop.agenda.add(START, Happening::Elected);
+        sim.agenda.add(START, Action::Elected);
         let late = START.after(OPENING + LATE);
         for machine in 0..spec.machines {
             let waits = spec.workload.pile_up && machine != spec.first_leader();
-            let at = if waits { late } else { START.after(Duration::from_millis(1)) };
-            shop.agenda.add(at, Happening::Join { machine, life: 0 });
+            sim.start(machine, if waits { late } else { START.after(Duration::from_millis(1)) });
         }
-        shop.submit_first();
+        sim.submit_first();
         for at in &spec.elections {
-            shop.agenda.add(START.after(OPENING + *at), Happening::LeaderDies);
+            sim.agenda.add(START.after(OPENING + *at), Action::LeaderDies);
         }
         if let Some(churn) = &spec.churn {
             for machine in 0..spec.machines {
-                let at = START.after(OPENING + exponential(&mut shop.fates, churn.mtbf));
-                shop.agenda.add(at, Happening::Die { machine });
+                let at = START.after(OPENING + exponential(&mut sim.fates, churn.mtbf));
+                sim.agenda.add(at, Action::Die { machine });
             }
         }
-        shop
+        sim
     }
 
     fn work_off(&mut self) {
@@ -157,51 +156,105 @@ impl<'a> SchedulerSim<'a> {
             let Some((at, what)) = self.agenda.next().filter(|(at, _)| *at <= limit) else {
                 return;
             };
-            self.now = at;
+            self.cluster.now = at;
             self.happen(what);
         }
     }
 
-    fn happen(&mut self, what: Happening) {
+    fn happen(&mut self, what: Action) {
         match what {
-            Happening::ToLeader { machine, stream, events } => {
-                if self.head.hears(machine, stream) {
-                    self.lead(events);
-                }
+            Action::Deliver(delivery, count) => self.deliver(delivery, count),
+            Action::Committed { term } => self.commit(term),
+            Action::Ended { machine, task, token, report } => {
+                self.end_attempt(machine, task, token, report);
             }
-            Happening::Call { machine, life, event } => {
-                if self.machines[machine].life == life && self.head.leads() {
-                    self.lead(vec![event]);
-                }
+            Action::Wake { machine } => self.wake(machine),
+            Action::FromClient(message) => {
+                self.tell_leader(Event::FromClient { session: client::SESSION, message });
             }
-            Happening::ToMachine { machine, stream, events } => {
-                if self.machines[machine].hears(stream) {
-                    self.work(machine, events);
-                }
-            }
-            Happening::Hello { machine, stream, term } => self.greet(machine, stream, term),
-            Happening::Broken { machine, stream } => self.miss(machine, stream),
-            Happening::Committed { reign, batch } => self.commit(reign, &batch),
-            Happening::Ended { machine, life, task, token, report } => {
-                if self.machines[machine].life == life {
-                    self.end_attempt(machine, task, token, report);
-                }
-            }
-            Happening::LeaderWakes => self.wake_leader(),
-            Happening::MachineWakes { machine } => self.wake_machine(machine),
-            Happening::FromClient(event) => {
-                if self.head.leads() {
-                    self.lead(vec![event]);
-                }
-            }
-            Happening::Submit(range) => self.submit(range),
-            Happening::Acknowledge => self.acknowledge(),
-            Happening::Join { machine, life } => self.ask_to_join(machine, life),
-            Happening::Die { machine } => self.die(machine),
-            Happening::Return { machine } => self.come_back(machine),
-            Happening::LeaderDies => self.depose(),
-            Happening::Elected => self.elect(),
+            Action::Submit(range) => self.submit(range),
+            Action::Acknowledge => self.acknowledge(),
+            Action::Join { machine } => self.ask_to_join(machine),
+            Action::Die { machine } => self.die(machine),
+            Action::Return { machine } => self.come_back(machine),
+            Action::LeaderDies => self.depose(),
+            Action::Elected => self.elect(),
         }
+    }
+
+    fn deliver(&mut self, delivery: Delivery, count: usize) {
+        let machine = machine_of(delivery.receiver());
+        let phase = match delivery {
+            Delivery::WorkRequest { .. } => Some(Phase::Call),
+            Delivery::ToLeader(_) if count == 1 && self.cluster.is_routine(delivery) => {
+                Some(Phase::Listen)
+            }
+            Delivery::ToLeader(_) | Delivery::EndToLeader(_) => Some(Phase::Decide),
+            Delivery::ToWorker(_) => None,
+            Delivery::EndToWorker(_) => {
+                self.rejoin(machine);
+                None
+            }
+        };
+        match phase {
+            Some(phase) => self.measure(phase, |cluster| cluster.deliver(delivery, count)),
+            None => self.cluster.deliver(delivery, count),
+        }
+        self.react(machine);
+    }
+
+    /// Plans what follows from a step of `machine`.
+    fn react(&mut self, machine: usize) {
+        let now = self.cluster.now;
+        while let Some(notice) = self.cluster.poll_notice() {
+            match notice {
+                Notice::Sent { delivery, count } => {
+                    let at = now.after(self.latency());
+                    self.agenda.add(at, Action::Deliver(delivery, count));
+                }
+                Notice::Broken(stream) => {
+                    let at = now.after(self.latency());
+                    self.agenda.add(at, Action::Deliver(Delivery::EndToWorker(stream), 1));
+                    let end = Action::Deliver(Delivery::EndToLeader(stream), 1);
+                    self.agenda.add(at.after(REFUSALS), end);
+                }
+                Notice::Proposed { .. } => self.on_proposed(),
+                Notice::Started { node, assignment } => {
+                    self.begin_attempt(machine_of(node), &assignment)
+                }
+                Notice::Killed { node, task, token } => {
+                    let (machine, report) =
+                        (machine_of(node), Report::Crashed("killed".to_owned()));
+                    self.agenda.add(now, Action::Ended { machine, task, token, report });
+                }
+                Notice::ToClient { message, .. } => self.on_answer(message),
+                Notice::Record { node, record } if self.spec.detail => {
+                    let (at_us, name) = (
+                        now.since(START).as_micros() as u64,
+                        &self.machines[machine_of(node)].name,
+                    );
+                    self.rows.push(Row { at_us, node, name: name.clone(), record });
+                }
+                // This scenario cancels nothing and plays no worker.
+                Notice::Record { .. }
+                | Notice::CancelAnswered { .. }
+                | Notice::ToPlayedWorker(_) => {}
+            }
+        }
+        self.look_at(machine);
+        self.set_alarm(machine);
+    }
+
+    /// Runs work of the leader.
+    fn measure<T>(&mut self, phase: Phase, work: impl FnOnce(&mut TestCluster) -> T) -> T {
+        self.meter.begin(phase);
+        let result = work(&mut self.cluster);
+        self.meter.end(phase);
+        result
+    }
+
+    fn node(&self, machine: usize) -> &TestNode {
+        self.cluster.node(id_of(machine))
     }
 
     /// A random delay of a message.
@@ -211,7 +264,7 @@ impl<'a> SchedulerSim<'a> {
 
     fn close(mut self) -> SchedulerRun {
         let verdict = self.diary.judge(self.client.is_done());
-        let spells = std::mem::take(&mut self.starving).end(self.now);
+        let spells = std::mem::take(&mut self.starving).end(self.cluster.now);
         let figures = figures::of(&self, &spells);
         SchedulerRun {
             figures,

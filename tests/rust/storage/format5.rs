@@ -1,6 +1,6 @@
 //! Tests the conversion of data directories in format 5, also with power cuts during the conversion. `tests/data` has
 //! the directories of three voters, written by a release, with and without a snapshot. Each contains 201 tasks that
-//! wait for a node that was away. `tests/python/test_data_dir.py` runs them.
+//! wait for a node that was away. `tests/python/node/test_data_dir.py` runs them.
 
 use super::Scratch;
 use super::fake_disk::{Crash, FakeDisk, Fault};

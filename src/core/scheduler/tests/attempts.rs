@@ -7,19 +7,20 @@ fn a_node_that_was_started_again_begins_no_attempt_under_an_old_token() {
     let mut bench = Bench::new(1);
     let node = NodeId(1);
     bench.submit(spec(1));
-    let old = bench.state.live()[&TaskId(1)].token();
+    let old = bench.state().live()[&TaskId(1)].token();
     assert_ne!(old, FencingToken(0));
     bench.effects.clear();
     // The leader reconnects to the node before its new incarnation has joined.
     bench.tell(Event::SessionBroken { node, refused: false });
-    bench.tell(Event::InventoryArrived { node, incarnation: 1, held: vec![] });
-    let sent = |effect: &Effect| matches!(effect, Effect::Assign { .. });
+    bench.hear(node, ToLeader::Inventory { incarnation: 1, held: vec![] });
+    let sent =
+        |effect: &Effect| matches!(effect, Effect::ToWorker { message: ToWorker::Assign(_), .. });
     assert!(!bench.effects.iter().any(sent), "{:?}", bench.effects);
-    let again = Member { incarnation: 1, ..bench.state.members()[&node].clone() };
+    let again = Member { incarnation: 1, ..bench.state().members()[&node].clone() };
     bench.tell(Event::JoinAsked { member: again });
-    bench.tell(Event::InventoryArrived { node, incarnation: 1, held: vec![] });
+    bench.hear(node, ToLeader::Inventory { incarnation: 1, held: vec![] });
     bench.tell(Event::TimerFired);
-    let live = &bench.state.live()[&TaskId(1)];
+    let live = &bench.state().live()[&TaskId(1)];
     assert!(live.token() > old && live.attempt == 2, "{live:?}");
     assert!(bench.effects.iter().any(sent));
 }
@@ -28,20 +29,20 @@ fn a_node_that_was_started_again_begins_no_attempt_under_an_old_token() {
 fn a_lease_is_looked_at_once_in_a_while_and_still_ends_on_time() {
     let mut bench = Bench::new(3);
     let lease_ms = Config::default().limits.worker_lease.as_millis() as u64;
-    let lost = |bench: &Bench| bench.leader.workers().values().filter(|p| p.lost).count();
-    bench.now = bench.now.after(Duration::from_millis(lease_ms - 1));
-    bench.leader.on_status(bench.now, &bench.state, NodeId(2), NodeStatus::default());
+    let lost = |bench: &Bench| bench.leader().workers().values().filter(|p| p.lost).count();
+    bench.cluster.now = bench.cluster.now.after(Duration::from_millis(lease_ms - 1));
+    bench.hear(NodeId(2), ToLeader::Status(Box::default()));
     bench.tell(Event::TimerFired);
-    assert_eq!((lost(&bench), bench.leader.workers().len()), (0, 3));
-    bench.now = bench.now.after(Duration::from_millis(1));
+    assert_eq!((lost(&bench), bench.leader().workers().len()), (0, 3));
+    bench.cluster.now = bench.cluster.now.after(Duration::from_millis(1));
     bench.tell(Event::TimerFired);
-    assert_eq!(bench.leader.workers().len(), 2, "the third was not heard of");
-    bench.now = bench.now.after(Duration::from_millis(lease_ms - 2));
+    assert_eq!(bench.leader().workers().len(), 2, "the third was not heard of");
+    bench.cluster.now = bench.cluster.now.after(Duration::from_millis(lease_ms - 2));
     bench.tell(Event::TimerFired);
-    assert_eq!(bench.leader.workers().len(), 2);
-    bench.now = bench.now.after(Duration::from_millis(1));
+    assert_eq!(bench.leader().workers().len(), 2);
+    bench.cluster.now = bench.cluster.now.after(Duration::from_millis(1));
     bench.tell(Event::TimerFired);
-    assert_eq!(bench.leader.workers().len(), 1, "nor the second any more");
+    assert_eq!(bench.leader().workers().len(), 1, "nor the second any more");
 }
 
 #[test]
@@ -50,35 +51,28 @@ fn an_assignment_that_did_not_enter_the_log_is_not_proposed_again_at_once() {
     let mut bench = Bench::new(0);
     bench.submit(spec(1));
     bench.join(node);
-    let replaces = bench.state.live()[&task].token();
+    let replaces = bench.state().live()[&task].token();
     let cause = ReleaseCause::HandedBack;
     bench.commit(vec![Command::Release { task, replaces, cause }]);
     let (to, cause) = (node, AssignCause::Placed);
     let failed = Command::Assign { task, to, cause, replaces: FencingToken(0) };
-    bench.tell(Event::ProposalFailed { commands: vec![failed] });
+    bench.tell(Event::ProposalEnded { term: 1, commands: vec![failed], is_committed: false });
     bench.submit(spec(2));
     assert_eq!(bench.holder(2), None);
-    let due = bench.leader.next_deadline().expect("it leads");
-    assert!(due > bench.now && due <= bench.now.after(Duration::from_millis(20)));
+    let due = bench.leader().next_deadline().expect("it leads");
+    assert!(due > bench.cluster.now && due <= bench.cluster.now.after(Duration::from_millis(20)));
     bench.pass(20);
     assert_eq!(bench.holder(2), Some(node));
 }
 
 /// Reports that `task` ended on node 1. Returns what the leader proposes before anything is committed.
 fn proposed_at_the_end(bench: &mut Bench, task: TaskId, then: Option<Event>) -> Vec<Command> {
-    let token = bench.state.live()[&task].token();
+    let token = bench.state().live()[&task].token();
     let (report, output, took) = (value(), Bytes::new(), Duration::from_millis(1));
     let reports = vec![Ended { task, token, report, output, took }];
-    let mut effects = Vec::new();
-    for event in [Some(Event::Reported { node: NodeId(1), reports }), then].into_iter().flatten() {
-        bench.leader.on_event(bench.now, &bench.state, event, &mut effects);
-    }
-    bench.leader.flush(bench.now, &bench.state, &mut effects);
-    let commands = effects.into_iter().filter_map(|effect| match effect {
-        Effect::Propose(commands) => Some(commands),
-        _ => None,
-    });
-    commands.flatten().collect()
+    let message = ToLeader::Reports(reports);
+    bench.cluster.handle(LEADER, Event::FromWorker { node: NodeId(1), message });
+    bench.propose(then.unwrap_or(Event::TimerFired))
 }
 
 #[test]
@@ -108,4 +102,20 @@ fn a_lost_node_loses_also_what_ended_there_before_the_log_says_so() {
     // If the first command does not enter the log, the second one queues the task again.
     assert!(matches!(commands[0], Command::Complete { task: TaskId(1), .. }), "{commands:?}");
     assert!(matches!(commands[1], Command::Release { task: TaskId(1), .. }), "{commands:?}");
+}
+
+#[test]
+fn a_failed_proposal_of_an_earlier_term_is_not_repeated() {
+    let (node, task) = (NodeId(1), TaskId(1));
+    let mut bench = Bench::new(1);
+    bench.submit(spec(1));
+    let token = bench.state().live()[&task].token();
+    let commands =
+        bench.propose(Event::FromWorker { node, message: ToLeader::Released(vec![task]) });
+    assert!(matches!(commands[..], [Command::Release { .. }]), "{commands:?}");
+    // The same node leads again, and finds the attempt assigned. So it may run by now.
+    bench.elect(NOON_MS);
+    bench.tell(Event::ProposalEnded { term: 1, commands, is_committed: false });
+    bench.pass(100);
+    assert_eq!(bench.state().live()[&task].token(), token);
 }

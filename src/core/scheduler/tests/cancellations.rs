@@ -36,11 +36,11 @@ impl Bench {
 fn the_node_says_what_has_started_although_no_status_did() {
     let mut bench = three_tasks();
     bench.tell(cancel(7, &[1, 2, 3, 99], false));
-    assert!(bench.said(&Effect::Revoke { node: NODE, tasks: ids(&[1, 2]) }));
+    assert!(bench.said(&Effect::ToWorker { node: NODE, message: ToWorker::Revoke(ids(&[1, 2])) }));
     assert_eq!((bench.outcome(2), bench.outcome(3)), (None, Some(Outcome::Cancelled)));
-    bench.tell(Event::Released { node: NODE, tasks: ids(&[2]) });
+    bench.hear(NODE, ToLeader::Released(ids(&[2])));
     assert_eq!(bench.answer(7), None);
-    bench.tell(Event::Kept { node: NODE, tasks: ids(&[1]) });
+    bench.hear(NODE, ToLeader::Kept(ids(&[1])));
     assert_eq!(bench.answer(7), Some(ids(&[3, 2])));
     bench.report(1, value());
     assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
@@ -59,16 +59,22 @@ fn a_result_that_enters_the_log_first_is_not_called_cancelled() {
 #[test]
 fn an_assignment_that_enters_the_log_first_is_not_sent() {
     let mut bench = three_tasks();
-    let ended = Ended::without_start(TaskId(1), bench.state.live()[&TaskId(1)].token(), value());
-    let assigning = bench.propose(Event::Reported { node: NODE, reports: vec![ended] });
+    let ended = Ended::without_start(TaskId(1), bench.state().live()[&TaskId(1)].token(), value());
+    let assigning =
+        bench.propose(Event::FromWorker { node: NODE, message: ToLeader::Reports(vec![ended]) });
     let cancelling = bench.propose(cancel(7, &[3], false));
     bench.commit(assigning);
     assert_eq!(bench.holder(3), Some(NODE));
     let held = bench.held(NODE).into_iter().filter(|(task, _)| *task != TaskId(3)).collect();
-    bench.tell(Event::InventoryArrived { node: NODE, incarnation: 0, held });
+    bench.hear(NODE, ToLeader::Inventory { incarnation: 0, held });
     bench.commit(cancelling);
     assert_eq!(bench.answer(7), Some(ids(&[3])));
-    assert!(!bench.effects.iter().any(|effect| matches!(effect, Effect::Assign { .. })));
+    assert!(
+        !bench
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::ToWorker { message: ToWorker::Assign(_), .. }))
+    );
 }
 
 #[test]
@@ -77,8 +83,8 @@ fn a_node_is_asked_again_in_its_next_session() {
     bench.tell(cancel(7, &[2], false));
     bench.tell(Event::SessionBroken { node: NODE, refused: false });
     bench.effects.clear();
-    bench.tell(Event::InventoryArrived { node: NODE, incarnation: 0, held: bench.held(NODE) });
-    assert!(bench.said(&Effect::Revoke { node: NODE, tasks: ids(&[2]) }));
+    bench.hear(NODE, ToLeader::Inventory { incarnation: 0, held: bench.held(NODE) });
+    assert!(bench.said(&Effect::ToWorker { node: NODE, message: ToWorker::Revoke(ids(&[2])) }));
 }
 
 #[test]
@@ -100,5 +106,5 @@ fn a_kill_waits_for_no_node_and_answers_earlier_requests_too() {
     bench.tell(cancel(7, &[1], false));
     bench.tell(cancel(8, &[1], true));
     assert_eq!((bench.answer(7), bench.answer(8)), (Some(ids(&[1])), Some(ids(&[1]))));
-    assert!(bench.said(&Effect::Kill { node: NODE, tasks: ids(&[1]) }));
+    assert!(bench.said(&Effect::ToWorker { node: NODE, message: ToWorker::Kill(ids(&[1])) }));
 }

@@ -20,17 +20,21 @@ fn one_that_takes_too_long_gets_a_copy_and_the_first_to_end_counts() {
     let (kind, why) = bench.why(1);
     assert!(kind == "running" && why.contains("has a copy, attempt 2"), "{why}");
     bench.pass(10_000);
-    assert_eq!(bench.state.counters().copies, 1, "one is enough");
-    let token = bench.state.live()[&TaskId(1)].copy.unwrap().token;
+    assert_eq!(bench.state().counters().copies, 1, "one is enough");
+    let token = bench.state().live()[&TaskId(1)].copy.unwrap().token;
     let took = Duration::from_millis(1);
     let reports =
         vec![Ended { task: TaskId(1), token, report: value(), took, output: Default::default() }];
-    bench.tell(Event::Reported { node: copy, reports });
+    bench.hear(copy, ToLeader::Reports(reports));
     assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
-    assert!(bench.said(&Effect::Kill { node: first, tasks: vec![TaskId(1)] }));
-    assert!(!bench.said(&Effect::Kill { node: copy, tasks: vec![TaskId(1)] }));
-    assert_eq!(bench.state.counters().copies_first, 1);
-    assert!(bench.leader.workers().values().all(|worker| worker.holds.is_empty()));
+    assert!(
+        bench.said(&Effect::ToWorker { node: first, message: ToWorker::Kill(vec![TaskId(1)]) })
+    );
+    assert!(
+        !bench.said(&Effect::ToWorker { node: copy, message: ToWorker::Kill(vec![TaskId(1)]) })
+    );
+    assert_eq!(bench.state().counters().copies_first, 1);
+    assert!(bench.leader().workers().values().all(|worker| worker.holds.is_empty()));
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn copies_take_no_more_than_their_share_and_no_slot_that_others_wait_for() {
         bench.submit(idempotent(id));
     }
     bench.pass(300);
-    assert_eq!(bench.state.counters().copies, 0, "both slots are taken");
+    assert_eq!(bench.state().counters().copies, 0, "both slots are taken");
     bench.report(2, value());
     bench.pass(200);
     assert!(bench.copy(1).is_some());
@@ -93,12 +97,12 @@ fn a_copy_survives_its_leader_and_the_node_beside_which_it_runs() {
     bench.pass(300);
     let copy = bench.copy(1).unwrap();
     bench.elect(NOON_MS + 1_000);
-    let held = |bench: &Bench, node| bench.leader.workers()[&node].holds.len();
+    let held = |bench: &Bench, node| bench.leader().workers()[&node].holds.len();
     assert_eq!((held(&bench, first), held(&bench, copy)), (1, 1));
     bench.tell(Event::SessionBroken { node: first, refused: true });
     assert_eq!((bench.holder(1), bench.copy(1)), (Some(copy), None));
     bench.pass(10_000);
     bench.report(1, value());
     assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
-    assert_eq!(bench.state.counters().reassigned, 0);
+    assert_eq!(bench.state().counters().reassigned, 0);
 }

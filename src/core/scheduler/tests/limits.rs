@@ -18,7 +18,7 @@ fn bench(nodes: u64) -> Bench {
 }
 
 fn held(bench: &Bench) -> Vec<u128> {
-    let held = bench.state.live().iter().filter(|(_, live)| live.holder.is_some());
+    let held = bench.state().live().iter().filter(|(_, live)| live.holder.is_some());
     held.map(|(task, _)| task.0).collect()
 }
 
@@ -33,7 +33,7 @@ fn a_full_key_waits_says_so_and_holds_up_nobody() {
     assert_eq!(held(&bench), [1, 2, 6, 7]);
     let words = "it waits for its limit api: 2 of 2 run, 2 ahead of it";
     assert_eq!(bench.why(5), ("limited", words.to_owned()));
-    assert_eq!((bench.leader.limited().keys(), bench.leader.waiting()[5]), ([0, 1], 3));
+    assert_eq!((bench.leader().limited().keys(), bench.leader().waiting()[5]), ([0, 1], 3));
     bench.report(1, value());
     bench.report(2, failure());
     assert_eq!(held(&bench), [3, 4, 6, 7], "a retry waits without a place");
@@ -44,7 +44,7 @@ fn a_full_key_waits_says_so_and_holds_up_nobody() {
     }
     bench.pass(2_000);
     assert_eq!(held(&bench), [2, 6, 7]);
-    assert_eq!(bench.leader.limited().keys(), [0, 0]);
+    assert_eq!(bench.leader().limited().keys(), [0, 0]);
 }
 
 #[test]
@@ -79,7 +79,8 @@ fn a_rate_goes_on_under_the_next_leader_however_wrong_its_clock() {
         bench.pass(450);
         assert_eq!(held(&bench), [1]);
         assert!(
-            bench.leader.next_deadline().unwrap() <= bench.now.after(Duration::from_millis(60))
+            bench.leader().next_deadline().unwrap()
+                <= bench.cluster.now.after(Duration::from_millis(60))
         );
         bench.pass(60);
         assert_eq!(held(&bench), [1, 2]);
@@ -100,7 +101,7 @@ fn the_few_tasks_of_one_key_do_not_wait_for_the_many_of_another() {
         bench.submit(spec(id + 1_000));
     }
     let (mut ended, mut last) = (0, 0);
-    while bench.state.live().len() > 100 {
+    while bench.state().live().len() > 100 {
         for id in held(&bench) {
             bench.report(id, value());
             ended += 1;
@@ -130,8 +131,8 @@ fn waiting_tasks_expire_and_leave_nothing_behind() {
     bench.pass(1_001);
     assert_eq!(bench.outcome(2), Some(Outcome::NeverStarted(1_000)));
     bench.report(1, value());
-    assert_eq!((bench.leader.limited().keys(), bench.leader.limited().next()), ([0, 0], None));
-    assert!(bench.state.limited_keys().is_empty());
+    assert_eq!((bench.leader().limited().keys(), bench.leader().limited().next()), ([0, 0], None));
+    assert!(bench.state().limited_keys().is_empty());
 }
 
 #[test]
@@ -155,7 +156,9 @@ fn an_older_cluster_refuses_a_limit_by_name() {
     let mut bench = Bench::new(1);
     bench.submit(limited(1, "api", 1, 0));
     let refused = bench.effects.iter().find_map(|effect| match effect {
-        Effect::Reject { refusal, .. } => Some(refusal.clone()),
+        Effect::ToClient { message: ToClient::Rejected { refusal, .. }, .. } => {
+            Some(refusal.clone())
+        }
         _ => None,
     });
     assert_eq!(refused, Some(Refusal::BelowLevel { what: "limit=", needs: 2, level: 1 }));

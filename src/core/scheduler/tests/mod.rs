@@ -1,4 +1,4 @@
-//! Tests of the leader with a log that commits at once and nodes played by the test.
+//! Tests of the scheduler with a log that commits at once and nodes played by the test.
 
 mod attempts;
 mod cancellations;
@@ -15,15 +15,19 @@ use super::Scheduler;
 use super::explanation::explain;
 use crate::MonotonicTime;
 use crate::config::{Config, OutOfReach, Placement};
+use crate::engine::EngineOptions;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::load::Position;
-use crate::messages::{Effect, Ended, Event, NodeStatus, Progress, Refusal};
+use crate::messages::{
+    Effect, Ended, Event, FromClient, NodeStatus, Progress, Refusal, ToClient, ToLeader, ToWorker,
+};
 use crate::state::ClusterState;
 use crate::state::command::{
     AssignCause, Batch, Codec, Command, DedupKey, Failure, Function, FunctionRef, FunctionSource,
     Member, OnDuplicate, Outcome, Payload, ReleaseCause, Report, TaskSpec, Timing,
 };
 use crate::state::needs::Needs;
+use crate::testing::{Notice, Proposal, TestCluster};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,13 +38,11 @@ const HOUR_MS: u64 = 3_600_000;
 /// The wall clock at the start of the first leader.
 const NOON_MS: u64 = 1_800_000_000_000;
 
+const LEADER: NodeId = NodeId(1);
+
 struct Bench {
-    leader: Scheduler,
-    /// Follows now and leads next.
-    successor: Scheduler,
-    state: ClusterState,
-    now: MonotonicTime,
-    term: u64,
+    cluster: TestCluster,
+    /// The effects for workers and clients.
     effects: Vec<Effect>,
 }
 
@@ -50,15 +52,13 @@ impl Bench {
     }
 
     fn with(config: Config, nodes: u64) -> Self {
-        let config = Arc::new(config);
-        let mut bench = Bench {
-            leader: Scheduler::new(NodeId(1), config.clone(), 7),
-            successor: Scheduler::new(NodeId(1), config, 8),
-            state: ClusterState::default(),
-            now: MonotonicTime(1_000_000),
-            term: 0,
-            effects: Vec::new(),
-        };
+        Bench::with_options(EngineOptions::new(Arc::new(config)), nodes)
+    }
+
+    fn with_options(options: EngineOptions, nodes: u64) -> Self {
+        let cluster = TestCluster::new(MonotonicTime(1_000_000), options).playing_workers();
+        let mut bench = Bench { cluster, effects: Vec::new() };
+        bench.restart();
         bench.elect(NOON_MS);
         for id in 1..=nodes {
             bench.join(NodeId(id));
@@ -66,18 +66,31 @@ impl Bench {
         bench
     }
 
-    /// Starts a new leader, which followed the last one. Its wall clock shows `wall_ms`.
+    fn leader(&self) -> &Scheduler {
+        self.cluster.node(LEADER).engine.scheduler()
+    }
+
+    fn state(&self) -> &ClusterState {
+        self.cluster.state()
+    }
+
+    /// Starts the leader's node again, so that it has heard no leader.
+    fn restart(&mut self) {
+        self.cluster.start(Member { id: LEADER, ..Member::default() }, 7);
+    }
+
+    /// Starts a new term, in which the leader's wall clock shows `wall_ms`. All nodes connect.
     fn elect(&mut self, wall_ms: u64) {
-        self.term += 1;
-        self.leader = std::mem::replace(&mut self.successor, leader(self.term));
-        let (term, followed) = (self.term, self.term > 1);
-        let voters = BTreeSet::new();
-        self.tell(Event::LeadershipGained { term, wall_ms, followed, voters });
-        let members: Vec<NodeId> = self.state.members().keys().copied().collect();
+        let now = self.cluster.now;
+        self.cluster.node_mut(LEADER).process.set_wall_ms(now, wall_ms);
+        self.cluster.elect(LEADER);
+        // A leader opens a stream to its own node too.
+        self.tell(Event::LeaderConnected { term: self.leader().term() });
+        self.tell(Event::LeaderDisconnected);
+        let members: Vec<NodeId> = self.state().members().keys().copied().collect();
         for node in members {
-            let held = self.held(node);
-            let incarnation = self.state.members()[&node].incarnation;
-            self.tell(Event::InventoryArrived { node, incarnation, held });
+            let (held, incarnation) = (self.held(node), self.state().members()[&node].incarnation);
+            self.hear(node, ToLeader::Inventory { incarnation, held });
         }
     }
 
@@ -89,12 +102,12 @@ impl Bench {
         let (name, address) = (format!("n{}", id.0), id.to_string());
         let member = Member { id, name, address, ..like };
         self.tell(Event::JoinAsked { member });
-        self.tell(Event::InventoryArrived { node: id, incarnation: 0, held: vec![] });
+        self.hear(id, ToLeader::Inventory { incarnation: 0, held: vec![] });
     }
 
     fn held(&self, node: NodeId) -> Vec<(TaskId, FencingToken)> {
         let here = |token: &FencingToken| *token != FencingToken(0);
-        let live = self.state.live().iter();
+        let live = self.state().live().iter();
         let all = live.flat_map(|(task, live)| {
             live.holder.into_iter().chain(live.copy).map(|holder| (*task, holder))
         });
@@ -106,47 +119,60 @@ impl Bench {
 
     /// Passes one event to the leader and commits its proposals at once.
     fn tell(&mut self, event: Event) {
-        let mut effects = Vec::new();
-        self.leader.on_event(self.now, &self.state, event, &mut effects);
-        self.leader.flush(self.now, &self.state, &mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Propose(commands) => self.commit(commands),
-                other => self.effects.push(other),
-            }
-        }
+        self.cluster.step(LEADER, event);
+        self.settle();
+    }
+
+    fn hear(&mut self, node: NodeId, message: ToLeader) {
+        self.tell(Event::FromWorker { node, message });
     }
 
     /// Passes one event to the leader and returns its proposals, which are not committed.
     fn propose(&mut self, event: Event) -> Vec<Command> {
-        let (mut effects, mut proposed) = (Vec::new(), Vec::new());
-        self.leader.on_event(self.now, &self.state, event, &mut effects);
-        self.leader.flush(self.now, &self.state, &mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Propose(commands) => proposed.extend(commands),
-                other => self.effects.push(other),
-            }
-        }
-        proposed
+        self.cluster.step(LEADER, event);
+        self.collect_effects();
+        self.cluster.proposals(LEADER).drain(..).flat_map(|entry| entry.batch.commands).collect()
     }
 
+    /// Commits these commands, and then what the leader proposes.
     fn commit(&mut self, commands: Vec<Command>) {
-        let index = self.state.applied() + 1;
-        let at_ms = self.leader.log_ms(self.now);
-        let changes = self.state.apply(index, &Batch { at_ms, commands });
-        let heard = Event::Applied { index, changes: changes.clone() };
-        self.successor.on_event(self.now, &self.state, heard, &mut Vec::new());
-        self.tell(Event::Applied { index, changes });
+        let batch = Batch { at_ms: self.leader().log_ms(self.cluster.now), commands };
+        let proposal = Proposal::new(self.leader().term(), 0, batch);
+        self.cluster.proposals(LEADER).push_back(proposal);
+        self.settle();
+    }
+
+    fn settle(&mut self) {
+        while self.cluster.commit() {}
+        self.collect_effects();
+    }
+
+    fn collect_effects(&mut self) {
+        while let Some(notice) = self.cluster.poll_notice() {
+            self.effects.push(match notice {
+                Notice::ToPlayedWorker(effect) => effect,
+                Notice::ToClient { session, message } => Effect::ToClient { session, message },
+                Notice::CancelAnswered { request, cancelled } => {
+                    Effect::AnswerCancel { request, cancelled }
+                }
+                Notice::Record { record, .. } => Effect::Record(record),
+                Notice::Proposed { .. } => continue,
+                Notice::Sent { .. }
+                | Notice::Broken(_)
+                | Notice::Started { .. }
+                | Notice::Killed { .. } => panic!("the test plays the workers: {notice:?}"),
+            });
+        }
     }
 
     fn pass(&mut self, ms: u64) {
-        self.now = self.now.after(Duration::from_millis(ms));
-        for node in self.state.members().keys().copied().collect::<Vec<_>>() {
+        self.cluster.now = self.cluster.now.after(Duration::from_millis(ms));
+        for node in self.state().members().keys().copied().collect::<Vec<_>>() {
             // No lease expires. `run` sets the running tasks.
-            let worker = self.leader.workers().get(&node);
+            let worker = self.leader().workers().get(&node);
             let status = worker.map(|worker| worker.status.clone()).unwrap_or_default();
-            self.leader.on_status(self.now, &self.state, node, status);
+            let message = ToLeader::Status(Box::new(status));
+            self.cluster.handle(LEADER, Event::FromWorker { node, message });
         }
         self.tell(Event::TimerFired);
     }
@@ -156,17 +182,20 @@ impl Bench {
         let spec = TaskSpec { function: function.to_ref(), ..spec };
         let functions = vec![Arc::new(function)];
         let tasks = vec![Arc::new(spec)];
-        self.tell(Event::Submitted { session: SESSION, functions, tasks });
+        self.tell(Event::FromClient {
+            session: SESSION,
+            message: FromClient::Submit { functions, tasks },
+        });
     }
 
     fn run(&mut self, node: NodeId, task: u128) {
         let running = vec![TaskId(task)];
         let status = NodeStatus { running, ..NodeStatus::default() };
-        self.tell(Event::StatusArrived { node, status });
+        self.hear(node, ToLeader::Status(Box::new(status)));
     }
 
     fn report(&mut self, task: u128, report: Report) {
-        let holder = self.state.live()[&TaskId(task)].holder.unwrap();
+        let holder = self.state().live()[&TaskId(task)].holder.unwrap();
         let took = Duration::from_millis(1);
         let reports = vec![Ended {
             task: TaskId(task),
@@ -175,12 +204,12 @@ impl Bench {
             output: Bytes::new(),
             took,
         }];
-        self.tell(Event::Reported { node: holder.node, reports });
+        self.hear(holder.node, ToLeader::Reports(reports));
     }
 
     /// The node that runs the copy of a task.
     fn copy(&self, task: u128) -> Option<NodeId> {
-        self.state.live().get(&TaskId(task))?.copy.map(|copy| copy.node)
+        self.state().live().get(&TaskId(task))?.copy.map(|copy| copy.node)
     }
 
     /// Runs three tasks for a short time, so that their usual duration is known.
@@ -193,26 +222,22 @@ impl Bench {
     }
 
     fn outcome(&self, task: u128) -> Option<Outcome> {
-        self.state.outcome(TaskId(task)).map(|finished| finished.outcome.clone())
+        self.state().outcome(TaskId(task)).map(|finished| finished.outcome.clone())
     }
 
     fn holder(&self, task: u128) -> Option<NodeId> {
-        self.state.live()[&TaskId(task)].holder.map(|holder| holder.node)
+        self.state().live()[&TaskId(task)].holder.map(|holder| holder.node)
     }
 
     /// The explanation for the state of `task`.
     fn why(&self, task: u128) -> (&'static str, String) {
-        let told = explain(&self.leader, &self.state, self.now, TaskId(task));
+        let told = explain(self.leader(), self.state(), self.cluster.now, TaskId(task));
         (told.kind, told.sentence)
     }
 
     fn said(&self, effect: &Effect) -> bool {
         self.effects.contains(effect)
     }
-}
-
-fn leader(seed: u64) -> Scheduler {
-    Scheduler::new(NodeId(1), Arc::new(Config::default()), seed)
 }
 
 fn spec(id: u128) -> TaskSpec {

@@ -94,9 +94,9 @@ fn a_leader_that_moves_reaches_others_and_a_move_outlives_a_new_session() {
         bench.submit(spec(id));
         assert_eq!(bench.holder(id), Some(NodeId(2)), "{id}");
     }
-    let known = bench.state.members()[&NodeId(1)].clone();
+    let known = bench.state().members()[&NodeId(1)].clone();
     bench.tell(Event::SessionBroken { node: NodeId(1), refused: false });
     let again = Member { position: Position::default(), ..known };
     bench.tell(Event::JoinAsked { member: again });
-    assert_eq!(bench.state.members()[&NodeId(1)].position, position, "it still stands there");
+    assert_eq!(bench.state().members()[&NodeId(1)].position, position, "it still stands there");
 }

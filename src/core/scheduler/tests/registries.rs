@@ -14,7 +14,7 @@ impl Bench {
         let hash = |name: &&str| ((*name).to_owned(), sent(name, &format!("shop:{name}")).hash);
         let registry = Registry::new(names.iter().map(hash).collect(), allow_pickle);
         let registry = Arc::new(registry);
-        self.tell(Event::RegistryArrived { node: NodeId(node), registry });
+        self.hear(NodeId(node), ToLeader::Registry(registry));
     }
 
     /// Submits a task by function name only.
@@ -31,13 +31,16 @@ impl Bench {
 
     fn send(&mut self, spec: TaskSpec, functions: Vec<Arc<Function>>) {
         let tasks = vec![Arc::new(spec)];
-        self.tell(Event::Submitted { session: SESSION, functions, tasks });
+        self.tell(Event::FromClient {
+            session: SESSION,
+            message: FromClient::Submit { functions, tasks },
+        });
     }
 
     /// The hint in the refusal of a task with an unknown function.
     fn unknown(&self, wanted: u128) -> Option<&str> {
         self.effects.iter().find_map(|effect| match effect {
-            Effect::Reject { task, refusal: Refusal::UnknownFunction { hint, .. }, .. } => {
+            Effect::ToClient { message: ToClient::Rejected { task, refusal: Refusal::UnknownFunction { hint, .. } }, .. } => {
                 (*task == TaskId(wanted)).then_some(hint.as_str())
             }
             _ => None,
@@ -57,8 +60,8 @@ fn not_loaded(words: &str) -> Report {
 
 #[test]
 fn without_pickle_no_client_changes_what_a_name_means() {
-    let mut bench = Bench::new(1);
-    bench.leader = std::mem::replace(&mut bench.leader, leader(0)).taking_code(false);
+    let options = EngineOptions::new(Arc::default());
+    let mut bench = Bench::with_options(EngineOptions { takes_code: false, ..options }, 1);
     bench.register(1, &["mail"], false);
     // An older log may contain functions that clients sent.
     let old = Arc::new(sent("mail", "posixpath:join"));
@@ -72,10 +75,10 @@ fn without_pickle_no_client_changes_what_a_name_means() {
     bench.ask(4, "mail");
     bench.bring(5, sent("mail", "shop:mail"));
     for id in [4, 5] {
-        let function = &bench.state.live()[&TaskId(id)].spec.function;
+        let function = &bench.state().live()[&TaskId(id)].spec.function;
         assert_eq!(function.hash, FunctionHash(0), "it is whatever its node registered");
     }
-    assert_eq!(bench.state.functions().len(), 1);
+    assert_eq!(bench.state().functions().len(), 1);
 }
 
 #[test]
@@ -86,17 +89,17 @@ fn with_pickle_a_clients_function_is_its_own() {
     bench.bring(1, one.clone());
     bench.bring(2, other.clone());
     bench.ask(3, "mail");
-    let hash = |id| bench.state.live()[&TaskId(id)].spec.function.hash;
+    let hash = |id| bench.state().live()[&TaskId(id)].spec.function.hash;
     assert_eq!([hash(1), hash(2), hash(3)], [one.hash, other.hash, FunctionHash(0)]);
     // A name that no node registered means the first function sent under it.
     bench.bring(4, sent("free", "mine:free"));
     bench.bring(5, sent("free", "theirs:free"));
     bench.ask(6, "free");
-    let hash = |id| bench.state.live()[&TaskId(id)].spec.function.hash;
+    let hash = |id| bench.state().live()[&TaskId(id)].spec.function.hash;
     assert_eq!(hash(6), hash(4));
     bench.register(1, &["mail", "free"], true);
     bench.ask(7, "free");
-    assert_eq!(bench.state.live()[&TaskId(7)].spec.function.hash, FunctionHash(0));
+    assert_eq!(bench.state().live()[&TaskId(7)].spec.function.hash, FunctionHash(0));
 }
 
 #[test]
@@ -110,15 +113,20 @@ fn tasks_go_only_to_nodes_that_have_their_function() {
     }
     bench.ask(9, "mail");
     bench.ask(10, "export");
-    let there = |bench: &Bench, id| bench.state.live()[&TaskId(id)].holder.map(|h| h.node.0);
+    let there = |bench: &Bench, id| bench.state().live()[&TaskId(id)].holder.map(|h| h.node.0);
     assert!((1..=8).all(|id| there(&bench, id).is_none_or(|node| node == 3)));
     assert!(matches!(there(&bench, 9), Some(1 | 2)), "it does not wait behind the others");
     // An idle node does not steal tasks whose function it lacks.
     let thief = NodeId(if there(&bench, 9) == Some(1) { 2 } else { 1 });
     let (free_slots, cpu_available) = (1, 1.0);
     bench.effects.clear();
-    bench.tell(Event::WorkAsked { thief, free_slots, cpu_available });
-    assert!(!bench.effects.iter().any(|effect| matches!(effect, Effect::Revoke { .. })));
+    bench.hear(thief, ToLeader::AskForWork { free_slots, cpu_available });
+    assert!(
+        !bench
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::ToWorker { message: ToWorker::Revoke(_), .. }))
+    );
     // The only node with the function leaves. Its tasks are still accepted and wait.
     bench.tell(Event::RemovalAsked { node: NodeId(3) });
     bench.ask(11, "letter");
@@ -129,7 +137,7 @@ fn tasks_go_only_to_nodes_that_have_their_function() {
     bench.join(NodeId(4));
     bench.register(4, &["letter"], false);
     bench.pass(1);
-    assert!(bench.state.live().values().any(|live| live.holder.is_some_and(|h| h.node.0 == 4)));
+    assert!(bench.state().live().values().any(|live| live.holder.is_some_and(|h| h.node.0 == 4)));
 }
 
 #[test]
@@ -142,7 +150,7 @@ fn an_import_that_fails_on_a_node_costs_the_task_nothing() {
     bench.report(1, not_loaded("no module"));
     let second = bench.holder(1).unwrap();
     assert_ne!(first, second);
-    assert_eq!(bench.state.live()[&TaskId(1)].mishaps(), (0, 0));
+    assert_eq!(bench.state().live()[&TaskId(1)].mishaps(), (0, 0));
     // No node can load the function, so the task waits until one may be tried again.
     bench.report(1, not_loaded("no database"));
     assert_eq!(bench.holder(1), None);
@@ -169,12 +177,12 @@ fn a_clients_function_that_no_node_can_load_fails_its_task() {
     for round in 0..3 {
         assert_eq!(bench.outcome(1), None, "{round}");
         assert!(seen.insert(bench.holder(1).unwrap()), "each is asked once");
-        let retries = bench.state.live()[&TaskId(1)].spec.retries;
-        assert_eq!((bench.state.live()[&TaskId(1)].mishaps(), retries), ((0, 0), 3));
+        let retries = bench.state().live()[&TaskId(1)].spec.retries;
+        assert_eq!((bench.state().live()[&TaskId(1)].mishaps(), retries), ((0, 0), 3));
         bench.report(1, not_loaded("no module"));
     }
     // From now on this is a normal failure that uses up retries.
-    assert_eq!(bench.state.live()[&TaskId(1)].mishaps(), (1, 0));
+    assert_eq!(bench.state().live()[&TaskId(1)].mishaps(), (1, 0));
     bench.pass(2_000);
     assert!(bench.holder(1).is_some());
 }
@@ -185,7 +193,7 @@ fn functions_that_no_task_names_are_forgotten_after_a_while_or_where_there_are_m
     config.set("limits.functions", 2.0).unwrap();
     let mut bench = Bench::with(config, 1);
     bench.register(1, &[], true);
-    let kept = |bench: &Bench| bench.state.functions().len();
+    let kept = |bench: &Bench| bench.state().functions().len();
     for id in 1..=5 {
         bench.bring(id, sent(&format!("f{id}"), "m:f"));
         bench.pass(1);
@@ -197,18 +205,18 @@ fn functions_that_no_task_names_are_forgotten_after_a_while_or_where_there_are_m
     bench.pass(15_000);
     assert_eq!(kept(&bench), 3, "two that are idle, and one that is not");
     let names = (1..=4).map(|id| format!("f{id}"));
-    let gone = names.filter(|name| bench.state.meaning(name).is_none()).collect::<Vec<_>>();
+    let gone = names.filter(|name| bench.state().meaning(name).is_none()).collect::<Vec<_>>();
     assert_eq!(gone.len(), 2);
     bench.send(TaskSpec { function: sent(&gone[0], "m:f").to_ref(), ..spec(11) }, vec![]);
     assert!(bench.unknown(11).is_some(), "its client is asked to bring it again");
     bench.bring(12, sent(&gone[0], "m:f"));
-    assert!(bench.state.live().contains_key(&TaskId(12)));
+    assert!(bench.state().live().contains_key(&TaskId(12)));
     for _ in 0..41 {
         bench.pass(15_000);
     }
     assert_eq!(kept(&bench), 2, "those that tasks name");
     let mut snapshot = Vec::new();
-    bench.state.encode(&mut snapshot).unwrap();
+    bench.state().encode(&mut snapshot).unwrap();
     let copy = ClusterState::decode(&mut snapshot.as_slice()).unwrap();
-    assert_eq!(copy, bench.state);
+    assert_eq!(copy, *bench.state());
 }

@@ -24,7 +24,7 @@ fn why_says_who_is_full_who_runs_and_how_it_ended() {
         ("finished", format!("succeeded on n{} 0.0 s ago, after 1 attempt", node.0))
     );
     assert_eq!(bench.why(77).0, "unknown");
-    let told = explain(&bench.leader, &bench.state, bench.now, TaskId(1));
+    let told = explain(bench.leader(), bench.state(), bench.cluster.now, TaskId(1));
     let kinds: Vec<&str> = told.history.iter().map(|step| step.kind).collect();
     assert_eq!(kinds, ["accepted", "assigned", "succeeded"]);
     assert_eq!(told.history[2].at_ms, NOON_MS + 3_200);
@@ -35,9 +35,12 @@ fn progress_of_the_live_attempt_is_told_to_who_submitted_and_who_follows() {
     let mut bench = Bench::new(1);
     bench.submit(spec(1));
     let follower = SessionId(9);
-    bench.tell(Event::Followed { session: follower, tasks: vec![TaskId(1)] });
+    bench.tell(Event::FromClient {
+        session: follower,
+        message: FromClient::Follow(vec![TaskId(1)]),
+    });
     let how = |done| Progress { done, total: 4.0, note: "half".into() };
-    let live = bench.state.live()[&TaskId(1)].token();
+    let live = bench.state().live()[&TaskId(1)].token();
     let progress = vec![
         (TaskId(1), live, how(2.0)),
         (TaskId(1), FencingToken(live.0 + 1), how(3.0)),
@@ -45,8 +48,13 @@ fn progress_of_the_live_attempt_is_told_to_who_submitted_and_who_follows() {
     ];
     bench.effects.clear();
     let status = NodeStatus { progress, ..NodeStatus::default() };
-    bench.tell(Event::StatusArrived { node: NodeId(1), status });
-    let told = |session| Effect::TellProgress { session, task: TaskId(1), progress: how(2.0) };
-    bench.effects.retain(|effect| matches!(effect, Effect::TellProgress { .. }));
+    bench.hear(NodeId(1), ToLeader::Status(Box::new(status)));
+    let told = |session| Effect::ToClient {
+        session,
+        message: ToClient::Progress { task: TaskId(1), progress: how(2.0) },
+    };
+    bench.effects.retain(|effect| {
+        matches!(effect, Effect::ToClient { message: ToClient::Progress { .. }, .. })
+    });
     assert_eq!(bench.effects, [told(follower), told(SESSION)]);
 }

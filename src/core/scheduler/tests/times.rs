@@ -21,12 +21,8 @@ fn a_queue_timeout_goes_on_under_the_next_leader_however_wrong_its_clock() {
 fn after_all_were_down_the_wall_clock_says_how_long() {
     let mut bench = Bench::new(0);
     bench.submit(with_terms(1, 0, 0, HOUR_MS));
-    let mut restarted = leader(3);
-    let voters = BTreeSet::new();
-    let gained = |wall_ms| Event::LeadershipGained { term: 9, wall_ms, followed: false, voters };
-    restarted.on_event(MonotonicTime(5), &bench.state, gained(NOON_MS + 2 * HOUR_MS), &mut vec![]);
-    bench.leader = restarted;
-    bench.now = MonotonicTime(5);
+    bench.restart();
+    bench.elect(NOON_MS + 2 * HOUR_MS);
     bench.pass(1);
     assert_eq!(bench.outcome(1), Some(Outcome::PastDeadline(HOUR_MS)));
 }
@@ -40,10 +36,21 @@ fn an_assigned_task_expires_only_if_its_node_says_that_it_has_not_started() {
     }
     bench.run(NodeId(1), 1);
     bench.pass(1_001);
-    assert!(!bench.said(&Effect::Revoke { node: NodeId(1), tasks: vec![TaskId(1)] }), "it runs");
-    assert!(bench.said(&Effect::Revoke { node: NodeId(1), tasks: vec![TaskId(2)] }));
+    assert!(
+        !bench.said(&Effect::ToWorker {
+            node: NodeId(1),
+            message: ToWorker::Revoke(vec![TaskId(1)])
+        }),
+        "it runs"
+    );
+    assert!(
+        bench.said(&Effect::ToWorker {
+            node: NodeId(1),
+            message: ToWorker::Revoke(vec![TaskId(2)])
+        })
+    );
     assert_eq!(bench.outcome(2), None);
-    bench.tell(Event::Released { node: NodeId(1), tasks: vec![TaskId(2)] });
+    bench.hear(NodeId(1), ToLeader::Released(vec![TaskId(2)]));
     assert_eq!(bench.outcome(2), Some(Outcome::NeverStarted(1_000)));
     bench.pass(10_000);
     assert_eq!(bench.outcome(1), None);
@@ -57,14 +64,18 @@ fn a_deadline_kills_what_runs() {
     bench.submit(with_terms(1, 0, 0, 2_000));
     bench.run(NodeId(1), 1);
     let sent = bench.effects.iter().find_map(|effect| match effect {
-        Effect::Assign { assignments, .. } => Some(assignments[0].end_by_ms),
+        Effect::ToWorker { message: ToWorker::Assign(assignments), .. } => {
+            Some(assignments[0].end_by_ms)
+        }
         _ => None,
     });
     assert_eq!(sent, Some(NOON_MS + 2_000), "the callback is told");
     bench.pass(2_001);
     assert_eq!(bench.outcome(1), Some(Outcome::PastDeadline(2_000)));
-    assert!(bench.said(&Effect::Kill { node: NodeId(1), tasks: vec![TaskId(1)] }));
-    assert_eq!(bench.leader.next_deadline().map(|at| at > bench.now), Some(true));
+    assert!(
+        bench.said(&Effect::ToWorker { node: NodeId(1), message: ToWorker::Kill(vec![TaskId(1)]) })
+    );
+    assert_eq!(bench.leader().next_deadline().map(|at| at > bench.cluster.now), Some(true));
 }
 
 #[test]

@@ -1,0 +1,412 @@
+//! The task half of a node as one state machine. It routes events to the scheduler and the worker, checks the lease,
+//! and collects commands into log entries.
+//!
+//! A driver works in steps:
+//!
+//! 1. For each event that has arrived: [`Engine::handle`], then [`Engine::poll_output`] until it returns `None`.
+//! 2. Once: [`Engine::flush`], then [`Engine::poll_output`] again.
+//! 3. Wait for an event, or until [`Engine::next_deadline`]; the latter is [`Event::TimerFired`].
+//!
+//! There are two drivers: the task loop of a node, and [`TestCluster`](crate::testing::TestCluster).
+#![deny(clippy::wildcard_enum_match_arm)]
+
+mod announcements;
+mod proposals;
+
+use crate::MonotonicTime;
+use crate::config::Config;
+use crate::ids::{BlobRef, FencingToken, NodeId, TaskId, Term};
+use crate::load::Load;
+use crate::messages::{Change, Effect, Event, NodeStatus, Progress, ToLeader, ToWorker};
+use crate::outbox::Outbox;
+use crate::registry::Registry;
+use crate::scheduler::Scheduler;
+use crate::scheduler::schedules::ScheduleChange;
+use crate::state::ClusterState;
+use crate::state::command::{Batch, Command, Member};
+use crate::values::uploads::{Denial, Purpose};
+use crate::values::{Lease, Stamp, ValueCommand};
+use crate::worker::Worker;
+use announcements::Announcements;
+use proposals::InFlight;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The facts that an engine reads from its node.
+pub trait Environment {
+    /// The replicated state; empty on non-voters. The engine calls no other method while it holds the result.
+    fn state(&self) -> impl Deref<Target = ClusterState>;
+    /// Milliseconds since 1970.
+    fn wall_ms(&self) -> u64;
+    /// True if this node has its quorum's lease right now. Only asked while it leads.
+    fn has_lease(&self) -> bool;
+    /// The functions and schedules of this node; `None`: it does not tell them.
+    fn registry(&self) -> Option<Registry>;
+    /// The parts of the status that the engine does not know: runners and large values.
+    fn status(&self) -> NodeStatus;
+    /// The attempts that runners work on, if that may differ from the order in which they were staged.
+    fn begun(&self) -> Vec<(TaskId, FencingToken)>;
+    /// Progress that attempts reported since the last call.
+    fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)>;
+}
+
+/// The periods of regular work. Simulations of long times make them longer.
+#[derive(Clone, Copy, Debug)]
+pub struct Intervals {
+    /// Longest time between two status messages of a node that has work.
+    pub status: Duration,
+    /// Time between a leader's signs of life to each node.
+    pub heartbeat: Duration,
+    /// Time between records about the load of each node.
+    pub load_records: Duration,
+    /// How soon a leader without its quorum's lease checks again.
+    pub lease_recheck: Duration,
+}
+
+impl Default for Intervals {
+    fn default() -> Self {
+        Intervals {
+            // Longer than the time between two measurements, which wake the node anyway.
+            status: Duration::from_millis(300),
+            heartbeat: Duration::from_secs(1),
+            load_records: Duration::from_millis(250),
+            lease_recheck: Duration::from_millis(10),
+        }
+    }
+}
+
+impl Intervals {
+    /// The same period for everything.
+    pub fn all(period: Duration) -> Self {
+        Intervals { status: period, heartbeat: period, load_records: period, lease_recheck: period }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct EngineOptions {
+    pub config: Arc<Config>,
+    pub intervals: Intervals,
+    /// Whether clients may send functions.
+    pub takes_code: bool,
+    /// How many attempts may wait in the queues of the runners.
+    pub stage: usize,
+}
+
+impl EngineOptions {
+    pub fn new(config: Arc<Config>) -> Self {
+        EngineOptions { config, intervals: Intervals::default(), takes_code: true, stage: 0 }
+    }
+}
+
+pub struct Engine {
+    scheduler: Scheduler,
+    worker: Worker,
+    out: Outbox,
+    in_flight: InFlight,
+    announcements: Announcements,
+    intervals: Intervals,
+    worker_lease: Duration,
+    voters: BTreeSet<NodeId>,
+    /// The last load measurement and its score.
+    measured: (Load, f64),
+    next_status: MonotonicTime,
+    /// True once a leader has connected. Only then this node knows how much time passed since the last entry.
+    has_followed: bool,
+}
+
+impl Engine {
+    /// `seed` decides the random choices of the scheduler.
+    pub fn new(me: &Member, options: &EngineOptions, seed: u64) -> Self {
+        let EngineOptions { config, intervals, takes_code, stage } = options;
+        Engine {
+            scheduler: Scheduler::new(
+                me.id,
+                config.clone(),
+                *takes_code,
+                intervals.load_records,
+                seed,
+            ),
+            worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
+            out: Outbox::default(),
+            in_flight: InFlight::default(),
+            announcements: Announcements::default(),
+            intervals: *intervals,
+            worker_lease: config.limits.worker_lease,
+            voters: BTreeSet::new(),
+            measured: (Load::default(), 0.0),
+            next_status: MonotonicTime(0),
+            has_followed: false,
+        }
+    }
+
+    pub fn handle(&mut self, now: MonotonicTime, event: Event, env: &impl Environment) {
+        let Engine { scheduler, worker, out, .. } = self;
+        match event {
+            // The scheduler checks its timers in `flush`.
+            Event::TimerFired => worker.advance(now, out),
+            Event::Measured { load, score } => {
+                self.measured = (load, score);
+                worker.set_cpu_available((load.cpu_available + load.tasks_cpu).min(1.0));
+            }
+            Event::VotersChanged { voters } => {
+                if self.voters != voters {
+                    self.announcements.members_changed = true;
+                    scheduler.set_voters(voters.clone());
+                    self.voters = voters;
+                }
+            }
+            Event::LeadershipGained { term } => {
+                let clocks = (env.wall_ms(), self.has_followed);
+                scheduler.on_gained(now, &env.state(), (term, self.voters.clone()), clocks, out);
+            }
+            Event::LeadershipLost => {
+                self.lead(now, env, |scheduler, _, out| scheduler.on_lost(out));
+                // Clients and nodes ask the next leader.
+                self.out.commands.clear();
+            }
+            Event::Applied { index, changes } => {
+                let moved =
+                    |c: &Change| matches!(c, Change::Admitted { .. } | Change::Removed { .. });
+                self.announcements.members_changed |= changes.iter().any(moved);
+                self.lead(now, env, |s, state, out| s.on_applied(now, state, index, changes, out));
+            }
+            Event::ProposalEnded { term, commands, is_committed } => {
+                self.in_flight.end(commands.len());
+                // A later term has rebuilt the scheduler from the log, and may have decided otherwise since.
+                if !is_committed && term == scheduler.term() {
+                    self.lead(now, env, |s, state, out| {
+                        s.on_proposal_failed(now, state, commands, out)
+                    });
+                }
+            }
+            Event::ReadConfirmed { session, tasks } => {
+                self.lead(now, env, |s, state, out| s.follow_or_deny(state, session, tasks, out));
+            }
+            Event::FromClient { session, message } => {
+                let state = env.state();
+                scheduler.see_log(now, &state);
+                scheduler.on_client(now, &state, session, message, out);
+            }
+            Event::CancelAsked { request, tasks, kill } => {
+                self.lead(now, env, |s, state, out| {
+                    s.on_cancel(now, state, request, tasks, kill, out)
+                });
+            }
+            Event::JoinAsked { member } => {
+                self.lead(now, env, |s, state, out| s.on_join(state, member, out));
+            }
+            Event::RemovalAsked { node } => {
+                self.lead(now, env, |s, _, out| s.on_removal_asked(now, node, out));
+            }
+            Event::MoveAsked { node, position } => {
+                self.lead(now, env, |s, state, out| s.on_move_asked(state, node, position, out));
+            }
+            Event::FromWorker { node, message } => {
+                self.lead(now, env, |s, state, out| s.on_worker(now, state, node, message, out));
+            }
+            Event::SessionBroken { node, refused } => {
+                self.lead(now, env, |s, _, out| s.on_broken(now, node, refused, out));
+            }
+            Event::LeaderConnected { term } => self.on_leader_connected(now, term, env),
+            Event::LeaderDisconnected => worker.on_disconnected(),
+            Event::FromLeader { term, message } => {
+                if matches!(message, ToWorker::Revoke(_)) {
+                    worker.on_begun(&env.begun());
+                }
+                worker.on_message(now, term, message, out);
+            }
+            Event::RegistryChanged => self.send_registry(env),
+            Event::AttemptEnded(ended) => {
+                worker.on_ended(ended, out);
+                worker.advance(now, out);
+            }
+            Event::AttemptPaused { task, token, paused } => {
+                worker.on_paused((task, token), paused);
+                worker.advance(now, out);
+                self.next_status = now;
+            }
+            Event::TakenBack { task, token, has_begun } => {
+                worker.on_taken_back((task, token), has_begun, out);
+            }
+            Event::DrainStarted => {
+                worker.on_begun(&env.begun());
+                worker.drain();
+                worker.advance(now, out);
+                self.next_status = now;
+            }
+        }
+    }
+
+    /// Ends a step: assigns queued tasks, sends what is due, and proposes the commands of the step.
+    pub fn flush(&mut self, now: MonotonicTime, env: &impl Environment) {
+        let Engine { scheduler, announcements, out, .. } = self;
+        // A frozen leader that resumes must not act on old knowledge.
+        if scheduler.leads() && env.has_lease() {
+            if scheduler.wants_wall(now) {
+                scheduler.see_wall(now, env.wall_ms());
+            }
+            scheduler.flush(now, &env.state(), out);
+            announcements.send_heartbeat(now, self.intervals.heartbeat, out);
+        }
+        if !scheduler.leads() {
+            announcements.members_changed = false;
+            out.opened.clear();
+        } else if announcements.are_members_due(now, out) {
+            announcements.tell_members(now, &env.state(), &self.voters, out);
+        }
+        self.send_status(now, env);
+        while let Some(commands) = self.in_flight.next_entry(&mut self.out.commands) {
+            let batch = Batch { at_ms: self.scheduler.log_ms(now), commands };
+            self.out.push(Effect::Propose { term: self.scheduler.term(), batch });
+        }
+    }
+
+    /// Returns the next effect to perform.
+    pub fn poll_output(&mut self) -> Option<Effect> {
+        self.out.effects.pop_front()
+    }
+
+    /// When the engine needs [`Event::TimerFired`].
+    pub fn next_deadline(&self, now: MonotonicTime, env: &impl Environment) -> MonotonicTime {
+        // Without the lease, expired timers of the scheduler wait for the quorum or for the end of this leadership.
+        let scheduler = match self.scheduler.leads() && !env.has_lease() {
+            true => Some(now.after(self.intervals.lease_recheck)),
+            false => self.scheduler.next_deadline(),
+        };
+        let timers = [scheduler, self.announcements.next_deadline(), self.worker.next_deadline()];
+        timers.into_iter().flatten().fold(self.next_status, MonotonicTime::min)
+    }
+
+    /// The scheduler; idle unless this node leads.
+    pub fn scheduler(&self) -> &Scheduler {
+        &self.scheduler
+    }
+
+    pub fn worker(&self) -> &Worker {
+        &self.worker
+    }
+
+    /// The present voters; empty on non-voters.
+    pub fn voters(&self) -> &BTreeSet<NodeId> {
+        &self.voters
+    }
+
+    /// The status of this node, without progress.
+    pub fn status(&self, env: &impl Environment) -> NodeStatus {
+        NodeStatus {
+            load: self.measured.0,
+            score: self.measured.1,
+            queued: self.worker.queued() as u32,
+            running: self.worker.running(),
+            paused: self.worker.paused(),
+            draining: self.worker.is_draining(),
+            ..env.status()
+        }
+    }
+
+    /// Adds a command to the entry of this step.
+    pub fn propose(&mut self, command: Command) {
+        self.out.propose([command]);
+    }
+
+    /// Proposes a client's change to a schedule, or returns the reason why it is invalid.
+    pub fn change_schedule(
+        &mut self,
+        now: MonotonicTime,
+        change: ScheduleChange,
+        env: &impl Environment,
+    ) -> Result<(), String> {
+        self.out.propose(self.scheduler.change_schedule(now, &env.state(), change)?);
+        Ok(())
+    }
+
+    /// Admits the upload of a large value, if there is room for it.
+    pub fn begin_upload(
+        &mut self,
+        now: MonotonicTime,
+        upload: (BlobRef, Purpose),
+        nonce: u64,
+        env: &impl Environment,
+    ) -> Result<Stamp, Denial> {
+        self.scheduler.begin_upload(now, &env.state(), upload, nonce)
+    }
+
+    /// Returns the command that lists an uploaded value; `None`: the upload must be repeated.
+    pub fn finish_upload(
+        &mut self,
+        stamp: Stamp,
+        lease: Lease,
+        holders: &BTreeSet<NodeId>,
+    ) -> Option<ValueCommand> {
+        self.scheduler.finish_upload(stamp, lease, holders)
+    }
+
+    /// Frees the room of an upload.
+    pub fn end_upload(&mut self, stamp: Stamp) {
+        self.scheduler.end_upload(stamp);
+    }
+
+    /// Lets the scheduler act if this node leads.
+    fn lead(
+        &mut self,
+        now: MonotonicTime,
+        env: &impl Environment,
+        act: impl FnOnce(&mut Scheduler, &ClusterState, &mut Outbox),
+    ) {
+        let state = env.state();
+        self.scheduler.see_log(now, &state);
+        if self.scheduler.leads() {
+            act(&mut self.scheduler, &state, &mut self.out);
+        }
+    }
+
+    fn on_leader_connected(&mut self, now: MonotonicTime, term: Term, env: &impl Environment) {
+        if !self.worker.obeys(term) {
+            return;
+        }
+        (self.has_followed, self.next_status) = (true, now);
+        self.send_registry(env);
+        // Before the inventory: a draining node must get no tasks, even if it has free slots.
+        self.out.tell_leader(ToLeader::Status(Box::new(self.status(env))));
+        self.worker.on_connected(term, &mut self.out);
+        self.worker.advance(now, &mut self.out);
+    }
+
+    fn send_registry(&mut self, env: &impl Environment) {
+        if let Some(registry) = env.registry() {
+            self.out.tell_leader(ToLeader::Registry(Arc::new(registry)));
+        }
+    }
+
+    /// Sends the node's status several times within a lease. If the node is awake anyway, it sends a little early. An
+    /// idle node sends less often, since most messages to the leader of a large cluster are of this kind.
+    fn send_status(&mut self, now: MonotonicTime, env: &impl Environment) {
+        let period = match self.worker.is_idle() {
+            true => self.worker_lease / 3,
+            false => (self.worker_lease / 4).min(self.intervals.status),
+        };
+        self.next_status = self.next_status.min(now.after(period));
+        // The same for busy and idle nodes: one that is both in turns must not send at each change.
+        if now.after(period.min(self.intervals.status) / 3) < self.next_status {
+            return;
+        }
+        self.next_status = now.after(period);
+        self.worker.on_begun(&env.begun());
+        if self.worker.is_connected() {
+            let status = NodeStatus { progress: env.take_progress(), ..self.status(env) };
+            self.out.tell_leader(ToLeader::Status(Box::new(status)));
+        }
+    }
+}
+
+/// Leaves out an idle scheduler, which is long and always the same. The exhaustive search hashes this text.
+impl fmt::Debug for Engine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Engine { worker, out, in_flight, announcements, voters, next_status, .. } = self;
+        let scheduler = self.scheduler.leads().then_some(&self.scheduler);
+        (scheduler, worker, out, in_flight, announcements, voters, next_status).fmt(f)
+    }
+}

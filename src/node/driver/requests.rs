@@ -1,0 +1,93 @@
+//! The requests that the task loop answers between two events.
+
+use super::task_loop::TaskLoop;
+use super::views::{self, Figures, LoopStatus, TaskQuery, WorkerView};
+use hustings_core::engine::Environment;
+use hustings_core::error::Error;
+use hustings_core::ids::{TaskId, Term};
+use hustings_core::messages::Event;
+use hustings_core::proto as pb;
+use hustings_core::scheduler::LogClock;
+use hustings_core::scheduler::explanation::{Explanation, explain};
+use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
+use hustings_core::state::command::{Member, Outcome};
+use tokio::sync::oneshot::{self, Sender};
+
+pub enum Request {
+    /// Cancels tasks; with `kill` also running ones. Their outcomes arrive as usual.
+    Cancel {
+        tasks: Vec<TaskId>,
+        kill: bool,
+        answer: Sender<Cancellation>,
+    },
+    /// Proposes a change to a schedule. The answer is the reason why it is invalid.
+    ChangeSchedule(ScheduleChange, Sender<Result<(), String>>),
+    /// The reason why a node may not join, if there is one.
+    CheckNewcomer(Member, Sender<Option<Error>>),
+    Explain(TaskId, Sender<Explanation>),
+    Figures(Sender<Figures>),
+    /// The scheduler's term and its clock of the log.
+    LogClock(Sender<(Term, LogClock)>),
+    /// The members as the leader last sent them.
+    Members(Sender<Vec<Member>>),
+    Schedules(Sender<Vec<ScheduleRow>>),
+    Status(Sender<LoopStatus>),
+    Tasks(TaskQuery, Sender<pb::ListTasksResponse>),
+    Worker(Sender<WorkerView>),
+}
+
+/// The answer to [`Request::Cancel`].
+pub struct Cancellation {
+    pub unknown: Vec<TaskId>,
+    pub cancelled_before: Vec<TaskId>,
+    /// The tasks whose cancellation is committed. Fails if this node does not lead until then.
+    pub cancelled: oneshot::Receiver<Vec<TaskId>>,
+}
+
+/// The caller may be gone, which is no error.
+fn reply<T>(answer: Sender<T>, value: T) {
+    let _ = answer.send(value);
+}
+
+impl TaskLoop {
+    pub(super) fn answer(&mut self, request: Request) {
+        let (host, scheduler) = (&self.host, self.engine.scheduler());
+        let now = host.clock.now();
+        match request {
+            Request::Cancel { tasks, kill, answer } => reply(answer, self.cancel(tasks, kill)),
+            Request::ChangeSchedule(change, answer) => {
+                reply(answer, self.engine.change_schedule(now, change, host));
+            }
+            Request::CheckNewcomer(member, answer) => {
+                reply(answer, scheduler.refuse_newcomer(&host.state(), &member));
+            }
+            Request::Explain(task, answer) => {
+                reply(answer, explain(scheduler, &host.state(), now, task));
+            }
+            Request::Figures(answer) => reply(answer, views::figures(self)),
+            Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
+            Request::Members(answer) => reply(answer, self.told_members.clone()),
+            Request::Schedules(answer) => reply(answer, scheduler.schedule_rows(&host.state())),
+            Request::Status(answer) => reply(answer, views::status(self)),
+            Request::Tasks(query, answer) => reply(answer, views::tasks(self, query)),
+            Request::Worker(answer) => reply(answer, views::worker(self)),
+        }
+    }
+
+    fn cancel(&mut self, tasks: Vec<TaskId>, kill: bool) -> Cancellation {
+        let (answer, cancelled) = oneshot::channel();
+        let state = self.host.state();
+        let unknown = tasks.iter().copied().filter(|task| !state.knows(*task)).collect();
+        let is_cancelled = |task: &TaskId| {
+            state.outcome(*task).is_some_and(|end| end.outcome == Outcome::Cancelled)
+        };
+        let cancelled_before = tasks.iter().copied().filter(is_cancelled).collect();
+        drop(state);
+        if self.engine.scheduler().leads() {
+            let request = self.cancel_answers.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.cancel_answers.insert(request, answer);
+            self.handle(Event::CancelAsked { request, tasks, kill });
+        }
+        Cancellation { unknown, cancelled_before, cancelled }
+    }
+}

@@ -1,0 +1,360 @@
+//! The task loop: passes inputs to the engine, and performs its effects in order.
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use super::attempts::Attempts;
+use super::committer::{self, Commit};
+use super::handle::{DriverHandle, Input};
+use super::leadership::LeaderTracker;
+use super::sessions::Sessions;
+use super::upstream::{Instructions, Upstream};
+use super::worker_links::{Links, Speaker};
+use crate::blobs::Values;
+use crate::clock::Clock;
+use crate::log::history::History;
+use crate::net::peer_message_bytes;
+use crate::net::succession::LeaderHint;
+use crate::net::worker_transport::WorkerTransport;
+use crate::raft::Replica;
+use crate::registry::OwnFunctions;
+use crate::runner::executor::TaskExecutor;
+use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::engine::{Engine, EngineOptions, Environment};
+use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::messages::{
+    Assignment, Effect, Ended, Event, FromClient, NodeStatus, Progress, ToWorker,
+};
+use hustings_core::registry::Registry;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::{Member, Report};
+use hustings_core::values::{Stamp, ValueStatus};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{mpsc, oneshot};
+
+/// Maximum number of inputs in one step.
+const STEP: usize = 512;
+
+/// Watches the events of a node, for metrics or spans.
+pub trait Observer: Send {
+    /// Sees an event before the engine does. `log_ms` is the time of the log's clock if this node `leads`.
+    fn see(&mut self, leads: bool, log_ms: u64, state: &ClusterState, event: &Event);
+
+    /// Returns the assignment as its runner gets it.
+    fn before_run(&self, assignment: Assignment) -> Assignment {
+        assignment
+    }
+}
+
+/// The parts of a node that the engine reads and the task loop acts on.
+pub struct Host {
+    pub clock: Clock,
+    /// The replicated state; empty on non-voters.
+    pub state: Replica,
+    /// Proposes entries; `None` on nodes without Raft.
+    pub commit: Option<Arc<dyn Commit>>,
+    pub executor: Arc<dyn TaskExecutor>,
+    pub values: Arc<Values>,
+    /// Functions that this node registered, and whether it accepts pickled ones.
+    pub functions: Arc<OwnFunctions>,
+}
+
+impl Environment for Host {
+    fn state(&self) -> impl Deref<Target = ClusterState> {
+        self.state.lock()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.clock.today_us() / 1_000
+    }
+
+    fn has_lease(&self) -> bool {
+        self.commit.as_ref().is_some_and(|commit| commit.may_dispatch())
+    }
+
+    fn registry(&self) -> Option<Registry> {
+        Some(self.functions.registry())
+    }
+
+    fn status(&self) -> NodeStatus {
+        let waiting = self.executor.waiting_results();
+        NodeStatus {
+            runners: self.executor.runners() as u32,
+            values: ValueStatus { waiting, ..self.values.local.status() },
+            ..NodeStatus::default()
+        }
+    }
+
+    fn begun(&self) -> Vec<(TaskId, FencingToken)> {
+        self.executor.begun()
+    }
+
+    fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
+        self.executor.take_progress()
+    }
+}
+
+pub struct TaskLoopOptions {
+    pub me: Member,
+    pub config: Arc<Config>,
+    pub host: Host,
+    pub history: Arc<History>,
+    /// The loop's own handle, for the async tasks that it starts.
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    /// Connects the leader to the members.
+    pub worker_transport: Arc<dyn WorkerTransport>,
+    /// Set once the cluster is known.
+    pub cluster_id: Arc<OnceLock<Bytes>>,
+    pub observers: Vec<Box<dyn Observer>>,
+}
+
+pub struct TaskLoop {
+    pub(super) me: Member,
+    pub(super) engine: Engine,
+    pub(super) host: Host,
+    pub(super) driver: DriverHandle,
+    history: Arc<History>,
+    leader: Arc<LeaderTracker>,
+    observers: Vec<Box<dyn Observer>>,
+    /// Clients that are connected to this node.
+    sessions: Sessions,
+    /// While this node leads: its streams to the members.
+    links: Links,
+    /// The leader's stream to this node, and when it last had a message.
+    pub(super) upstream: Option<Upstream>,
+    pub(super) heard_leader: MonotonicTime,
+    /// The members as the leader last sent them.
+    pub(super) told_members: Vec<Member>,
+    attempts: Attempts,
+    /// Callers that wait for [`Effect::AnswerCancel`], by request.
+    pub(super) cancel_answers: BTreeMap<u64, oneshot::Sender<Vec<TaskId>>>,
+    /// Uploads that wait until their value is listed.
+    pub(super) store_answers: BTreeMap<Stamp, oneshot::Sender<()>>,
+}
+
+impl TaskLoop {
+    pub fn new(options: TaskLoopOptions) -> Self {
+        let TaskLoopOptions { me, config, host, driver, .. } = options;
+        let speaker = Speaker {
+            node: me.id,
+            cluster_id: options.cluster_id,
+            term: 0,
+            address: me.address.clone(),
+            message_bytes: peer_message_bytes(&config.limits),
+            clock: host.clock.clone(),
+        };
+        let (takes_code, stage) = (host.functions.allows_pickle(), host.executor.stage());
+        let engine = EngineOptions { takes_code, stage, ..EngineOptions::new(config) };
+        TaskLoop {
+            engine: Engine::new(&me, &engine, me.id.0),
+            history: options.history,
+            leader: options.leader,
+            observers: options.observers,
+            sessions: Sessions::default(),
+            links: Links::new(speaker, options.worker_transport, driver.clone()),
+            upstream: None,
+            heard_leader: host.clock.now(),
+            told_members: Vec::new(),
+            attempts: Attempts::new(&me.name, host.functions.clone(), host.executor.clone()),
+            cancel_answers: BTreeMap::new(),
+            store_answers: BTreeMap::new(),
+            me,
+            host,
+            driver,
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
+        let mut batch = Vec::with_capacity(STEP);
+        loop {
+            let clock = &self.host.clock;
+            let engine = self.engine.next_deadline(clock.now(), &self.host);
+            let reports = self.upstream.as_ref().and_then(|upstream| upstream.due);
+            let deadline = clock.instant(reports.map_or(engine, |due| due.min(engine)));
+            tokio::select! {
+                biased;
+                // The loop has a sender itself, so the channel never closes.
+                _ = inputs.recv_many(&mut batch, STEP) => {}
+                () = tokio::time::sleep_until(deadline) => batch.push(Input::Core(Event::TimerFired)),
+            }
+            batch.drain(..).for_each(|input| self.take(input));
+            self.end_step();
+        }
+    }
+
+    fn end_step(&mut self) {
+        self.attempts.start();
+        let now = self.host.clock.now();
+        self.engine.flush(now, &self.host);
+        self.perform_effects();
+        self.sessions.flush(&self.driver);
+        if let Some(upstream) = &mut self.upstream {
+            upstream.flush_step(now, self.engine.worker().queued());
+        }
+    }
+
+    fn take(&mut self, input: Input) {
+        match input {
+            Input::Core(event) => self.handle(event),
+            Input::FromLink { node, link, event } => {
+                if self.links.is_current(node, link) {
+                    self.handle(event);
+                }
+            }
+            Input::LeadLost(to) => {
+                self.handle(Event::LeadershipLost);
+                self.cancel_answers.clear();
+                self.store_answers.clear();
+                self.sessions.cut_all(to.map(|to| self.as_clients_know(to)).as_ref());
+            }
+            Input::SubmitOpened(session, stream, outbox) => {
+                self.sessions.open_submit(session, stream, outbox);
+            }
+            Input::OutcomesOpened(session, stream, outbox) => {
+                self.sessions.open_outcomes(session, stream, outbox);
+            }
+            Input::OutcomesDrained(session, stream) => self.sessions.on_drained(session, stream),
+            Input::SubmitHalfClosed(session, stream) => self.sessions.half_close(session, stream),
+            Input::StreamClosed(session, stream) => {
+                if self.sessions.close(session, stream) {
+                    self.handle(Event::FromClient { session, message: FromClient::Closed });
+                }
+            }
+            Input::Permit(permit) => drop(permit),
+            Input::UpstreamOpened(upstream) => self.on_upstream(*upstream),
+            Input::FromUpstream(stream, instructions) => self.on_instructions(stream, instructions),
+            Input::UpstreamClosed(stream) => {
+                if self.upstream.take_if(|upstream| upstream.stream == stream).is_some() {
+                    self.handle(Event::LeaderDisconnected);
+                    self.leader.set_connected(false);
+                }
+            }
+            Input::HandBack => self.attempts.hand_back(),
+            Input::Value(request) => self.on_value_request(request),
+            Input::Request(request) => self.answer(request),
+        }
+    }
+
+    /// Passes an event to the engine, and performs its effects.
+    pub(super) fn handle(&mut self, event: Event) {
+        let now = self.host.clock.now();
+        let follows_voters = matches!(event, Event::VotersChanged { .. });
+        if let Event::FromClient { session, message: FromClient::Submit { tasks, .. } } = &event {
+            self.sessions.owe(*session, tasks.len());
+        } else if let Event::Applied { index, changes } = &event {
+            self.follow_values(*index, changes);
+        } else if let Event::AttemptEnded(Ended { report: Report::NotLoaded(why), .. }) = &event {
+            self.attempts.log_not_loaded(now, why);
+        }
+        let scheduler = self.engine.scheduler();
+        for observer in &mut self.observers {
+            observer.see(scheduler.leads(), scheduler.log_ms(now), &self.host.state(), &event);
+        }
+        self.engine.handle(now, event, &self.host);
+        if follows_voters {
+            self.follow_membership();
+        }
+        self.perform_effects();
+    }
+
+    fn perform_effects(&mut self) {
+        while let Some(effect) = self.engine.poll_output() {
+            self.perform(effect);
+        }
+    }
+
+    fn perform(&mut self, effect: Effect) {
+        match effect {
+            Effect::Propose { term, batch } => {
+                committer::propose(self.host.commit.as_deref(), term, batch, &self.driver);
+            }
+            Effect::ConfirmRead { session, tasks } => {
+                let then = Event::ReadConfirmed { session, tasks };
+                committer::confirm(self.host.commit.clone(), then, &self.driver);
+            }
+            Effect::ToClient { session, message } => self.sessions.send(session, message),
+            Effect::AnswerCancel { request, cancelled } => {
+                if let Some(answer) = self.cancel_answers.remove(&request) {
+                    // The send fails only if the caller is gone.
+                    let _ = answer.send(cancelled);
+                }
+            }
+            Effect::OpenSession { member } => {
+                self.links.open(member, self.engine.scheduler().term())
+            }
+            Effect::CloseSession { node } => self.links.close(node),
+            Effect::ToWorker { node, message } => self.links.send(node, message, &self.host.state),
+            Effect::Broadcast(message) => self.links.broadcast(&message),
+            Effect::ToLeader(message) => {
+                if let Some(upstream) = &mut self.upstream {
+                    upstream.send(self.host.clock.now(), message);
+                }
+            }
+            Effect::Run(assignment) => {
+                let observers = self.observers.iter();
+                let assignment = observers.fold(assignment, |it, observer| observer.before_run(it));
+                if let Err(ended) = self.attempts.add(assignment) {
+                    self.driver.handle(Event::AttemptEnded(*ended));
+                }
+            }
+            Effect::KillRunner { task, token } => self.attempts.kill(task, token),
+            Effect::TakeBack { task, token } => {
+                let has_begun = !self.attempts.take_back(task, token);
+                let taken = Event::TakenBack { task, token, has_begun };
+                self.engine.handle(self.host.clock.now(), taken, &self.host);
+            }
+            Effect::Record(record) => drop(self.history.push(record)),
+        }
+    }
+
+    fn on_upstream(&mut self, upstream: Upstream) {
+        let (term, worker) = (upstream.term, self.engine.worker());
+        if !worker.obeys(term) {
+            return upstream.refuse_stale(worker.term());
+        }
+        self.host.values.see_leader(upstream.leader, &upstream.address);
+        let address = upstream.address.clone();
+        self.leader.saw_leader(LeaderHint { term, node: upstream.leader, address });
+        // The new leader sends again the functions that its assignments need.
+        self.attempts.forget_functions(&worker.functions());
+        (self.upstream, self.heard_leader) = (Some(upstream), self.host.clock.now());
+        self.handle(Event::LeaderConnected { term });
+        self.leader.set_connected(true);
+    }
+
+    fn on_instructions(&mut self, stream: u64, instructions: Instructions) {
+        if self.upstream.as_ref().is_none_or(|upstream| upstream.stream != stream) {
+            return;
+        }
+        let Instructions { term, forget_functions, functions, messages } = instructions;
+        self.heard_leader = self.host.clock.now();
+        if forget_functions {
+            self.attempts.forget_functions(&self.engine.worker().functions());
+        }
+        self.attempts.add_functions(functions);
+        for message in messages {
+            if let ToWorker::Members(members) = &message {
+                self.host.values.see_members(members);
+                self.told_members = members.to_vec();
+            } else if let (ToWorker::Settle(tasks), Some(upstream)) = (&message, &mut self.upstream)
+            {
+                upstream.settled(tasks.len());
+            }
+            self.handle(Event::FromLeader { term, message });
+        }
+    }
+
+    /// The leader with its address for clients. The address is empty if this node knows none that clients can reach.
+    fn as_clients_know(&self, leader: LeaderHint) -> LeaderHint {
+        let address = match self.host.state().members().get(&leader.node) {
+            Some(member) => member.address_for_clients().to_owned(),
+            None if self.me.client_address.is_empty() => leader.address,
+            None => String::new(),
+        };
+        LeaderHint { address, ..leader }
+    }
+}

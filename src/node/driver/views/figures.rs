@@ -1,0 +1,98 @@
+//! The figures of the task loop for one scrape of the metrics.
+
+use super::status::store_status;
+use crate::driver::task_loop::TaskLoop;
+use hustings_core::ids::NodeId;
+use hustings_core::load::Load;
+use hustings_core::messages::NodeStatus;
+use hustings_core::proto::StoreStatus;
+use hustings_core::scheduler::schedules::ScheduleRow;
+use std::collections::BTreeSet;
+
+/// Schedules that are told apart.
+const SCHEDULES: usize = 200;
+
+/// The values from the task loop.
+pub struct Figures {
+    pub load: Load,
+    pub score: f64,
+    pub running: usize,
+    pub waiting: usize,
+    /// Large values of which this node has no copy, and results that wait here for room.
+    pub missing_copies: u64,
+    pub waiting_results: usize,
+    /// Only on the leader.
+    pub leader_metrics: Option<LeaderMetrics>,
+}
+
+/// The values that only a leader knows.
+pub struct LeaderMetrics {
+    /// The members.
+    pub known: BTreeSet<NodeId>,
+    pub alive: usize,
+    /// Number of members that do not answer, and of voters that are no longer members.
+    pub gone: usize,
+    pub draining: usize,
+    /// Number of unassigned tasks by priority, from 0 to 9.
+    pub depths: [usize; 10],
+    /// Age of the oldest unassigned task in seconds.
+    pub oldest_s: f64,
+    /// Keys of limits whose tasks wait: for a node, and for a place or a turn of their limit.
+    pub limited_keys: [usize; 2],
+    /// Tasks with a limit: given to nodes, and waiting.
+    pub limited_tasks: [usize; 2],
+    pub granted: u64,
+    pub refused: Vec<(&'static str, u64)>,
+    /// Number of tasks that wait for others.
+    pub blocked: usize,
+    pub store: StoreStatus,
+    /// The first [`SCHEDULES`] by name.
+    pub schedules: Vec<ScheduleRow>,
+}
+
+pub fn figures(task_loop: &TaskLoop) -> Figures {
+    let NodeStatus { load, score, values, .. } = task_loop.engine.status(&task_loop.host);
+    Figures {
+        missing_copies: values.missing,
+        waiting_results: values.waiting.len(),
+        load,
+        score,
+        running: task_loop.engine.worker().running().len(),
+        waiting: task_loop.engine.worker().queued(),
+        leader_metrics: task_loop.engine.scheduler().leads().then(|| leader_metrics(task_loop)),
+    }
+}
+
+fn leader_metrics(task_loop: &TaskLoop) -> LeaderMetrics {
+    let (leader, now) = (task_loop.engine.scheduler(), task_loop.host.clock.now());
+    let (mut alive, mut gone, mut draining) = (0, 0, 0);
+    for worker in leader.workers().values() {
+        match (worker.answers(), worker.status.draining) {
+            (false, _) => gone += 1,
+            (true, true) => draining += 1,
+            (true, false) => alive += 1,
+        }
+    }
+    let log_ms = leader.log_ms(now);
+    let oldest = leader.oldest_ms();
+    let steals = leader.steals();
+    let state = task_loop.host.state.lock();
+    let running = state.limited_keys().running();
+    let mut schedules = leader.schedule_rows(&state);
+    schedules.truncate(SCHEDULES);
+    LeaderMetrics {
+        known: leader.workers().keys().collect(),
+        alive,
+        gone,
+        draining,
+        depths: leader.waiting(),
+        oldest_s: oldest.map_or(0.0, |since| log_ms.saturating_sub(since) as f64 / 1_000.0),
+        limited_keys: leader.limited().keys(),
+        limited_tasks: [running, leader.limited().depths().iter().sum()],
+        granted: steals.granted(),
+        refused: steals.refused().collect(),
+        blocked: state.blocked(),
+        store: store_status(&state),
+        schedules,
+    }
+}

@@ -1,0 +1,147 @@
+//! The status of the cluster and of this node's worker, as the task loop sees them.
+
+use crate::driver::task_loop::TaskLoop;
+use crate::net::succession::LeaderHint;
+use crate::net::wire;
+use hustings_core::messages::NodeStatus;
+use hustings_core::proto as pb;
+use hustings_core::scheduler::pending_steals::PendingSteals;
+use hustings_core::state::ClusterState;
+use hustings_core::state::command::Member;
+use hustings_core::state::limits::LimitedKey;
+use std::time::Duration;
+
+/// Limits in one status: those with most unfinished tasks.
+const MAX_LIMITS: usize = 20;
+/// How long a non-voter considers a silent leader as alive.
+const LEAD_BELIEVED: Duration = Duration::from_millis(2_500);
+
+/// The work that this node holds.
+#[derive(Debug)]
+pub struct WorkerView {
+    /// Number of attempts that have not started.
+    pub queued: usize,
+    pub running: usize,
+    /// Number of reports that no leader has settled.
+    pub unsettled: usize,
+    /// The leader that is connected, if it was heard of lately.
+    pub leader: Option<LeaderHint>,
+}
+
+pub fn worker(task_loop: &TaskLoop) -> WorkerView {
+    let worker = task_loop.engine.worker();
+    WorkerView {
+        queued: worker.queued(),
+        running: worker.running().len(),
+        unsettled: worker.unsettled(),
+        leader: heard_leader(task_loop),
+    }
+}
+
+fn heard_leader(task_loop: &TaskLoop) -> Option<LeaderHint> {
+    let upstream = task_loop.upstream.as_ref()?;
+    let (term, node, address) = (upstream.term, upstream.leader, upstream.address.clone());
+    let is_recent = task_loop.host.clock.now().since(task_loop.heard_leader) <= LEAD_BELIEVED;
+    is_recent.then_some(LeaderHint { term, node, address })
+}
+
+/// The part of a node's status that the task loop knows.
+pub struct LoopStatus {
+    pub response: pb::StatusResponse,
+    /// The leader that is connected, if it was heard of lately.
+    pub leader: Option<LeaderHint>,
+    pub draining: bool,
+}
+
+pub fn status(task_loop: &TaskLoop) -> LoopStatus {
+    let NodeStatus { load, score, .. } = task_loop.engine.status(&task_loop.host);
+    let state = task_loop.host.state.lock();
+    let known: Vec<Member> = if state.members().is_empty() {
+        task_loop.told_members.clone()
+    } else {
+        state.members().values().cloned().collect()
+    };
+    let workers = task_loop.engine.scheduler().workers();
+    let members = known.iter().map(|member| match workers.get(&member.id) {
+        Some(worker) => pb::MemberStatus {
+            member: Some(wire::member_for_clients(member)),
+            alive: worker.open && !worker.lost,
+            score: worker.status.score,
+            queued: worker.queued() as u32,
+            running: worker.status.running.len() as u32,
+            load: Some(wire::load_out(&worker.status.load)),
+            draining: worker.status.draining,
+            missing_copies: worker.status.values.missing,
+        },
+        // Only the leader receives the status of all nodes; the others show what the log contains.
+        None => pb::MemberStatus {
+            member: Some(wire::member_for_clients(member)),
+            alive: true,
+            ..Default::default()
+        },
+    });
+    LoopStatus {
+        response: pb::StatusResponse {
+            score,
+            load: Some(wire::load_out(&load)),
+            members: members.collect(),
+            applied_index: state.applied(),
+            counters: Some(counters(&state, task_loop.engine.scheduler().postponed(&state))),
+            steals: task_loop
+                .engine
+                .scheduler()
+                .leads()
+                .then(|| steals(task_loop.engine.scheduler().steals())),
+            limits: state.limited_keys().busiest(MAX_LIMITS).into_iter().map(limit_out).collect(),
+            limited_keys: state.limited_keys().len() as u64,
+            store: state.rules().map(|_| store_status(&state)),
+            ..Default::default()
+        },
+        leader: heard_leader(task_loop),
+        draining: task_loop.engine.worker().is_draining(),
+    }
+}
+
+pub fn store_status(state: &ClusterState) -> pb::StoreStatus {
+    let (table, limit) = (state.blobs(), state.rules().map_or(0, |rules| rules.blobs_bytes));
+    pb::StoreStatus { values: table.len() as u64, bytes: table.bytes(), limit, lost: table.lost() }
+}
+
+fn limit_out(known: &LimitedKey) -> pb::LimitStatus {
+    let LimitedKey { limit, tasks, live, .. } = known;
+    pb::LimitStatus { limit: Some(limit.to_proto()), running: *live, tasks: *tasks }
+}
+
+fn steals(steals: &PendingSteals) -> pb::Steals {
+    let refused =
+        |(reason, count): (&str, u64)| pb::StealRefusals { reason: reason.to_owned(), count };
+    pb::Steals {
+        asked: steals.asked(),
+        granted: steals.granted(),
+        refused: steals.refused().map(refused).collect(),
+    }
+}
+
+fn counters(state: &ClusterState, delayed: usize) -> pb::Counters {
+    let counts = state.counters();
+    let assigned = state.live().values().filter(|live| live.holder.is_some()).count() as u64;
+    pb::Counters {
+        accepted: counts.accepted,
+        succeeded: counts.succeeded,
+        failed: counts.failed,
+        cancelled: counts.cancelled,
+        lost: counts.lost,
+        retries: counts.retries,
+        reassigned: counts.reassigned,
+        steals: counts.steals,
+        copies: counts.copies,
+        copies_first: counts.copies_first,
+        late_completions: counts.late_completions,
+        duplicates: counts.duplicates,
+        expired: counts.expired,
+        pending: state.live().len() as u64 - assigned,
+        assigned,
+        delayed: delayed as u64,
+        blocked: state.blocked() as u64,
+    }
+}

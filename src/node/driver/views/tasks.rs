@@ -1,0 +1,109 @@
+//! Lists the tasks in the log, with what only the leader knows about them.
+
+use crate::driver::task_loop::TaskLoop;
+use crate::net::wire;
+use hustings_core::ids::TaskId;
+use hustings_core::proto as pb;
+use hustings_core::scheduler::Scheduler;
+use hustings_core::state::ClusterState;
+use hustings_core::state::active::{ActiveTask, Holder};
+use hustings_core::state::command::Outcome;
+use hustings_core::state::retention::Done;
+
+pub struct TaskQuery {
+    /// `Unspecified`: tasks in any state.
+    pub filter: pb::TaskState,
+    /// Empty: all tasks.
+    pub wanted: Vec<TaskId>,
+    /// The list starts after this task. The flag says whether it was finished.
+    pub after: Option<(TaskId, bool)>,
+    pub limit: usize,
+}
+
+pub fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResponse {
+    let TaskQuery { filter, wanted, after, limit } = query;
+    let state = task_loop.host.state.lock();
+    let (live, done) = (state.live(), state.retention().done());
+    let leader = task_loop.engine.scheduler();
+    let chosen =
+        |info: &pb::TaskInfo| filter == pb::TaskState::Unspecified || info.state == filter as i32;
+    let total = (live.len() + done.len()) as u64;
+    let tasks = if wanted.is_empty() {
+        let next = |task: TaskId| TaskId(task.0.saturating_add(1));
+        let (live_from, done_from) = match after {
+            None => (TaskId(0), TaskId(0)),
+            Some((task, false)) => (next(task), TaskId(0)),
+            Some((task, true)) => (TaskId(u128::MAX), next(task)),
+        };
+        let live = live.range(live_from..).map(|(_, live)| live_out(&state, leader, live));
+        let done = done.range(done_from..).map(|(_, done)| done_out(&state, leader, done));
+        live.chain(done).filter(chosen).take(limit).collect()
+    } else {
+        let find = |id: &TaskId| {
+            live.get(id)
+                .map(|live| live_out(&state, leader, live))
+                .or_else(|| done.get(id).map(|done| done_out(&state, leader, done)))
+        };
+        wanted.iter().filter_map(find).filter(chosen).take(limit).collect()
+    };
+    pb::ListTasksResponse { tasks, total }
+}
+
+fn live_out(state: &ClusterState, leader: &Scheduler, live: &ActiveTask) -> pb::TaskInfo {
+    let holder = live.holder.and_then(|holder| state.members().get(&holder.node));
+    let begun = |holder: Holder| {
+        let held = leader.workers().get(&holder.node)?.holds.get(live.spec.id)?;
+        (held.token == holder.token).then_some(held.started?)
+    };
+    pb::TaskInfo {
+        task_id: wire::id_bytes(live.spec.id.to_bytes()),
+        function_name: live.spec.function.name.clone(),
+        state: match live.holder {
+            Some(_) => pb::TaskState::Assigned as i32,
+            None => pb::TaskState::Pending as i32,
+        },
+        node: live.holder.map_or(0, |holder| holder.node.0),
+        attempt: live.attempt,
+        token: live.token().0,
+        key: live
+            .spec
+            .dedup_key
+            .as_ref()
+            .map(|dedup_key| dedup_key.key.clone())
+            .unwrap_or_default(),
+        node_address: holder
+            .map_or_else(String::new, |member| member.address_for_clients().to_owned()),
+        running: live.holder.and_then(begun).is_some(),
+        node_name: holder.map(|member| member.name.clone()).unwrap_or_default(),
+        submitted_ms: leader.on_the_wall(live.story.submitted_ms),
+        finished_ms: 0,
+        error: String::new(),
+    }
+}
+
+fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskInfo {
+    let node = state.members().get(&done.finished.node);
+    let failed = state.failures().get(done.finished.task);
+    let key = failed.and_then(|failed| Some(failed.spec.dedup_key.as_ref()?.key.clone()));
+    pb::TaskInfo {
+        task_id: wire::id_bytes(done.finished.task.to_bytes()),
+        function_name: done.function.to_string(),
+        state: match done.finished.outcome {
+            Outcome::Value(_) => pb::TaskState::Succeeded as i32,
+            Outcome::Failure(_) | Outcome::TimedOut(_) => pb::TaskState::Failed as i32,
+            Outcome::Cancelled => pb::TaskState::Cancelled as i32,
+            Outcome::NeverStarted(_) | Outcome::PastDeadline(_) => pb::TaskState::Expired as i32,
+            Outcome::Lost(_) => pb::TaskState::Quarantined as i32,
+        },
+        node: done.finished.node.0,
+        attempt: done.finished.attempts,
+        token: done.token.0,
+        key: key.unwrap_or_default(),
+        node_address: String::new(),
+        running: false,
+        node_name: node.map(|member| member.name.clone()).unwrap_or_default(),
+        submitted_ms: leader.on_the_wall(done.story.submitted_ms),
+        finished_ms: leader.on_the_wall(done.finished_ms),
+        error: done.finished.outcome.error().unwrap_or_default(),
+    }
+}

@@ -1,0 +1,408 @@
+//! Founds or joins a cluster, and asks again whenever this node is no member or lacks its voter's seat.
+
+use super::admission::AdmissionCalls;
+use super::lifecycle::Lifecycle;
+use super::view::ClusterView;
+use crate::clock::Clock;
+use crate::driver::leadership::LeaderTracker;
+use crate::driver::{DriverHandle, Request};
+use crate::membership::admission::{Admission, Refused};
+use crate::membership::founding::{Founder, ROUND, SLOW_ROUND};
+use crate::net::raft_transport::Target;
+use crate::raft::Consensus;
+use hustings_core::MonotonicTime;
+use hustings_core::config::Config;
+use hustings_core::error::Error;
+use hustings_core::messages::Event;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Time between checks of a node that lacks its seat, and of a node that has it.
+const CONTENT: Duration = Duration::from_millis(100);
+const SEATED: Duration = Duration::from_secs(1);
+/// After this many checks without a voter's seat, the node asks for it again.
+const SEAT_ROUNDS: u32 = 10;
+
+/// How soon a node that is not a member logs the reason, and the time between checks for another reason.
+const TELL_EVERY: Duration = Duration::from_secs(3);
+/// Maximum number of logged reasons to remember. Beyond it, they are logged again.
+const MAX_TOLD: usize = 32;
+
+/// How long the next leader may take to open its stream before the node asks for it.
+const NEXT_LEADER: Duration = Duration::from_millis(100);
+
+/// How a node enters a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// The addresses of all founding voters, including this node. The list is the same on each of them.
+    pub founders: Vec<String>,
+    /// Addresses of members, for a node that joins later.
+    pub join: Vec<String>,
+    /// Become a voter after joining.
+    pub voter: bool,
+}
+
+/// Brings this node into its cluster, and keeps it there.
+pub struct Joiner {
+    pub config: Arc<Config>,
+    pub clock: Clock,
+    pub view: Arc<ClusterView>,
+    pub admission: Arc<AdmissionCalls>,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub lifecycle: Arc<Lifecycle>,
+}
+
+impl Joiner {
+    /// Founds, joins or resumes, then keeps this node a member until it stops.
+    pub async fn enter(self: Arc<Self>, entry: Entry) {
+        tokio::spawn(self.clone().tell_trouble());
+        let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
+        contacts.extend(entry.founders.iter().cloned());
+        let given = contacts.clone();
+        let founded = self.view.consensus.clone().filter(|consensus| consensus.is_founded());
+        if let Some(consensus) = founded {
+            if !self.resume(&consensus, entry.founders, &mut contacts).await {
+                return;
+            }
+        } else {
+            if let Some(consensus) = &self.view.consensus {
+                consensus.rouse();
+            }
+            if !entry.founders.is_empty() {
+                if !self.found(entry.founders).await {
+                    return;
+                }
+            } else if entry.join.is_empty() && !self.found(vec![self.view.me.address.clone()]).await
+            {
+                return;
+            }
+        }
+        contacts.remove(&self.view.me.address);
+        self.stay_joined(contacts, &given).await;
+    }
+
+    /// Resumes with this node's log; nothing is founded. Returns false if another process uses this node's id.
+    async fn resume(
+        self: &Arc<Self>,
+        consensus: &Arc<Consensus>,
+        founders: Vec<String>,
+        contacts: &mut BTreeSet<String>,
+    ) -> bool {
+        let level = consensus.state().lock().level();
+        if self.view.me.knows() < level {
+            self.note_refusal(Error::below_level(&self.view.me.name, self.view.me.knows(), level));
+            return false;
+        }
+        self.remember_starts(consensus);
+        let voters = consensus.voters();
+        let given = contacts.clone();
+        contacts.extend(voters.values().map(|voter| voter.address.clone()));
+        let known = voters.iter().map(|(id, voter)| (*id, voter.address.clone()));
+        let known = known.chain([(self.view.me.id, self.view.me.address.clone())]);
+        self.admission.founding.lock().resume(founders, known);
+        if let Some(seat) = voters.get(&self.view.me.id) {
+            self.view.set_voting(true);
+            // A process at this node's earlier address may use the same id.
+            if seat.address != self.view.me.address
+                && let Some(error) = self.rival(&seat.address).await
+            {
+                self.note_refusal(error);
+                return false;
+            }
+        }
+        consensus.rouse();
+        tokio::spawn(self.clone().find_moved(consensus.clone(), given));
+        true
+    }
+
+    /// Reads the other members' incarnations from the log, so that older copies of them are rejected.
+    fn remember_starts(&self, consensus: &Consensus) {
+        let state = consensus.state();
+        let state = state.lock();
+        let mut lives = self.view.peers.lives();
+        for member in state.members().values().filter(|member| member.id != self.view.me.id) {
+            lives.remember(member.id, member.incarnation);
+        }
+    }
+
+    /// Returns an error if the process at `address` uses this node's id.
+    async fn rival(&self, address: &str) -> Option<Error> {
+        match self.admission.call_meet(address).await {
+            Ok(them) if them.member.id == self.view.me.id => {
+                Some(Error::node_id_in_use(self.view.me.id, address))
+            }
+            Err(Refused::ForGood(error @ Error::IncarnationMismatch { .. })) => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Helps voters find each other if all of them have new addresses: calls the addresses that the user gave.
+    async fn find_moved(self: Arc<Self>, consensus: Arc<Consensus>, places: BTreeSet<String>) {
+        let mut wait = ROUND;
+        while !self.leader.is_connected() {
+            let voters = consensus.voters();
+            let known = |place: &&String| voters.values().any(|voter| voter.address == **place);
+            let strange =
+                places.iter().filter(|place| !known(place) && **place != self.view.me.address);
+            for place in strange {
+                let them = match self.admission.call_meet(place).await {
+                    Ok(them) => them.member,
+                    Err(Refused::ForGood(error) | Refused::Stranger(error)) => {
+                        self.note_refusal(error);
+                        continue;
+                    }
+                    Err(Refused::InUse(_) | Refused::ForNow(_)) => continue,
+                };
+                if let Some(voter) = voters.get(&them.id) {
+                    let target = Target { node: them.id, address: voter.address.clone() };
+                    self.view.peers.redirect(target, them.address);
+                }
+            }
+            tokio::time::sleep(wait).await;
+            wait = (wait * 2).min(SLOW_ROUND);
+        }
+    }
+
+    /// Founds the cluster with the other founders. Returns false if that can never succeed.
+    async fn found(self: &Arc<Self>, founders: Vec<String>) -> bool {
+        let Some(consensus) = &self.view.consensus else { return false };
+        self.admission.founding.lock().begin(founders, &self.view.me);
+        let founder = Founder {
+            me: self.view.member(),
+            state: &self.admission.founding,
+            consensus,
+            clock: &self.clock,
+            config: &self.config,
+            transport: &*self.admission,
+        };
+        let founded = founder.found().await;
+        if let Err(error) = &founded {
+            self.view.set_refusal(error.clone());
+            self.lifecycle.fatal.set(error.clone());
+        }
+        founded.is_ok()
+    }
+
+    /// While this node is not a member, logs each reason once.
+    async fn tell_trouble(self: Arc<Self>) {
+        let mut told = BTreeSet::new();
+        loop {
+            tokio::time::sleep(TELL_EVERY).await;
+            let Lifecycle { stopping, removed, .. } = &*self.lifecycle;
+            let is_over = stopping.load(Ordering::Acquire) || removed.load(Ordering::Acquire);
+            if is_over || self.leader.is_connected() {
+                return;
+            }
+            let why = self.view.refusal().map_or_else(|| self.view.trouble(), |e| e.to_string());
+            if told.len() >= MAX_TOLD {
+                told.clear();
+            }
+            if !why.is_empty() && told.insert(why.clone()) {
+                let name = &self.view.me.name;
+                tracing::warn!("node {name} is no member of a cluster yet: {why}");
+            }
+        }
+    }
+
+    /// Asks to be admitted whenever no leader has a stream open to this node. Asks at least once, so that the cluster
+    /// learns the new data of a restarted node. `given`: the contacts that the user gave. The others come from this node's
+    /// log or from members.
+    async fn stay_joined(
+        self: &Arc<Self>,
+        mut contacts: BTreeSet<String>,
+        given: &BTreeSet<String>,
+    ) {
+        let mut wait = ROUND;
+        let mut turn = 0;
+        let mut unseated = 0;
+        let mut introduced = false;
+        let mut in_use_since = None;
+        let mut refusals = Refusals::default();
+        loop {
+            if self.lifecycle.removed.load(Ordering::Acquire) {
+                return;
+            }
+            let content = introduced && unseated < SEAT_ROUNDS;
+            if content && self.leader.is_connected() {
+                wait = ROUND;
+                if self.view.lacks_seat() {
+                    unseated += 1;
+                    tokio::time::sleep(CONTENT).await;
+                    continue;
+                }
+                unseated = 0;
+                tokio::select! {
+                    biased;
+                    () = self.leader.parted.notified() => tokio::time::sleep(NEXT_LEADER).await,
+                    () = tokio::time::sleep(SEATED) => {}
+                }
+                continue;
+            }
+            unseated = 0;
+            contacts.extend(self.known_addresses().await);
+            contacts.remove(&self.view.me.address);
+            let address = self.next_contact(&contacts, turn);
+            turn += 1;
+            if address.is_none() {
+                self.view.set_trouble("it knows the address of no other node; to found a cluster, start it with --voters"
+                    .into());
+            }
+            if let Some(address) = address {
+                match self.ask_to_join(&address, given, &mut contacts, &mut in_use_since).await {
+                    Asked::Removed => return self.accept_removal().await,
+                    Asked::Admitted => introduced = true,
+                    Asked::NotYet => refusals = Refusals::default(),
+                    Asked::NoAnswer => {}
+                    Asked::Refused(error) => {
+                        refusals.since.get_or_insert(self.clock.now());
+                        refusals.by.insert(address);
+                        if !introduced && refusals.are_final(self, &contacts) {
+                            return self.lifecycle.fatal.set(error);
+                        }
+                    }
+                }
+            }
+            tokio::select! {
+                biased;
+                () = self.leader.moved.notified() => wait = ROUND,
+                () = tokio::time::sleep(wait) => wait = (wait * 2).min(SLOW_ROUND),
+            }
+        }
+    }
+
+    /// Asks at `address`, and then at the leader that the answer names. `given`: the contacts that the user gave.
+    async fn ask_to_join(
+        self: &Arc<Self>,
+        address: &str,
+        given: &BTreeSet<String>,
+        contacts: &mut BTreeSet<String>,
+        in_use_since: &mut Option<MonotonicTime>,
+    ) -> Asked {
+        let mut answer = self.admission.call_join(address).await;
+        let elsewhere = match &answer {
+            Ok(Admission { admitted: false, removed: false, leader_address }) => {
+                leader_address.clone()
+            }
+            _ => None,
+        };
+        let asked = elsewhere.as_deref().unwrap_or(address);
+        if let Some(leader) = &elsewhere {
+            contacts.insert(leader.clone());
+            answer = self.admission.call_join(leader).await;
+        }
+        match answer {
+            Ok(answer) if answer.removed => return Asked::Removed,
+            Ok(answer) => {
+                *in_use_since = None;
+                if answer.admitted {
+                    return Asked::Admitted;
+                }
+                self.view.set_trouble(format!(
+                "{address} knows no leader yet; if the cluster is new, start each founder with --voters and the \
+                 addresses of all founders in --join"
+            ));
+                return Asked::NotYet;
+            }
+            // Another cluster uses an earlier address of a member now.
+            Err(Refused::Stranger(error)) if !given.contains(asked) => {
+                self.view.set_trouble(error.to_string());
+            }
+            Err(Refused::ForGood(error) | Refused::Stranger(error)) => {
+                self.note_refusal(error.clone());
+                return Asked::Refused(error);
+            }
+            Err(Refused::InUse(error)) => {
+                // The earlier process with this id may be dead without the leader knowing yet.
+                let now = self.clock.now();
+                let lease = self.config.limits.worker_lease;
+                if now.since(*in_use_since.get_or_insert(now)) > lease * 2 {
+                    self.note_refusal(error);
+                }
+            }
+            Err(Refused::ForNow(trouble)) => self.view.set_trouble(trouble),
+        }
+        Asked::NoAnswer
+    }
+
+    /// Every second time the leader, if it is known; otherwise each contact in turn.
+    fn next_contact(&self, contacts: &BTreeSet<String>, turn: usize) -> Option<String> {
+        if self.leader.leads() {
+            return Some(self.view.me.address.clone());
+        }
+        let leader = self.leader.other();
+        match leader {
+            Some(leader) if turn.is_multiple_of(2) => Some(leader.address),
+            _ => contacts.iter().nth(turn / 2 % contacts.len().max(1)).cloned(),
+        }
+    }
+
+    async fn known_addresses(&self) -> Vec<String> {
+        let members = self.driver.ask(Request::Members).await.unwrap_or_default();
+        members.into_iter().map(|member| member.address).collect()
+    }
+
+    /// Stores a permanent refusal for `wait_ready`. If another process uses this node's id, or the node is too old for its
+    /// cluster, it stops, since it must not vote.
+    fn note_refusal(&self, error: Error) {
+        let must_end = matches!(
+            error,
+            Error::NodeIdInUse { .. }
+                | Error::IncarnationMismatch { .. }
+                | Error::BelowLevel { .. }
+        );
+        if must_end {
+            return self.view.give_way(error);
+        }
+        // A node that led when it stopped takes itself for the leader until another one answers.
+        if self.leader.other().is_none() && self.view.refusal().is_none() {
+            self.view.set_refusal(error);
+        }
+    }
+
+    /// This node learns that it was removed. It takes no part in elections any more and does not join again. It may finish
+    /// its running tasks.
+    async fn accept_removal(self: &Arc<Self>) {
+        let error = Error::Removed { node: self.view.me.name.clone() };
+        tracing::warn!("{error}");
+        self.view.set_refusal(error);
+        self.lifecycle.removed.store(true, Ordering::Release);
+        self.driver.handle(Event::DrainStarted);
+        if let Some(consensus) = &self.view.consensus {
+            consensus.shutdown().await;
+        }
+    }
+}
+
+/// The members that refused this node permanently, since the last other answer.
+#[derive(Default)]
+struct Refusals {
+    since: Option<MonotonicTime>,
+    by: BTreeSet<String>,
+}
+
+impl Refusals {
+    /// True if asking again is useless. At first it is not: a member with the same name or address may be dead without
+    /// the leader knowing yet. A former member gives up only if all contacts refuse it.
+    fn are_final(&self, joiner: &Joiner, contacts: &BTreeSet<String>) -> bool {
+        let patience = joiner.config.limits.worker_lease * 2;
+        let was_member = joiner.view.consensus.as_ref().is_some_and(|c| c.is_founded());
+        self.since.is_some_and(|since| joiner.clock.now().since(since) > patience)
+            && (!was_member || contacts.iter().all(|contact| self.by.contains(contact)))
+    }
+}
+
+/// The result of a join request.
+enum Asked {
+    /// A leader accepted the request.
+    Admitted,
+    /// The node knows no leader.
+    NotYet,
+    NoAnswer,
+    /// The node is refused permanently.
+    Refused(Error),
+    /// This node was removed and must not ask again.
+    Removed,
+}

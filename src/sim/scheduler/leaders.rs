@@ -1,0 +1,89 @@
+//! The leaders of the scenario, and their log, which commits after a delay.
+
+use super::agenda::Action;
+use super::figures::Calls;
+use super::meter::Phase;
+use super::{FAILOVER, Machine, SchedulerSim, draw, id_of};
+use hustings_core::ids::Term;
+use hustings_core::messages::{Change, Event};
+use hustings_core::state::command::AssignCause;
+
+impl SchedulerSim<'_> {
+    /// Passes an event to the leader, if there is one.
+    pub(super) fn tell_leader(&mut self, event: Event) {
+        if let Some(leader) = self.cluster.leader() {
+            self.measure(Phase::Decide, |cluster| cluster.step(leader, event));
+            self.react(self.leader);
+        }
+    }
+
+    /// Results of the requests for work since this leader started.
+    pub(super) fn calls(&self) -> Calls {
+        let steals = self.cluster.node(id_of(self.leader)).engine.scheduler().steals();
+        Calls { asked: steals.asked(), refused: steals.refused().collect() }
+    }
+
+    pub(super) fn on_proposed(&mut self) {
+        let at = self.cluster.now.after(draw(&mut self.wires, self.spec.commit));
+        self.committed_until = at.max(self.committed_until);
+        self.agenda.add(self.committed_until, Action::Committed { term: self.term });
+    }
+
+    pub(super) fn commit(&mut self, term: Term) {
+        if self.term != term {
+            return;
+        }
+        let Some(entry) = self.measure(Phase::Apply, |cluster| cluster.apply_next()) else {
+            return;
+        };
+        self.tally.entries += 1;
+        entry.changes.iter().for_each(|change| self.count(change));
+        if self.spec.detail {
+            self.starving.see_waiting(self.cluster.now, self.tally.waiting > 0);
+        }
+        self.measure(Phase::Decide, |cluster| cluster.announce(entry));
+        self.react(self.leader);
+    }
+
+    fn count(&mut self, change: &Change) {
+        let tally = &mut self.tally;
+        match change {
+            Change::Submitted { .. } => tally.waiting += 1,
+            Change::Requeued { .. } => tally.waiting += 1,
+            Change::Assigned { cause: AssignCause::Copied, .. } => tally.copies += 1,
+            Change::Assigned { from: None, .. } => tally.waiting = tally.waiting.saturating_sub(1),
+            Change::Assigned { cause: AssignCause::Stolen, .. } => tally.steals += 1,
+            Change::Finished { from: None, .. } => tally.waiting = tally.waiting.saturating_sub(1),
+            Change::LateCompletion { .. } => tally.late += 1,
+            _ => {}
+        }
+    }
+
+    /// The leader dies, but its machine continues. Uncommitted entries are lost, and the streams end.
+    pub(super) fn depose(&mut self) {
+        let calls = self.calls();
+        self.tally.calls.add(&calls);
+        self.cluster.step_down(id_of(self.leader));
+        self.cluster.fail_proposals(id_of(self.leader));
+        self.react(self.leader);
+        self.agenda.add(self.cluster.now.after(FAILOVER), Action::Elected);
+    }
+
+    /// The next machine that is up becomes leader.
+    pub(super) fn elect(&mut self) {
+        let (count, last) = (self.machines.len(), self.leader);
+        let first = if self.term == 0 { last } else { last + 1 };
+        let next = (0..count).map(|step| (first + step) % count).find(|m| self.node(*m).is_up());
+        (self.leader, self.term) = (next.unwrap_or(last), self.term + 1);
+        let origin = self.machines[self.leader].member.position;
+        let within =
+            |at: &Machine| at.member.position.distance(&origin) <= self.spec.config.assign_reach;
+        self.starving.see_reach(self.cluster.now, self.machines.iter().map(within).collect());
+        // Two deaths in a row leave the leader that was elected after the first.
+        self.cluster.step_down(id_of(last));
+        self.cluster.fail_proposals(id_of(last));
+        self.cluster.elect(id_of(self.leader));
+        self.react(self.leader);
+        self.submit_again();
+    }
+}
