@@ -39,6 +39,7 @@ __all__ = [
     "certs_token",
     "check_history",
     "end_programs",
+    "event_fields",
     "find_programs",
     "force_new_cluster",
     "knobs",
@@ -115,6 +116,9 @@ def certs_token(
 
 def certs_read(folder: str | os.PathLike[str]) -> tuple[str, str, str]:
     """Cluster, role and name in a certificate. Raises ``TlsConfigError``, ``AuthError``."""
+
+def event_fields(kind: str, detail: str) -> dict[str, Any]:
+    """Return ``cause``, ``name`` and ``groups`` for a history row that has only its text."""
 
 def certs_enrol(address: str, token: str, out: str | os.PathLike[str], name: str) -> None:
     """Gets a certificate for a token, which must be for the node ``name`` unless that is empty.

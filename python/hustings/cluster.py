@@ -887,6 +887,9 @@ class Cluster(BaseCluster):
             "attempt": 0,
             "value": 0.0,
             "detail": what,
+            "cause": what,
+            "name": "",
+            "groups": [],
         }
         self._keep(row)
         self._fault_rows.append(row)

@@ -16,7 +16,7 @@ pub mod registry;
 pub mod rng;
 pub mod round_trips;
 pub mod scheduler;
-pub mod shared_map;
+pub(crate) mod shared_map;
 mod sorted;
 pub mod state;
 pub mod task;

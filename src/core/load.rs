@@ -29,7 +29,7 @@ pub struct Position {
 
 impl Position {
     /// The absolute value of each coordinate must be smaller.
-    pub const BOUND: f64 = 1e12;
+    pub(crate) const BOUND: f64 = 1e12;
 
     pub fn check(self) -> Result<(), String> {
         let Position { x, y } = self;

@@ -1,6 +1,6 @@
 //! The messages generated from `proto/hustings/v1`: the plain data that nodes exchange and store.
 
-#![allow(clippy::all, clippy::unwrap_used)]
+#![allow(clippy::all, clippy::unwrap_used, unreachable_pub)]
 
 include!(concat!(env!("OUT_DIR"), "/hustings.v1.rs"));
 

@@ -193,7 +193,7 @@ impl Code {
     }
 
     /// True if [`Code::of`] would return the same for `spec`.
-    pub fn is_of(&self, spec: &TaskSpec) -> bool {
+    pub(crate) fn is_of(&self, spec: &TaskSpec) -> bool {
         let function = &spec.function;
         self.hash == function.hash
             && self.pickled == (spec.codec == Codec::Pickle)

@@ -30,23 +30,23 @@ const fn limit(trips: f64, floor_ms: u64, ceiling_ms: u64) -> Limit {
 impl Limit {
     /// Interval of heartbeats to a voter. The lower bound is the heartbeat of the profile. A quarter of a round trip is
     /// often enough, because an election takes several round trips anyway.
-    pub const HEARTBEAT: Limit = limit(0.25, 0, 250);
+    pub(crate) const HEARTBEAT: Limit = limit(0.25, 0, 250);
     /// Shortest silence that makes a leader suspect. The lower bound comes from the profile. One lost message or a
     /// short pause of a link is no reason for an election, which costs more.
-    pub const SUSPICION: Limit = limit(3.0, 0, 3_000);
+    pub(crate) const SUSPICION: Limit = limit(3.0, 0, 3_000);
     /// Silence that always makes a leader suspect, even after irregular heartbeats. The lower bound comes from the
     /// profile.
-    pub const LONGEST_SILENCE: Limit = limit(10.0, 0, 10_000);
+    pub(crate) const LONGEST_SILENCE: Limit = limit(10.0, 0, 10_000);
     /// Longest gap between heartbeats that is measured. TCP repeats a lost segment after a round trip and 200 ms.
-    pub const GAP: Limit = limit(4.0, 200, 4_000);
+    pub(crate) const GAP: Limit = limit(4.0, 200, 4_000);
     /// Silence that is tolerated before enough heartbeats were measured.
-    pub const WARM_UP: Limit = limit(4.0, 500, 4_000);
+    pub(crate) const WARM_UP: Limit = limit(4.0, 500, 4_000);
     /// How long each rank waits for the one before. The lower bound comes from the profile.
-    pub const RANK_DELAY: Limit = limit(1.0, 0, 1_000);
+    pub(crate) const RANK_DELAY: Limit = limit(1.0, 0, 1_000);
     /// How long a voter may wait for a better candidate. The lower bound comes from the profile.
     pub const PATIENCE: Limit = limit(5.0, 0, 5_000);
     /// A poll, or an election from the vote to the new leader's first message: two round trips, and the time for disks.
-    pub const ELECTION: Limit = limit(4.0, 60, 4_000);
+    pub(crate) const ELECTION: Limit = limit(4.0, 60, 4_000);
     /// The answer to a leader's table.
     pub const TABLE: Limit = limit(3.0, 200, 3_000);
     /// Time for a port to refuse a connection.
@@ -57,7 +57,7 @@ impl Limit {
     /// The confirmation of a quorum that this node leads.
     pub const CONFIRMATION: Limit = limit(4.0, 400, 4_000);
     /// A voter that was silent for longer does not count as reachable.
-    pub const REACHABLE: Limit = limit(5.0, 1_000, 5_000);
+    pub(crate) const REACHABLE: Limit = limit(5.0, 1_000, 5_000);
     /// A handover by request, with the repair if it fails.
     pub const HANDOVER: Limit = limit(10.0, 1_000, 10_000);
     /// From opening a connection to the first message on it. TLS takes two round trips.
@@ -83,25 +83,25 @@ impl Limit {
 
 /// The smoothed round-trip time to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoundTrip {
+pub(crate) struct RoundTrip {
     mean: Duration,
     deviation: Duration,
 }
 
 impl RoundTrip {
-    pub fn new(sample: Duration) -> Self {
+    pub(crate) fn new(sample: Duration) -> Self {
         let mean = sample.min(LONGEST_SAMPLE);
         RoundTrip { mean, deviation: mean / 4 }
     }
 
-    pub fn take(&mut self, sample: Duration) {
+    pub(crate) fn take(&mut self, sample: Duration) {
         let sample = sample.min(LONGEST_SAMPLE);
         self.deviation = (self.deviation * 3 + sample.abs_diff(self.mean)) / 4;
         self.mean = (self.mean * 7 + sample) / 8;
     }
 
     /// The time within which an answer usually arrives. All limits are multiples of it.
-    pub fn usual(&self) -> Duration {
+    pub(crate) fn usual(&self) -> Duration {
         self.mean + self.deviation * 4
     }
 }

@@ -89,12 +89,12 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         self.get(key).is_some()
     }
 
-    pub fn first_key_value(&self) -> Option<(&K, &V)> {
+    pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
         let (_, block) = self.blocks.first()?;
         block.keys.front().zip(block.values.front())
     }
 
-    pub fn last_value(&self) -> Option<&V> {
+    pub(crate) fn last_value(&self) -> Option<&V> {
         self.blocks.last()?.1.values.back()
     }
 

@@ -56,7 +56,7 @@ const MAX_AHEAD_MS: u64 = 24 * 3600 * 1000;
 /// Bounds of a [`Limit`]. Rates are counted in thousandths.
 const MAX_CONCURRENT: u32 = 1_000_000;
 const MAX_PER_SECOND: u64 = 10_000 * THOUSANDTHS;
-pub const DEFAULT_PRIORITY: u8 = 5;
+pub(crate) const DEFAULT_PRIORITY: u8 = 5;
 
 /// A task as its client submitted it.
 #[derive(Clone, Debug, PartialEq)]
@@ -193,12 +193,12 @@ impl TaskSpec {
     }
 
     /// True if a task that this one waited for returned a blob.
-    pub fn has_large_inputs(&self) -> bool {
+    pub(crate) fn has_large_inputs(&self) -> bool {
         self.inputs.iter().any(|input| input.value.as_ref().is_some_and(|v| v.blob.is_some()))
     }
 
     /// A copy of the task without its arguments.
-    pub fn without_arguments(&self) -> Self {
+    pub(crate) fn without_arguments(&self) -> Self {
         let (payload, shared, inputs) = (Bytes::new(), Vec::new(), Vec::new());
         TaskSpec { payload, blob: None, shared, inputs, ..self.clone() }
     }
@@ -218,7 +218,7 @@ impl TaskSpec {
     }
 
     /// What older releases do not know of this task, for people.
-    pub fn newest_option(&self) -> Option<&'static str> {
+    pub(crate) fn newest_option(&self) -> Option<&'static str> {
         let since_2 = [
             ("limit=", self.limit.is_some()),
             ("keep=", self.keep_ms > 0),
@@ -246,12 +246,12 @@ impl TaskSpec {
     }
 
     /// Decides about a retry after an attempt was killed at its timeout.
-    pub fn retry_after_timeout(&self) -> Retry {
+    pub(crate) fn retry_after_timeout(&self) -> Retry {
         self.retry_after(&TIMEOUT_CLASSES)
     }
 
     /// Backoff before the next attempt after `failures` failures. It doubles up to a bound.
-    pub fn retry_backoff_ms(&self, failures: u32) -> u64 {
+    pub(crate) fn retry_backoff_ms(&self, failures: u32) -> u64 {
         let given = self.retry_rules.as_ref().map_or(0, |rules| rules.max_backoff_ms);
         let most = if given > 0 { given } else { self.backoff_ms.max(DEFAULT_MAX_BACKOFF_MS) };
         let doublings = failures.saturating_sub(1).min(32);
@@ -589,7 +589,7 @@ pub struct RetryRules {
     /// Names of exception classes, `module.Class`. Only these and their subclasses are retried; empty: all.
     pub on: Vec<String>,
     /// Exception classes that are never retried, even if `on` includes them.
-    pub not_on: Vec<String>,
+    pub(crate) not_on: Vec<String>,
     /// Upper bound of the doubling backoff; 0: the default.
     pub max_backoff_ms: u64,
 }
@@ -839,7 +839,7 @@ impl Failure {
     }
 
     /// Class and first line of the message, truncated.
-    pub fn in_short(&self) -> String {
+    pub(crate) fn in_short(&self) -> String {
         const LONGEST: usize = 200;
         let line = self.message.lines().next().unwrap_or_default();
         let class = self.type_name.strip_prefix("builtins.").unwrap_or(&self.type_name);

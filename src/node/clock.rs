@@ -12,7 +12,7 @@ const NEVER: Duration = Duration::from_secs(365 * 86_400);
 /// Start of the wall clock in a simulation: 1 January 2026.
 const IMAGINED_EPOCH_US: u64 = 1_767_225_600_000_000;
 /// Bounds for the rate of a clock.
-pub const RATES: (f64, f64) = (0.01, 100.0);
+pub(crate) const RATES: (f64, f64) = (0.01, 100.0);
 
 /// A node's clock; clones share it. It follows tokio's time, so a simulation can control it. Tests can make it run too
 /// fast, too slow, or stop it.
@@ -41,7 +41,7 @@ impl Clock {
 
     /// A clock that needs `stretch` microseconds of tokio's time for one of its own. Tokio's timers have a resolution
     /// of one millisecond; with stretched time, a simulation gets a finer one.
-    pub fn stretched(stretch: u32) -> Self {
+    pub(crate) fn stretched(stretch: u32) -> Self {
         Clock::starting(stretch, None)
     }
 
@@ -68,7 +68,7 @@ impl Clock {
     }
 
     /// The tokio instant at which this clock reaches `moment`, for sleeping.
-    pub fn instant(&self, moment: MonotonicTime) -> Instant {
+    pub(crate) fn instant(&self, moment: MonotonicTime) -> Instant {
         let pace = self.pace();
         if pace.frozen {
             return pace.at + NEVER;

@@ -1,14 +1,14 @@
 //! Histograms with upper bounds, as Prometheus uses them.
 
 /// Bounds for durations from a millisecond to minutes.
-pub const SECONDS: &[f64] = &[
+pub(crate) const SECONDS: &[f64] = &[
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0,
 ];
 /// Bounds for messages between machines and for disk operations.
-pub const SHORT_SECONDS: &[f64] =
+pub(crate) const SHORT_SECONDS: &[f64] =
     &[0.000_1, 0.000_25, 0.000_5, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0];
 /// Bounds for sizes of task arguments.
-pub const BYTES: &[f64] =
+pub(crate) const BYTES: &[f64] =
     &[64.0, 256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 1_048_576.0, 16_777_216.0, 268_435_456.0];
 
 /// Counts values by upper bounds.
@@ -37,7 +37,7 @@ impl Histogram {
     }
 
     /// Each bound with the number of values up to it; the last bound is infinity.
-    pub fn cumulated(&self) -> impl Iterator<Item = (f64, u64)> + '_ {
+    pub(crate) fn cumulated(&self) -> impl Iterator<Item = (f64, u64)> + '_ {
         let bounds = self.bounds.iter().copied().chain([f64::INFINITY]);
         bounds.zip(self.counts.iter().scan(0, |sum, count| {
             *sum += count;

@@ -24,7 +24,7 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    pub async fn open(options: &NodeOptions) -> Result<Listeners> {
+    pub(crate) async fn open(options: &NodeOptions) -> Result<Listeners> {
         let tls = match &options.tls {
             Some(folder) => Some(Tls::open_for_node(folder, &options.name)?),
             None => None,
@@ -44,21 +44,21 @@ impl Listeners {
     }
 
     /// The addresses of the HTTP servers.
-    pub fn served(&self) -> Served {
+    pub(crate) fn served(&self) -> Served {
         self.http.served()
     }
 
     /// True if metrics are served.
-    pub fn wants_metrics(&self) -> bool {
+    pub(crate) fn wants_metrics(&self) -> bool {
         self.http.wants_metrics()
     }
 
     /// The address of the clients' own listener; empty if they have none.
-    pub fn client_address(&self) -> String {
+    pub(crate) fn client_address(&self) -> String {
         self.clients.as_ref().map(|(_, address)| address.clone()).unwrap_or_default()
     }
 
-    pub fn serve(self, services: &Services, scrape: Scrape) {
+    pub(crate) fn serve(self, services: &Services, scrape: Scrape) {
         self.http.serve(scrape);
         let serve = |listener, entrance| {
             let serving = server::serve(services.clone(), listener, self.tls.clone(), entrance);

@@ -3,11 +3,11 @@
 use hustings_core::state::command::Outcome;
 
 /// How a task can end.
-pub const OUTCOMES: [&str; 6] =
+pub(crate) const OUTCOMES: [&str; 6] =
     ["succeeded", "failed", "timed_out", "cancelled", "expired", "lost"];
 
 /// The index of the outcome in [`OUTCOMES`].
-pub fn ended(outcome: &Outcome) -> usize {
+pub(crate) fn ended(outcome: &Outcome) -> usize {
     match outcome {
         Outcome::Value(_) => 0,
         Outcome::Failure(_) => 1,

@@ -30,7 +30,7 @@ impl OwnFunctions {
     }
 
     /// True if the node runs pickled functions and arguments of clients.
-    pub fn allows_pickle(&self) -> bool {
+    pub(crate) fn allows_pickle(&self) -> bool {
         self.allow_pickle
     }
 
@@ -69,7 +69,7 @@ impl OwnFunctions {
     }
 
     /// Sets the task options that a function declares for itself.
-    pub fn set_options(&self, name: String, own: OwnOptions) {
+    pub(crate) fn set_options(&self, name: String, own: OwnOptions) {
         let mut options = self.options.lock().unwrap_or_else(PoisonError::into_inner);
         match own == OwnOptions::default() {
             true => drop(options.remove(&name)),

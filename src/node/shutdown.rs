@@ -8,6 +8,7 @@ use crate::driver::{DriverHandle, Input, Request};
 use crate::membership::Lifecycle;
 use crate::raft::Consensus;
 use crate::spans::SpanQueue;
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::Event;
@@ -36,7 +37,7 @@ pub struct Shutdown {
     pub consensus: Option<Arc<Consensus>>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
-    pub lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub values: Arc<Values>,
     pub spans: Option<Arc<SpanQueue>>,
 }
@@ -115,7 +116,7 @@ impl Shutdown {
         let handed = async {
             while self.leader.leads() && !alone {
                 // Retried, because the chosen voter may fail to take over.
-                let _ = consensus.transfer_leader(None, "drain").await;
+                let _ = consensus.transfer_leader(None, HandoverReason::Drain).await;
                 tokio::time::sleep(ROUND).await;
             }
         };

@@ -73,7 +73,7 @@ pub(crate) struct Parts {
     pub view: Arc<ClusterView>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
-    pub lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub history: Arc<History>,
     pub functions: Arc<OwnFunctions>,
     pub values: Arc<Values>,
@@ -223,8 +223,11 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
     listeners.serve(&services, scrape(&parts, &clock, tally, spans));
     socket.serve(&me.name, services, parts.pool.clone());
     spawn_upkeep(&parts, clock, admission, options.load);
-    let page = parts.served.page.as_ref().map(|address| format!("page at {address}"));
-    parts.history.push(Record::new(RecordKind::NodeStarted).detail(page.unwrap_or_default()));
+    let started = Record::new(RecordKind::NodeStarted);
+    parts.history.push(match &parts.served.page {
+        Some(address) => started.name(address).detail(format!("page at {address}")),
+        None => started,
+    });
     Ok(parts)
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Scoring {
     pub view: Arc<ClusterView>,
     pub admission: Arc<AdmissionCalls>,
     pub driver: DriverHandle,
-    pub lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
 }
 
 impl Scoring {
@@ -64,8 +64,8 @@ impl Scoring {
                 load.tasks_cpu = (of_tasks / source.cores()).min(1.0);
             }
             if !begun && source.has_reading() {
-                // Smoothing starts with the first real measurement; otherwise the assumed load would affect the score for
-                // seconds.
+                // Smoothing starts with the first real measurement; otherwise the assumed load would affect the score
+                // for seconds.
                 (scorer, begun) = (new_scorer(), true);
             }
             let smooth = scorer.update(now, &load, random_jitter());

@@ -65,7 +65,7 @@ impl<'py, T> IntoPyObject<'py> for Answer<T> {
 impl Process {
     /// Runs `future` on the runtime and returns an `asyncio` future of the running loop. Cancelling the `asyncio`
     /// future stops `future`.
-    pub fn awaitable<'py, T: Send + 'static>(
+    pub(crate) fn awaitable<'py, T: Send + 'static>(
         &self,
         py: Python<'py>,
         future: impl Future<Output = Result<T, Error>> + Send + 'static,

@@ -39,28 +39,28 @@ pub(super) struct Future {
 }
 
 impl Future {
-    pub fn new(handle: Arc<Handle>, home: Arc<Home>, key: Option<&str>) -> Self {
+    pub(crate) fn new(handle: Arc<Handle>, home: Arc<Home>, key: Option<&str>) -> Self {
         let key = key.filter(|key| !key.is_empty()).map(Box::from);
         Future { handle, home, key, by_id: false, decoded: PyOnceLock::new() }
     }
 
-    pub fn by_id(handle: Arc<Handle>, home: Arc<Home>) -> Self {
+    pub(crate) fn by_id(handle: Arc<Handle>, home: Arc<Home>) -> Self {
         Future { by_id: true, ..Future::new(handle, home, None) }
     }
 
-    pub fn handle(&self) -> &Handle {
+    pub(crate) fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    pub fn shared_handle(&self) -> Arc<Handle> {
+    pub(crate) fn shared_handle(&self) -> Arc<Handle> {
         self.handle.clone()
     }
 
-    pub fn home(&self) -> Arc<Home> {
+    pub(crate) fn home(&self) -> Arc<Home> {
         self.home.clone()
     }
 
-    pub fn check(&self, py: Python<'_>) -> PyResult<()> {
+    pub(crate) fn check(&self, py: Python<'_>) -> PyResult<()> {
         self.home.client.check(py, "client and its futures")
     }
 
@@ -160,7 +160,7 @@ impl Future {
     }
 
     /// Copies the outcome into a `concurrent.futures.Future`.
-    pub fn fill_std(&self, py: Python<'_>, std_future: &Bound<'_, PyAny>) -> PyResult<()> {
+    pub(crate) fn fill_std(&self, py: Python<'_>, std_future: &Bound<'_, PyAny>) -> PyResult<()> {
         let Some(settled) = self.handle.settled() else { return Ok(()) };
         if self.is_cancelled() {
             std_future.call_method0(intern!(py, "cancel"))?;
@@ -181,7 +181,7 @@ impl Future {
     }
 
     /// Copies the outcome into an `asyncio` future, on its loop's thread.
-    pub fn fill_asyncio(&self, py: Python<'_>, waiter: &Bound<'_, PyAny>) -> PyResult<()> {
+    pub(crate) fn fill_asyncio(&self, py: Python<'_>, waiter: &Bound<'_, PyAny>) -> PyResult<()> {
         let Some(settled) = self.handle.settled() else { return Ok(()) };
         if waiter.call_method0(intern!(py, "done"))?.is_truthy()? {
             return Ok(());

@@ -64,12 +64,12 @@ impl Inline {
     }
 
     /// Runs all tasks that can begin.
-    pub fn run(&self, py: Python<'_>) -> PyResult<()> {
+    pub(crate) fn run(&self, py: Python<'_>) -> PyResult<()> {
         self.driver(py)?.call_method0(py, "_run").map(drop)
     }
 
     /// Advances the clock until `is_over` returns true or the timeout has passed.
-    pub fn wait(
+    pub(crate) fn wait(
         &self,
         py: Python<'_>,
         timeout: Option<Duration>,
@@ -94,12 +94,12 @@ impl Inline {
     }
 
     /// Stores a large value for the next request.
-    pub fn keep(&self, upload: &client::Upload) {
+    pub(crate) fn keep(&self, upload: &client::Upload) {
         lock(&self.cluster).keep_blob(upload.blob, upload.content.clone());
     }
 
     /// Cancels tasks and returns the cancelled ones.
-    pub fn cancel(
+    pub(crate) fn cancel(
         &self,
         client: &client::Client,
         tasks: &[TaskId],
@@ -112,7 +112,7 @@ impl Inline {
     }
 
     /// Applies a change to a schedule.
-    pub fn change_schedule(
+    pub(crate) fn change_schedule(
         &self,
         client: &client::Client,
         change: client::ScheduleChange,
@@ -123,17 +123,17 @@ impl Inline {
     }
 
     /// Stores the result of a step, or reads those of earlier attempts.
-    pub fn steps(&self, request: StepsRequest) -> Result<StepsResponse, Error> {
+    pub(crate) fn steps(&self, request: StepsRequest) -> Result<StepsResponse, Error> {
         lock(&self.cluster).steps(request)
     }
 
     /// All schedules, sorted by name.
-    pub fn schedules(&self) -> Vec<client::messages::ScheduleInfo> {
+    pub(crate) fn schedules(&self) -> Vec<client::messages::ScheduleInfo> {
         lock(&self.cluster).schedules()
     }
 
     /// Explains the present state of a task.
-    pub fn explain(&self, task: TaskId) -> client::messages::ExplainResponse {
+    pub(crate) fn explain(&self, task: TaskId) -> client::messages::ExplainResponse {
         explanation_out(lock(&self.cluster).explain(task))
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct LogThread {
 
 impl LogThread {
     /// Starts the thread. If that fails, the process runs without logs.
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         let mut thread = lock(&self.thread);
         if thread.is_none() {
             LOGBOOK.open();
@@ -29,7 +29,7 @@ impl LogThread {
     }
 
     /// Lets the thread write the remaining lines and waits for its end. Call it without the GIL.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         LOGBOOK.close_and_wake();
         if let Some(thread) = lock(&self.thread).take()
             // A handler of `logging` may call `shutdown` on this very thread, which cannot wait for itself.

@@ -60,6 +60,8 @@ mod _core {
     #[pymodule_export]
     use super::pauses::{awaited_futures, call_paused};
     #[pymodule_export]
+    use super::records::event_fields;
+    #[pymodule_export]
     use super::recovery::force_new_cluster;
     #[pymodule_export]
     use super::resolver::_drain;

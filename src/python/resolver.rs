@@ -39,7 +39,7 @@ pub(super) struct Resolver {
 
 impl Resolver {
     /// Starts the thread if it does not run yet.
-    pub fn start(self: &Arc<Self>) -> std::io::Result<()> {
+    pub(crate) fn start(self: &Arc<Self>) -> std::io::Result<()> {
         let mut queue = lock(&self.queue);
         if queue.thread.is_none() && !queue.stopping {
             let resolver = self.clone();
@@ -52,7 +52,7 @@ impl Resolver {
     }
 
     /// Queues a job. May be called from any thread, with or without the GIL.
-    pub fn push(&self, job: Job) {
+    pub(crate) fn push(&self, job: Job) {
         let mut queue = lock(&self.queue);
         queue.jobs.push_back(job);
         if queue.waiting {
@@ -61,7 +61,7 @@ impl Resolver {
     }
 
     /// Stops the thread and waits for its end. Returns the jobs that are left. Call it without the GIL.
-    pub fn stop(&self) -> VecDeque<Job> {
+    pub(crate) fn stop(&self) -> VecDeque<Job> {
         let thread = {
             let mut queue = lock(&self.queue);
             queue.stopping = true;

@@ -42,7 +42,7 @@ const MAX_TRACEBACK: usize = 64 << 10;
 
 /// The frame loop of a runner process, on file descriptor 0. Returns when the node closes it.
 #[pyfunction]
-pub fn run_runner(
+pub(crate) fn run_runner(
     py: Python<'_>,
     load_function: Bound<'_, PyAny>,
     call: Bound<'_, PyAny>,
@@ -77,14 +77,14 @@ pub fn run_runner(
 
 /// The programs that this process has started within the last `seconds`, with all their descendants.
 #[pyfunction]
-pub fn find_programs(seconds: f64) -> Vec<(i32, u64)> {
+pub(crate) fn find_programs(seconds: f64) -> Vec<(i32, u64)> {
     let found = programs::find(own_pid(), &[], programs::ticks(duration(seconds)));
     found.into_iter().map(|program| (program.pid, program.started)).collect()
 }
 
 /// Kills these programs, and those in `found` with all their descendants.
 #[pyfunction]
-pub fn end_programs(py: Python<'_>, seconds: f64, found: Vec<(i32, u64)>) {
+pub(crate) fn end_programs(py: Python<'_>, seconds: f64, found: Vec<(i32, u64)>) {
     let found: Vec<_> = found.iter().map(|&(pid, started)| Program { pid, started }).collect();
     py.detach(|| programs::end(own_pid(), &found, programs::ticks(duration(seconds))));
 }

@@ -131,12 +131,12 @@ pub(super) struct Resident<T> {
 }
 
 impl<T> Resident<T> {
-    pub fn new(value: T) -> Self {
+    pub(crate) fn new(value: T) -> Self {
         Resident { value: ManuallyDrop::new(value), generation: generation() }
     }
 
     /// Returns an error in a forked child; `what` is the object's name in the error.
-    pub fn check(&self, py: Python<'_>, what: &str) -> PyResult<()> {
+    pub(crate) fn check(&self, py: Python<'_>, what: &str) -> PyResult<()> {
         check_fork(py, self.generation, what)
     }
 }
@@ -178,19 +178,19 @@ pub(super) fn watch_forks() {
 
 impl Process {
     /// The runtime, to spawn async tasks.
-    pub fn handle(&self) -> &Handle {
+    pub(crate) fn handle(&self) -> &Handle {
         &self.handle
     }
 
     /// Closes `live` at shutdown, if it still exists.
-    pub fn register(&self, live: Weak<dyn Live>) {
+    pub(crate) fn register(&self, live: Weak<dyn Live>) {
         let mut list = lock(&self.live);
         list.retain(|other| other.strong_count() > 0);
         list.push(live);
     }
 
     /// Runs `future` on the runtime and waits for it without the GIL. Ctrl-C aborts it.
-    pub fn block<T: Send + 'static>(
+    pub(crate) fn block<T: Send + 'static>(
         &self,
         py: Python<'_>,
         future: impl Future<Output = T> + Send + 'static,
@@ -217,7 +217,7 @@ impl Process {
     }
 
     /// Like [`Process::block`], for a future that may fail.
-    pub fn block_on<T: Send + 'static>(
+    pub(crate) fn block_on<T: Send + 'static>(
         &self,
         py: Python<'_>,
         future: impl Future<Output = Result<T, Error>> + Send + 'static,

@@ -111,7 +111,7 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
 ];
 
 /// Bugs that only the simulation of many hours can show.
-pub const HOURS_BUGS: &[(&str, Bug)] = &[("limit_ignored", Bug::LimitIgnored)];
+pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[("limit_ignored", Bug::LimitIgnored)];
 
 /// How late a run is that [`Bug::MissedRunForgotten`] forgets.
 const MISSED_MS: u64 = 300;

@@ -62,7 +62,7 @@ struct Loss {
 
 /// Collects the periods of leadership during a run.
 #[derive(Default)]
-pub struct Chronicle {
+pub(crate) struct Chronicle {
     reigns: Vec<LeadershipPeriod>,
     loss: Option<Loss>,
 }

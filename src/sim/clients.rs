@@ -35,7 +35,7 @@ const REMEMBERED: usize = 64;
 
 /// State that all clients of one world share.
 #[derive(Debug, Default)]
-pub struct Crowd {
+pub(crate) struct Crowd {
     /// True once no new tasks are submitted, so that the existing ones can finish.
     closing: AtomicBool,
     unfinished: AtomicUsize,
@@ -43,16 +43,16 @@ pub struct Crowd {
 
 impl Crowd {
     /// Stops all clients from submitting new tasks.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closing.store(true, SeqCst);
     }
 
-    pub fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(SeqCst)
     }
 
     /// Number of tasks for which a client still waits.
-    pub fn unfinished(&self) -> usize {
+    pub(crate) fn unfinished(&self) -> usize {
         self.unfinished.load(SeqCst)
     }
 }
@@ -75,7 +75,7 @@ struct Entry {
     needs_upload: bool,
 }
 
-pub struct Client {
+pub(crate) struct Client {
     world: Arc<World>,
     crowd: Arc<Crowd>,
     work: Work,
@@ -125,7 +125,7 @@ impl Connection {
 }
 
 impl Client {
-    pub fn new(
+    pub(crate) fn new(
         world: Arc<World>,
         crowd: Arc<Crowd>,
         work: Work,
@@ -152,7 +152,7 @@ impl Client {
         }
     }
 
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         self.next_task = self.world.elapsed() + self.pause();
         loop {
             let Some(place) = self.find_leader().await else { continue };

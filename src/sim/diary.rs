@@ -34,7 +34,7 @@ impl Diary {
         }
     }
 
-    pub fn node_saw(
+    pub(crate) fn node_saw(
         &mut self,
         at: Duration,
         kind: Kind,
@@ -47,7 +47,7 @@ impl Diary {
         self.push(Row { at_us, kind, task, who, client: false, token, outcome: String::new() });
     }
 
-    pub fn client_saw(&mut self, at: Duration, kind: Kind, task: TaskId, who: &Arc<str>) {
+    pub(crate) fn client_saw(&mut self, at: Duration, kind: Kind, task: TaskId, who: &Arc<str>) {
         if kind == Kind::Accepted && !self.told.contains(&task) {
             self.open.insert(task);
         }
@@ -55,7 +55,7 @@ impl Diary {
     }
 
     /// Like `client_saw`, for tasks whose outcome no client waits for.
-    pub fn schedule_saw(&mut self, at: Duration, kind: Kind, task: TaskId, who: &Arc<str>) {
+    pub(crate) fn schedule_saw(&mut self, at: Duration, kind: Kind, task: TaskId, who: &Arc<str>) {
         let (at_us, who) = (at.as_micros() as u64, who.clone());
         self.push(Row { at_us, kind, task, who, client: true, token: 0, outcome: String::new() });
     }
@@ -79,7 +79,7 @@ impl Diary {
     }
 
     /// A node starts to report the changes of the entry at `index`. Returns false if it has reported them before.
-    pub fn begin_entry(&mut self, who: &Arc<str>, index: LogIndex) -> bool {
+    pub(crate) fn begin_entry(&mut self, who: &Arc<str>, index: LogIndex) -> bool {
         let last = self.committed.entry(who.clone()).or_default();
         let news = index > *last;
         *last = index.max(*last);
@@ -101,7 +101,7 @@ impl Diary {
         judge(&self.rows, drained && self.dropped == 0)
     }
 
-    pub fn take_rows(&mut self) -> Vec<TaskRow> {
+    pub(crate) fn take_rows(&mut self) -> Vec<TaskRow> {
         std::mem::take(&mut self.rows)
     }
 }

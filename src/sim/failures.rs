@@ -4,13 +4,14 @@ use crate::loads::{exponential, unit};
 use crate::script::{Action, Director, Who};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
+use hustings_core::record::{Cause, Record};
 use hustings_core::rng::SeededRng;
 use hustings_node::net::faults::LinkFault;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The most that a failure of the kind `delay` adds to a message, one way.
-pub const LONGEST_DELAY: Duration = Duration::from_millis(500);
+pub(crate) const LONGEST_DELAY: Duration = Duration::from_millis(500);
 
 /// Random failures: each node fails after an exponentially distributed time, and is repaired after another one.
 #[derive(Clone, Debug, PartialEq)]
@@ -227,6 +228,6 @@ impl Director {
                 let _ = self.world().table.set(from, to, LinkFault::default());
             }
         }
-        self.world().record_fault(id, id, "healed", 0.0);
+        self.world().record_fault(id, id, Record::fault(Cause::HEALED), 0.0);
     }
 }

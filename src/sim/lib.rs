@@ -14,7 +14,7 @@ mod audit;
 pub mod bugs;
 pub mod chronicle;
 mod client_values;
-pub mod clients;
+pub(crate) mod clients;
 pub mod diary;
 pub mod disk;
 mod ending;
@@ -22,10 +22,10 @@ pub mod failures;
 mod founding;
 pub mod hours;
 pub mod inline;
-pub mod invariants;
+pub(crate) mod invariants;
 pub mod loads;
 pub mod messages;
-pub mod network;
+pub(crate) mod network;
 mod nodes;
 pub mod places;
 mod runners;
@@ -34,8 +34,7 @@ pub mod script;
 mod tampering;
 mod timetable;
 pub mod total_queue;
-pub mod unsynced;
-pub mod value_audit;
+pub(crate) mod value_audit;
 mod value_transport;
 pub mod work;
 mod worker_transport;
@@ -68,7 +67,7 @@ use work::Work;
 use workload::Ledger;
 use world::{NetworkModel, Row, World};
 
-pub const MAX_DURATION: Duration = Duration::from_secs(366 * 86_400);
+pub(crate) const MAX_DURATION: Duration = Duration::from_secs(366 * 86_400);
 /// Longest delay of one message.
 const LONGEST_WAY: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -347,8 +346,7 @@ async fn close(world: &Arc<World>, ledger: &Ledger, run: Run) -> Run {
     for row in &rows {
         names.entry(row.node).or_insert_with(|| row.name.clone());
         if row.record.kind == RecordKind::Fault {
-            let kind = row.record.detail.split(':').next().unwrap_or_default();
-            *faults.entry(kind.to_owned()).or_default() += 1;
+            *faults.entry(row.record.fields.cause.as_str().replace('_', " ")).or_default() += 1;
         }
     }
     Run {

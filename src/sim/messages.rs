@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Messages that one run records. Further ones are left out.
-pub const MAX_MESSAGES: usize = 300_000;
+pub(crate) const MAX_MESSAGES: usize = 300_000;
 /// Changes of patience that one run records.
 const MAX_WAITS: usize = 300_000;
 
@@ -95,7 +95,7 @@ impl Recorder {
         Recorder { spans, kept: Mutex::default() }
     }
 
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         !self.spans.is_empty()
     }
 
@@ -117,10 +117,10 @@ impl Recorder {
 
 /// A message on its way. Dropped without a word, it is one that nobody waits for any more.
 #[derive(Default)]
-pub struct Slip(Option<(Arc<World>, usize)>);
+pub(crate) struct Slip(Option<(Arc<World>, usize)>);
 
 impl Slip {
-    pub fn end(mut self, fate: Fate) {
+    pub(crate) fn end(mut self, fate: Fate) {
         self.close(fate);
     }
 
@@ -142,7 +142,7 @@ impl Drop for Slip {
 
 impl World {
     /// Records a message that `from` sends now. Tell the slip what became of it.
-    pub fn sends(self: &Arc<Self>, content: Content, from: NodeId, to: NodeId) -> Slip {
+    pub(crate) fn sends(self: &Arc<Self>, content: Content, from: NodeId, to: NodeId) -> Slip {
         if !self.recorder.is_on() {
             return Slip::default();
         }
@@ -177,7 +177,7 @@ impl World {
 }
 
 /// A voter's answer to a poll as a word.
-pub fn poll_word(answer: &PreVoteResponse) -> &'static str {
+pub(crate) fn poll_word(answer: &PreVoteResponse) -> &'static str {
     match answer {
         PreVoteResponse::Agree => "agree",
         PreVoteResponse::Refuse { reason: PollRefusal::LeaderAlive, .. } => "hears the leader",

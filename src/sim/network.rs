@@ -48,7 +48,7 @@ const TABLE: u8 = 7;
 
 /// One node's end of all links.
 #[derive(Clone)]
-pub struct Wire {
+pub(crate) struct Wire {
     pub(super) world: Arc<World>,
     pub(super) me: NodeId,
     life: Arc<Incarnation>,
@@ -83,7 +83,7 @@ impl Sent {
 
 impl Wire {
     /// The links of `me` during `life`.
-    pub fn new(world: Arc<World>, me: NodeId, life: Arc<Incarnation>) -> Self {
+    pub(crate) fn new(world: Arc<World>, me: NodeId, life: Arc<Incarnation>) -> Self {
         Wire { world, me, life }
     }
 
@@ -198,7 +198,7 @@ impl Wire {
 }
 
 /// The address of a simulated node.
-pub fn address_of(name: &str) -> String {
+pub(crate) fn address_of(name: &str) -> String {
     format!("sim:{name}")
 }
 

@@ -1,7 +1,7 @@
 //! Starts, kills, pauses and restarts simulated nodes. The parts inside a node are those of the product.
 
 use crate::bugs::Bug;
-use crate::disk::{Down, ImaginedDisk};
+use crate::disk::{Down, SimulatedDisk};
 use crate::invariants::{Fact, TaskFact};
 use crate::loads::{Loads, measure};
 use crate::network::{Wire, address_of};
@@ -13,7 +13,8 @@ use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, SessionId};
 use hustings_core::messages::{Change, Event};
-use hustings_core::record::{Record, RecordKind};
+use hustings_core::record::RecordKind;
+use hustings_core::record::{Cause, Record};
 use hustings_core::state::command::{AssignCause, Member};
 use hustings_node::blobs::local::Medium;
 use hustings_node::platform::random::random_u64;
@@ -36,12 +37,12 @@ const WORKERS: u64 = 1_000_000_000;
 /// Where a node keeps its persistent data.
 enum Home {
     Memory(Stores, Medium),
-    Disk(ImaginedDisk),
+    Disk(SimulatedDisk),
 }
 
 /// Creates and controls the nodes of one world.
 #[derive(Clone)]
-pub struct Nodes {
+pub(crate) struct Nodes {
     pub(super) world: Arc<World>,
     config: Arc<Config>,
     /// True if restarted nodes keep their log. Otherwise they return under a new id and take their old seat.
@@ -56,7 +57,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// `loads` are sorted by the name of the node.
-    pub fn new(
+    pub(crate) fn new(
         world: Arc<World>,
         config: Arc<Config>,
         (disk, storage): (bool, bool),
@@ -68,7 +69,7 @@ impl Nodes {
     }
 
     /// Starts `names` as the first voters of one cluster, with the ids 1, 2, 3 and so on.
-    pub async fn found(&self, names: &[Arc<str>]) -> Result<()> {
+    pub(crate) async fn found(&self, names: &[Arc<str>]) -> Result<()> {
         let members: BTreeMap<NodeId, Member> =
             (1..).map(NodeId).zip(names).map(|(id, name)| (id, member(id, name))).collect();
         for (id, name) in members.keys().zip(names) {
@@ -86,7 +87,7 @@ impl Nodes {
     /// Empty storage for a new node.
     fn new_home(&self) -> Home {
         match self.storage {
-            true => Home::Disk(ImaginedDisk::new(self.world.bug == Some(Bug::SyncForgets))),
+            true => Home::Disk(SimulatedDisk::new(self.world.bug == Some(Bug::SyncForgets))),
             false => Home::Memory(Stores::default(), Medium::default()),
         }
     }
@@ -154,7 +155,7 @@ impl Nodes {
     }
 
     /// Starts a node that does not vote, with an id of its own.
-    pub fn hire(&self, name: &Arc<str>) {
+    pub(crate) fn hire(&self, name: &Arc<str>) {
         let Some(work) = &self.work else { return };
         let incarnation = self.next_life();
         let (id, clock) = (NodeId(WORKERS + incarnation), self.world.clock.twin());
@@ -189,13 +190,13 @@ impl Nodes {
     }
 
     /// Ends a node without a shutdown.
-    pub async fn kill(&self, name: &str) -> bool {
+    pub(crate) async fn kill(&self, name: &str) -> bool {
         let Some((id, life, _)) = self.world.soul(name).filter(|(_, life, _)| !life.has_ended())
         else {
             return false;
         };
         life.end();
-        self.world.record_fault(id, id, "killed", 0.0);
+        self.world.record_fault(id, id, Record::fault(Cause::KILLED), 0.0);
         if let Some(post) = self.world.post(name) {
             if let Some((_, storage)) = &post.disk {
                 storage.halt();
@@ -206,7 +207,7 @@ impl Nodes {
     }
 
     /// Ends a node by a power cut. Unsynced data may be lost or partly written, as drawn from `seed`.
-    pub async fn cut_power(&self, name: &str, seed: u64) -> bool {
+    pub(crate) async fn cut_power(&self, name: &str, seed: u64) -> bool {
         if !self.kill(name).await {
             return false;
         }
@@ -220,7 +221,7 @@ impl Nodes {
     }
 
     /// The simulated disk of a voter, if it has one.
-    pub fn disk(&self, name: &str) -> Option<(NodeId, ImaginedDisk)> {
+    pub(crate) fn disk(&self, name: &str) -> Option<(NodeId, SimulatedDisk)> {
         let post = self.world.post(name)?;
         post.disk.map(|(disk, _)| (post.id, disk))
     }
@@ -232,14 +233,14 @@ impl Nodes {
             biased;
             () = post.life.over() => {}
             _ = storage.health().wait() => {
-                self.world.record_fault(post.id, post.id, "disk failed", 0.0);
+                self.world.record_fault(post.id, post.id, Record::fault(Cause::DISK_FAILED), 0.0);
                 self.cut_power(&name, random_u64()).await;
             }
         }
     }
 
     /// Restarts a dead node.
-    pub async fn restart(&self, name: &str) -> Result<bool> {
+    pub(crate) async fn restart(&self, name: &str) -> Result<bool> {
         if self.world.soul(name).is_none_or(|(_, life, _)| !life.has_ended()) {
             return Ok(false);
         }
@@ -257,12 +258,12 @@ impl Nodes {
         };
         let newcomer = || (NodeId(NEWCOMERS + self.next_life()), self.new_home());
         let (mut id, home) = kept.unwrap_or_else(newcomer);
-        self.world.record_fault(id, id, "restarted", 0.0);
+        self.world.record_fault(id, id, Record::fault(Cause::RESTARTED), 0.0);
         let full = post.disk.as_ref().is_some_and(|(disk, _)| disk.is_full());
         match self.start(&name, id, home).await {
             // A node does not start with damaged data. Its operator gives it an empty disk and a new id.
             Err(Error::CorruptLog { .. } | Error::Storage { .. }) if !full => {
-                self.world.record_fault(id, id, "refused to start", 0.0);
+                self.world.record_fault(id, id, Record::fault(Cause::REFUSED_TO_START), 0.0);
                 let (new, home) = newcomer();
                 id = new;
                 self.start(&name, id, home).await?;
@@ -276,7 +277,7 @@ impl Nodes {
     }
 
     /// Asks the leader to make `name` a voter, or to remove its seat.
-    pub fn change_seat(&self, name: &str, seated: bool) {
+    pub(crate) fn change_seat(&self, name: &str, seated: bool) {
         let Some(post) = self.world.post(name) else { return };
         let leads = |(_, post): &(Arc<str>, SimVoter)| post.consensus.view().ready;
         for (_, leader) in self.world.living().into_iter().filter(leads) {
@@ -292,19 +293,19 @@ impl Nodes {
     }
 
     /// Pauses a node. Messages to it are delayed, not lost.
-    pub fn freeze(&self, name: &str) -> bool {
+    pub(crate) fn freeze(&self, name: &str) -> bool {
         let Some((id, life, clock)) = self.world.soul(name) else { return false };
         if life.has_ended() || life.is_frozen() {
             return false;
         }
         life.set_frozen(true);
         clock.freeze();
-        self.world.record_fault(id, id, "frozen", 0.0);
+        self.world.record_fault(id, id, Record::fault(Cause::FROZEN), 0.0);
         true
     }
 
     /// Resumes a paused node.
-    pub fn resume(&self, name: &str) -> bool {
+    pub(crate) fn resume(&self, name: &str) -> bool {
         let Some((id, life, clock)) = self.world.soul(name).filter(|(_, life, _)| life.is_frozen())
         else {
             return false;
@@ -312,12 +313,12 @@ impl Nodes {
         clock.resume();
         life.set_frozen(false);
         self.nudge(name);
-        self.world.record_fault(id, id, "resumed", 0.0);
+        self.world.record_fault(id, id, Record::fault(Cause::RESUMED), 0.0);
         true
     }
 
     /// Wakes all timers of a node, because its clock has changed.
-    pub fn nudge(&self, name: &str) {
+    pub(crate) fn nudge(&self, name: &str) {
         if let Some(post) = self.world.post(name) {
             post.consensus.nudge();
         }

@@ -41,7 +41,7 @@ const CACHE_SHARE: u64 = 8;
 #[derive(Clone)]
 pub struct Place {
     pub member: Member,
-    pub life: Arc<Incarnation>,
+    pub(crate) life: Arc<Incarnation>,
     pub clock: Clock,
     pub config: Arc<Config>,
     /// Only on voters.
@@ -56,11 +56,11 @@ pub struct Tenant {
     pub name: Arc<str>,
     /// Counts the starts under this id.
     pub incarnation: u64,
-    pub life: Arc<Incarnation>,
+    pub(crate) life: Arc<Incarnation>,
     pub clock: Clock,
     /// Only on voters.
     pub consensus: Option<Arc<Consensus>>,
-    pub medium: Medium,
+    pub(crate) medium: Medium,
 }
 
 impl Place {
@@ -142,7 +142,7 @@ impl Place {
     }
 
     /// True if this voter has the large values that it needs to be ready.
-    pub fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         self.values.local.with(|copies, _| copies.has_caught_up())
     }
 

@@ -18,7 +18,7 @@ use tokio::sync::mpsc::UnboundedSender;
 type Busy = BTreeMap<(TaskId, FencingToken), Arc<Notify>>;
 
 /// The runners of one life of a node.
-pub struct Runners {
+pub(crate) struct Runners {
     world: Arc<World>,
     node: NodeId,
     name: Arc<str>,
@@ -30,7 +30,7 @@ pub struct Runners {
 
 impl Runners {
     /// `ends` receives the reports.
-    pub fn new(
+    pub(crate) fn new(
         world: Arc<World>,
         (node, name): (NodeId, Arc<str>),
         life: Arc<Incarnation>,

@@ -1,9 +1,11 @@
 //! Faults and requests in a simulation, at given times.
 
-use crate::disk::ImaginedDisk;
+use crate::disk::SimulatedDisk;
 use crate::nodes::Nodes;
 use crate::world::World;
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::ids::NodeId;
+use hustings_core::record::{Cause, Record};
 use hustings_node::net::faults::LinkFault;
 use hustings_node::platform::random::random_u64;
 use std::collections::BTreeSet;
@@ -145,22 +147,22 @@ impl Director {
                     && let Some((id, disk)) = self.nodes.disk(&name)
                 {
                     disk.rot(random_u64());
-                    world.record_fault(id, id, "rot", 0.0);
+                    world.record_fault(id, id, Record::fault(Cause::ROT), 0.0);
                 }
             }
-            Action::Full(who) => self.with_disk(&who, "full", 0.0, |disk| disk.set_full(true)),
+            Action::Full(who) => self.with_disk(&who, Cause::FULL, 0.0, |disk| disk.set_full(true)),
             Action::SyncError(who) => {
-                self.with_disk(&who, "sync error", 0.0, ImaginedDisk::fail_sync);
+                self.with_disk(&who, Cause::SYNC_ERROR, 0.0, SimulatedDisk::fail_sync);
             }
             Action::SlowDisk(who, slow) => {
                 let value = slow.as_secs_f64();
-                self.with_disk(&who, "slow disk", value, |disk| {
+                self.with_disk(&who, Cause::SLOW_DISK, value, |disk| {
                     disk.set_slow((!slow.is_zero()).then_some(slow));
                 });
             }
             Action::Heal => {
                 world.table.heal();
-                world.record_fault(NodeId(0), NodeId(0), "healed", 0.0);
+                world.record_fault(NodeId(0), NodeId(0), Record::fault(Cause::HEALED), 0.0);
             }
         }
     }
@@ -176,13 +178,11 @@ impl Director {
             .map(|group| group.iter().filter_map(|who| self.id(who)).collect())
             .collect();
         let names = |group: &Vec<NodeId>| {
-            let names: Vec<Arc<str>> = group.iter().map(|id| self.world().name_of(*id)).collect();
-            names.join(" ")
+            group.iter().map(|id| self.world().name_of(*id).to_string()).collect()
         };
-        let words: Vec<String> = ids.iter().map(names).collect();
         if self.world().table.partition(&ids).is_ok() {
-            let detail = format!("partitioned: {}", words.join(" | "));
-            self.world().record_fault(NodeId(0), NodeId(0), &detail, 0.0);
+            let fault = Record::partition(ids.iter().map(names).collect());
+            self.world().record_fault(NodeId(0), NodeId(0), fault, 0.0);
         }
     }
 
@@ -202,8 +202,8 @@ impl Director {
         for speaker in &speakers {
             for listener in listeners.iter().filter(|listener| *listener != speaker) {
                 if self.world().table.set(*speaker, *listener, fault).is_ok() {
-                    let (detail, value) = describe(&fault);
-                    self.world().record_fault(*speaker, *listener, detail, value);
+                    let (cause, value) = describe(&fault);
+                    self.world().record_fault(*speaker, *listener, Record::fault(cause), value);
                 }
             }
         }
@@ -213,7 +213,7 @@ impl Director {
         let Some(post) = self.name(who).and_then(|name| self.world().post(&name)) else { return };
         post.clock.set_rate(rate);
         self.name(who).iter().for_each(|name| self.nodes.nudge(name));
-        self.world().record_fault(post.id, post.id, "clock", rate);
+        self.world().record_fault(post.id, post.id, Record::fault(Cause::CLOCK), rate);
     }
 
     async fn cut_power(&self, who: Option<&Who>) {
@@ -222,7 +222,7 @@ impl Director {
         // All nodes end before anything else happens.
         for (_, post) in self.world().living() {
             if names.len() > 1 {
-                self.world().record_fault(post.id, post.id, "power cut", 0.0);
+                self.world().record_fault(post.id, post.id, Record::fault(Cause::POWER_CUT), 0.0);
             }
         }
         for name in names {
@@ -230,11 +230,11 @@ impl Director {
         }
     }
 
-    fn with_disk(&self, who: &Who, what: &str, value: f64, act: impl FnOnce(&ImaginedDisk)) {
+    fn with_disk(&self, who: &Who, what: Cause, value: f64, act: impl FnOnce(&SimulatedDisk)) {
         let found = self.name(who).and_then(|name| self.nodes.disk(&name));
         if let Some((id, disk)) = found {
             act(&disk);
-            self.world().record_fault(id, id, what, value);
+            self.world().record_fault(id, id, Record::fault(what), value);
         }
     }
 
@@ -250,7 +250,7 @@ impl Director {
         if let Some(leader) = leader {
             tokio::spawn(async move {
                 // The next leader shows whether the transfer succeeded.
-                let _ = leader.consensus.transfer_leader(to, "asked for").await;
+                let _ = leader.consensus.transfer_leader(to, HandoverReason::Requested).await;
             });
         }
     }
@@ -258,7 +258,7 @@ impl Director {
     pub(super) fn mend_disk(&self, name: &str) {
         if let Some((id, disk)) = self.nodes.disk(name) {
             disk.mend();
-            self.world().record_fault(id, id, "disk mended", 0.0);
+            self.world().record_fault(id, id, Record::fault(Cause::DISK_MENDED), 0.0);
         }
     }
 
@@ -279,13 +279,13 @@ impl Director {
 }
 
 /// A fault of a link as text and value for the history.
-fn describe(fault: &LinkFault) -> (&'static str, f64) {
+fn describe(fault: &LinkFault) -> (Cause, f64) {
     match fault {
-        LinkFault { cut: true, .. } => ("cut", 0.0),
-        LinkFault { drop_ratio, .. } if *drop_ratio > 0.0 => ("lossy", *drop_ratio),
+        LinkFault { cut: true, .. } => (Cause::CUT, 0.0),
+        LinkFault { drop_ratio, .. } if *drop_ratio > 0.0 => (Cause::LOSSY, *drop_ratio),
         LinkFault { delay, jitter, .. } if !(*delay + *jitter).is_zero() => {
-            ("delayed", (*delay + *jitter / 2).as_secs_f64())
+            (Cause::DELAYED, (*delay + *jitter / 2).as_secs_f64())
         }
-        _ => ("healed", 0.0),
+        _ => (Cause::HEALED, 0.0),
     }
 }

@@ -48,7 +48,7 @@ fn schedule((name, pace, catch_up, overlap): &Wanted) -> Schedule {
 }
 
 /// A node has applied the entry that creates a run. Nobody else submits it, and its schedule may cancel it.
-pub fn note_run(world: &World, spec: &TaskSpec) {
+pub(crate) fn note_run(world: &World, spec: &TaskSpec) {
     let (at, who) = (world.elapsed(), Arc::from("schedule"));
     let mine = |wanted: &&Wanted| wanted.0.as_bytes() == spec.payload;
     let is_replaced =
@@ -66,7 +66,7 @@ pub fn note_run(world: &World, spec: &TaskSpec) {
 }
 
 /// Sees to it that the leader has all schedules, and none once the clients have stopped.
-pub async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
+pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
     let (mut last, mut looks) = ((NodeId(0), 0), 0);
     loop {
         world.clock.sleep(LOOK).await;

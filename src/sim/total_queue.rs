@@ -40,7 +40,7 @@ pub enum Kind {
     Cancelled,
 }
 
-pub const KINDS: &[(&str, Kind)] = &[
+pub(crate) const KINDS: &[(&str, Kind)] = &[
     ("submitted", Kind::Submitted),
     ("accepted", Kind::Accepted),
     ("refused", Kind::Refused),

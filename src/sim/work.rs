@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Clients of one simulation.
-pub const MAX_CLIENTS: usize = 64;
+pub(crate) const MAX_CLIENTS: usize = 64;
 /// Nodes that run tasks and do not vote.
-pub const MAX_WORKERS: usize = 10_000;
+pub(crate) const MAX_WORKERS: usize = 10_000;
 /// Bytes of a simulated task's arguments.
 const MAX_ARGUMENTS: usize = 64;
 /// Large values have 1 to [`SIZES`] times this many bytes. So few sizes make equal arguments common.
@@ -142,7 +142,7 @@ impl Work {
     }
 
     /// The size of the next value, if it is to be a large one.
-    pub fn large_size(&self, chance: &mut SeededRng) -> Option<u64> {
+    pub(crate) fn large_size(&self, chance: &mut SeededRng) -> Option<u64> {
         let is_large = self.large > 0.0 && unit(chance) < self.large;
         is_large.then(|| LARGE * (1 + chance.below(SIZES) as u64))
     }
@@ -187,11 +187,11 @@ pub fn argument(size: u64) -> Bytes {
 }
 
 /// The task with large arguments in place of its own.
-pub fn enlarged(spec: &TaskSpec, size: u64) -> Arc<TaskSpec> {
+pub(crate) fn enlarged(spec: &TaskSpec, size: u64) -> Arc<TaskSpec> {
     Arc::new(TaskSpec { payload: Bytes::new(), blob: Some(name(&argument(size))), ..spec.clone() })
 }
 
-pub fn is_intact(blob: BlobRef, content: &[u8]) -> bool {
+pub(crate) fn is_intact(blob: BlobRef, content: &[u8]) -> bool {
     let mut naming = Naming::like(blob.id);
     naming.add(content);
     naming.name() == blob
@@ -223,7 +223,7 @@ pub fn word(outcome: &Outcome) -> String {
 }
 
 /// The token in the word of an outcome, if there is one.
-pub fn attempt_of(word: &str) -> Option<FencingToken> {
+pub(crate) fn attempt_of(word: &str) -> Option<FencingToken> {
     let (kind, token) = word.split_once(':')?;
     matches!(kind, "value" | "failure").then(|| token.parse().ok().map(FencingToken)).flatten()
 }

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// How long a client waits for one answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Acknowledged writes that one run remembers.
-pub const MAX_TOLD: usize = 1_000_000;
+pub(crate) const MAX_TOLD: usize = 1_000_000;
 /// Interval at which leaders dispatch, if they may.
 const DISPATCH_EVERY: Duration = Duration::from_millis(25);
 /// How often and how far the bug `AckBeforeCommit` searches for its entry.
@@ -35,7 +35,7 @@ const WALL_STEP_ONE_IN: u64 = 80;
 
 /// State that all clients share.
 #[derive(Default)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     asked: AtomicU64,
     acknowledged: AtomicU64,
     known: AtomicU64,
@@ -45,17 +45,17 @@ pub struct Ledger {
 
 impl Ledger {
     /// Number of writes that were sent.
-    pub fn asked(&self) -> u64 {
+    pub(crate) fn asked(&self) -> u64 {
         self.asked.load(SeqCst)
     }
 
     /// Number of writes that were acknowledged.
-    pub fn acknowledged(&self) -> u64 {
+    pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged.load(SeqCst)
     }
 
     /// The highest acknowledged index.
-    pub fn known(&self) -> LogIndex {
+    pub(crate) fn known(&self) -> LogIndex {
         self.known.load(SeqCst)
     }
 

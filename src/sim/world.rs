@@ -3,7 +3,7 @@
 use crate::bugs::Bug;
 use crate::chronicle::{Chronicle, LeadershipPeriod};
 use crate::diary::Diary;
-use crate::disk::ImaginedDisk;
+use crate::disk::SimulatedDisk;
 use crate::invariants::{Fact, LogEntry, Observer, TaskFact, Violation};
 use crate::messages::Recorder;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
@@ -32,7 +32,7 @@ use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Tokio's timers have a resolution of 1 ms. Stretching virtual time by this factor gives 0.1 ms.
-pub const STRETCH: u32 = 10;
+pub(crate) const STRETCH: u32 = 10;
 /// Rows that one run keeps. Further ones are only counted.
 pub const MAX_ROWS: usize = 4_000_000;
 
@@ -54,7 +54,7 @@ impl NetworkModel {
     }
 
     /// The longest round trip without a loss.
-    pub fn longest_trip(&self) -> Duration {
+    pub(crate) fn longest_trip(&self) -> Duration {
         let most = self.between.values().map(|way| way.1).max().unwrap_or_default();
         most.max(self.usual.1) * 2
     }
@@ -62,7 +62,7 @@ impl NetworkModel {
 
 /// One life of a node, from its start to its end.
 #[derive(Debug, Default)]
-pub struct Incarnation {
+pub(crate) struct Incarnation {
     ended: AtomicBool,
     frozen: AtomicBool,
     changed: Notify,
@@ -70,12 +70,12 @@ pub struct Incarnation {
 
 impl Incarnation {
     /// True if the node was killed.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended.load(SeqCst)
     }
 
     /// True if the node is paused.
-    pub fn is_frozen(&self) -> bool {
+    pub(crate) fn is_frozen(&self) -> bool {
         self.frozen.load(SeqCst)
     }
 
@@ -90,7 +90,7 @@ impl Incarnation {
     }
 
     /// Waits while the node is paused. Returns false if it ends first.
-    pub async fn awake(&self) -> bool {
+    pub(crate) async fn awake(&self) -> bool {
         loop {
             let changed = self.changed.notified();
             if self.has_ended() {
@@ -103,7 +103,7 @@ impl Incarnation {
         }
     }
 
-    pub async fn over(&self) {
+    pub(crate) async fn over(&self) {
         loop {
             let changed = self.changed.notified();
             if self.has_ended() {
@@ -116,19 +116,19 @@ impl Incarnation {
 
 /// The Raft half of a voter: a role with a fixed name, whose id may change.
 #[derive(Clone)]
-pub struct SimVoter {
+pub(crate) struct SimVoter {
     pub id: NodeId,
-    pub life: Arc<Incarnation>,
+    pub(crate) life: Arc<Incarnation>,
     pub consensus: Arc<Consensus>,
     pub clock: Clock,
     /// State of the founding protocol on this node.
-    pub founding: Arc<FoundingState>,
+    pub(crate) founding: Arc<FoundingState>,
     /// Log, vote and snapshots, which survive the node.
     pub stores: Stores,
     /// The simulated disk and the storage on it; `None`: memory that never fails.
-    pub disk: Option<(ImaginedDisk, Arc<Storage>)>,
+    pub disk: Option<(SimulatedDisk, Arc<Storage>)>,
     /// Its copies of large values, which survive the node like its log.
-    pub medium: Medium,
+    pub(crate) medium: Medium,
     /// Virtual time of its start.
     pub started: Duration,
 }
@@ -162,7 +162,7 @@ pub struct World {
     /// The planted bug, if any.
     pub bug: Option<Bug>,
     /// The messages of chosen times.
-    pub recorder: Recorder,
+    pub(crate) recorder: Recorder,
     ways: NetworkModel,
     posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
@@ -213,23 +213,23 @@ impl World {
         self.clock.now().since(START)
     }
 
-    pub fn post(&self, name: &str) -> Option<SimVoter> {
+    pub(crate) fn post(&self, name: &str) -> Option<SimVoter> {
         lock(&self.posts).get(name).cloned()
     }
 
-    pub fn posts(&self) -> Vec<(Arc<str>, SimVoter)> {
+    pub(crate) fn posts(&self) -> Vec<(Arc<str>, SimVoter)> {
         lock(&self.posts).iter().map(|(name, post)| (name.clone(), post.clone())).collect()
     }
 
     /// The voters that are alive, including paused ones.
-    pub fn living(&self) -> Vec<(Arc<str>, SimVoter)> {
+    pub(crate) fn living(&self) -> Vec<(Arc<str>, SimVoter)> {
         let mut posts = self.posts();
         posts.retain(|(_, post)| !post.life.has_ended());
         posts
     }
 
     /// Id, life and clock of a node, whether it is a voter or not.
-    pub fn soul(&self, name: &str) -> Option<(NodeId, Arc<Incarnation>, Clock)> {
+    pub(crate) fn soul(&self, name: &str) -> Option<(NodeId, Arc<Incarnation>, Clock)> {
         if let Some(post) = self.post(name) {
             return Some((post.id, post.life, post.clock));
         }
@@ -250,7 +250,7 @@ impl World {
     }
 
     /// The task half of the node that has `id` now.
-    pub fn place_of(&self, id: NodeId) -> Option<Place> {
+    pub(crate) fn place_of(&self, id: NodeId) -> Option<Place> {
         lock(&self.places).values().find(|place| place.member.id == id).cloned()
     }
 
@@ -269,12 +269,12 @@ impl World {
     }
 
     /// Delay of the next message to or from a client.
-    pub fn draw_latency(&self) -> Duration {
+    pub(crate) fn draw_latency(&self) -> Duration {
         draw(self.ways.usual)
     }
 
     /// Delay of the next message from `from` to `to`.
-    pub fn draw_way(&self, from: NodeId, to: NodeId) -> Duration {
+    pub(crate) fn draw_way(&self, from: NodeId, to: NodeId) -> Duration {
         let way = match self.ways.between.is_empty() {
             true => self.ways.usual,
             false => self.ways.between(&self.name_of(from), &self.name_of(to)),
@@ -305,12 +305,12 @@ impl World {
     }
 
     /// The voter that has `id` now.
-    pub fn holder(&self, id: NodeId) -> Option<SimVoter> {
+    pub(crate) fn holder(&self, id: NodeId) -> Option<SimVoter> {
         lock(&self.posts).values().find(|post| post.id == id).cloned()
     }
 
     /// The name of the node `id`.
-    pub fn name_of(&self, id: NodeId) -> Arc<str> {
+    pub(crate) fn name_of(&self, id: NodeId) -> Arc<str> {
         if let Some((name, _)) = lock(&self.posts).iter().find(|(_, post)| post.id == id) {
             return name.clone();
         }
@@ -354,8 +354,8 @@ impl World {
     }
 
     /// Records that a fault began or ended.
-    pub fn record_fault(&self, writer: NodeId, subject: NodeId, detail: &str, value: f64) {
-        let record = Record::new(RecordKind::Fault).subject(subject).value(value).detail(detail);
+    pub(crate) fn record_fault(&self, writer: NodeId, subject: NodeId, fault: Record, value: f64) {
+        let record = fault.subject(subject).value(value);
         self.record(writer, &self.name_of(writer), record);
     }
 
@@ -374,7 +374,7 @@ impl World {
     }
 
     /// Counts the bytes of a message about tasks that arrived.
-    pub fn weigh(&self, bytes: usize) {
+    pub(crate) fn weigh(&self, bytes: usize) {
         lock(&self.seen).task_bytes += bytes as u64;
     }
 
@@ -427,7 +427,7 @@ impl World {
     }
 
     /// Gives access to the results of the invariants.
-    pub fn observed<T>(&self, look: impl FnOnce(&Observer) -> T) -> T {
+    pub(crate) fn observed<T>(&self, look: impl FnOnce(&Observer) -> T) -> T {
         look(&lock(&self.observer))
     }
 

@@ -3,6 +3,7 @@
 
 use hustings_core::config::Config;
 use hustings_core::election::RaftRole;
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::error::Error;
 use hustings_core::ids::{FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use hustings_core::load::Load;
@@ -469,8 +470,11 @@ fn a_handover_goes_to_the_best_and_a_stale_proposal_is_refused() {
     let old_term = group.nodes[&old].consensus.view().term;
     let expected = group.best_but(&[old]);
     let node = &group.nodes[&old];
-    let moved =
-        node.runtime.as_ref().unwrap().block_on(node.consensus.transfer_leader(None, "asked for"));
+    let moved = node
+        .runtime
+        .as_ref()
+        .unwrap()
+        .block_on(node.consensus.transfer_leader(None, HandoverReason::Requested));
     assert_eq!(moved.unwrap(), expected);
     let (winner, _) = group.until("the new leader to be ready", Group::leader);
     assert_eq!(winner, expected);
@@ -489,11 +493,10 @@ fn a_handover_goes_to_the_best_and_a_stale_proposal_is_refused() {
 fn hand_over_in_vain(group: &mut Group, from: NodeId, to: NodeId) -> (NodeId, Term) {
     let term = group.nodes[&from].consensus.view().term;
     let consensus = group.nodes[&from].consensus.clone();
-    let asked = group.nodes[&from]
-        .runtime
-        .as_ref()
-        .unwrap()
-        .spawn(async move { consensus.transfer_leader(Some(to), "asked for").await });
+    let asked =
+        group.nodes[&from].runtime.as_ref().unwrap().spawn(async move {
+            consensus.transfer_leader(Some(to), HandoverReason::Requested).await
+        });
     let next = group.until("a leader of a newer term", |g| {
         let ready = g.live().filter(|(id, _)| *id != to).find(|(_, n)| n.consensus.view().ready);
         ready.map(|(id, n)| (id, n.consensus.view().term)).filter(|(_, newer)| *newer > term)
@@ -556,7 +559,7 @@ fn a_leader_that_finds_no_other_leads_again_in_a_newer_term() {
         .runtime
         .as_ref()
         .unwrap()
-        .block_on(node.consensus.transfer_leader(Some(old), "asked for"));
+        .block_on(node.consensus.transfer_leader(Some(old), HandoverReason::Requested));
     assert_eq!(back.unwrap(), old);
     assert_eq!(group.settle(), old);
     group.write(old);

@@ -31,8 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Starts this binary as a runner; see [`child`].
 pub fn own_argv() -> Vec<String> {
     let program = std::env::current_exe().expect("own path").display().to_string();
-    let quiet =
-        r#"exec "$0" integration::execution::child --exact --ignored --nocapture >/dev/null"#;
+    let quiet = r#"exec "$0" execution::child --exact --ignored --nocapture >/dev/null"#;
     ["/bin/sh", "-c", quiet, &program].map(String::from).to_vec()
 }
 

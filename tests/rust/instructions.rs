@@ -2,8 +2,9 @@
 //! load of the machine.
 //!
 //! Every workload runs twice, the second time with more tasks, and the difference is counted. So the cost of starting
-//! does not matter. `cargo test instructions -- --nocapture` prints the counts. If you make a task cheaper,
-//! lower its limit. If you must make it more expensive, say why.
+//! does not matter. `cargo test --profile quick --test instructions -- --nocapture` prints the counts. If you make a
+//! task cheaper, lower its limit. If you must make it more expensive, say why.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use hustings_core::state::ClusterState;
@@ -30,11 +31,11 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 64 070, 22 512 and 1 037 808 (valgrind 3.19).
+/// At most 10 % above the measured values: 67 611, 21 545 and 1 024 172 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 70_400.0 },
-    Bound { workload: "entry", tasks: (2_560, 12_800), most: 24_700.0 },
-    Bound { workload: "commit", tasks: (100, 400), most: 1_135_000.0 },
+    Bound { workload: "entry", tasks: (2_560, 12_800), most: 23_700.0 },
+    Bound { workload: "commit", tasks: (100, 400), most: 1_126_000.0 },
 ];
 
 /// The core alone: a leader with three workers, and the replicated state. Tasks arrive one after the other.
@@ -136,7 +137,7 @@ fn count(workload: &str, tasks: usize) -> f64 {
     let out = Process::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "instructions::a_workload_runs", "--test-threads=1"])
+        .args(["--exact", "a_workload_runs", "--test-threads=1"])
         .env(CHOICE, format!("{workload}:{tasks}"))
         .output()
         .unwrap();

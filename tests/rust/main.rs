@@ -1,6 +1,7 @@
 //! All Rust integration tests.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on has failed")]
+#![allow(unreachable_pub, reason = "a test program exports nothing")]
 
 mod blobs;
 mod client;
@@ -9,7 +10,6 @@ mod consensus;
 mod execution;
 mod faults_crossed;
 mod faults_relay;
-mod instructions;
 mod places;
 mod scenarios;
 mod security;

@@ -7,6 +7,7 @@
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
 use hustings_core::election::boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::election::{Elector, RaftRole, RaftView};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::record::{Record, RecordKind};
@@ -120,7 +121,7 @@ impl World {
         let now = self.now();
         let elector = &mut self.node(id).elector;
         let to = elector.plan_handover(now).expect("somebody can take over");
-        elector.start_handover(now, to, "drain");
+        elector.start_handover(now, to, HandoverReason::Drain);
     }
 
     fn observe(&mut self, id: NodeId) {

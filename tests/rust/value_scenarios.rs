@@ -8,11 +8,11 @@ use hustings_sim::{Run, Spec, simulate};
 use std::time::Duration;
 
 /// The store holds about 25 values.
-pub const STORE_BYTES: u64 = 64 << 10;
+pub(crate) const STORE_BYTES: u64 = 64 << 10;
 
 /// The faults that a scenario injects into the voters.
 #[derive(Clone, Copy, Debug)]
-pub enum FaultScenario {
+pub(crate) enum FaultScenario {
     /// Any fault; a restarted voter has its data.
     Faults,
     /// Voters in memory are restarted one after the other, each as soon as the last one is ready.
@@ -21,10 +21,10 @@ pub enum FaultScenario {
     FailingDisks,
 }
 
-pub const FATES: [FaultScenario; 3] =
+pub(crate) const FATES: [FaultScenario; 3] =
     [FaultScenario::Faults, FaultScenario::RollingRestarts, FaultScenario::FailingDisks];
 
-pub fn spec(fate: FaultScenario, seed: u64, seconds: u64) -> Spec {
+pub(crate) fn spec(fate: FaultScenario, seed: u64, seconds: u64) -> Spec {
     let (nodes, workers) = (3 + 2 * (seed as usize % 2), seed as usize % 3);
     // Long tasks make the arguments pile up.
     let mean = Duration::from_millis(1_500);
@@ -61,7 +61,7 @@ pub fn spec(fate: FaultScenario, seed: u64, seconds: u64) -> Spec {
 }
 
 /// Runs the simulation, and panics if it breaks a promise or does not finish its tasks.
-pub fn checked(spec: Spec, what: &str) -> Run {
+pub(crate) fn checked(spec: Spec, what: &str) -> Run {
     let run = simulate(spec).unwrap();
     assert!(run.violations.is_empty(), "{what}: {:#?}", run.violations);
     assert!(run.drained.is_some() && run.verdict.accepted > 0, "{what}: {:?}", run.verdict);

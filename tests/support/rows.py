@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from hustings.history.fields import with_fields
+
 IDS = {f"n{i}": f"{i:016x}" for i in range(1, 26)}
 START_US = 1_700_000_000_000_000
 
@@ -28,7 +30,7 @@ class Rows(list[dict[str, Any]]):
             "value": 0.0,
             "detail": "",
         }
-        self.append({**row, **more})
+        self.append(with_fields({**row, **more}))
 
     def fault(self, at: float, detail: str, node: str = "n1", subject: str | None = None) -> None:
         """Something is broken or mended; of one node unless ``subject`` is given."""

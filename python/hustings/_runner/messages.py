@@ -1,6 +1,6 @@
 """What a runner says to its node beside its answers: records of ``logging``, and how far a task is.
 
-They go line by line over a copy of stderr, which is a pipe to the node; ``src/node/runners/
+They go line by line over a copy of stderr, which is a pipe to the node; ``src/node/runner/
 output.rs`` tells them from what is printed there. The node always reads, so nothing waits.
 """
 

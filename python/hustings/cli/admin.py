@@ -101,7 +101,7 @@ def fold_repeated(rows: list[dict[str, Any]], known: Repeated) -> list[dict[str,
             told.append(first)
         if kind == "poll_lost":
             # How the poll ended says more than that it began.
-            first.update({name: row[name] for name in ("kind", "subject", "detail")})
+            first.update({name: row[name] for name in ("kind", "subject", "detail", "cause")})
         first.update(times=first["times"] + (kind != "polled"), until_us=row["at_us"])
     return told
 

@@ -18,6 +18,7 @@ from .elections import (
     LeadershipPeriod,
 )
 from .faults import Fault, read_faults
+from .fields import with_fields
 from .ordering import natural_order
 from .summary import LeadershipStats, Summary, summarise
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
@@ -79,7 +80,7 @@ COLUMNS = (
     "value",
     "detail",
 )
-"""The columns of a row; ``subject_name`` is added where the subject's name is known."""
+"""The columns of a table. Rows also have ``subject_name``, ``cause``, ``name`` and ``groups``."""
 
 
 @dataclass(frozen=True)
@@ -122,7 +123,7 @@ class EventLog(Sequence[Row]):
         self, rows: Iterable[Mapping[str, Any]], names: Mapping[str, str] | None = None
     ) -> None:
         self._rows = sorted(
-            (dict(row) for row in rows),
+            map(with_fields, rows),
             key=lambda r: (r.get("at_us", 0), r.get("node") or "", r.get("seq", 0)),
         )
         self._names = {str(k): v for k, v in (names or {}).items()}
@@ -130,10 +131,8 @@ class EventLog(Sequence[Row]):
             if row.get("node_name"):
                 self._names.setdefault(str(row["node"]), row["node_name"])
             # Of a node whose own rows are lost, the leaders still know the name.
-            if row.get("kind") == "member_joined" and row.get("detail"):
-                self._names.setdefault(str(row["subject"]), str(row["detail"]))
-            elif row.get("kind") == "member_lost" and ": " in str(row.get("detail")):
-                self._names.setdefault(str(row["subject"]), row["detail"].rpartition(": ")[0])
+            if row.get("kind") in ("member_joined", "member_lost") and row["name"]:
+                self._names.setdefault(str(row["subject"]), row["name"])
         for row in self._rows:
             row["subject_name"] = self.name_of(row.get("subject"))
 
@@ -252,7 +251,7 @@ class EventLog(Sequence[Row]):
             (
                 Steal(
                     task_id=str(r["task_id"]),
-                    victim=self.name_of(r["detail"]),
+                    victim=self.name_of(r["name"]),
                     thief=r["subject_name"],
                     at_us=int(r["at_us"]),
                 )

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
+
+from .fields import with_fields
 
 Row = dict[str, Any]
 
@@ -22,7 +23,7 @@ class Fault:
 
     what: str
     """``"killed"``, ``"frozen"``, ``"partitioned"``, ``"cut"``, ``"delayed"``, ``"lossy"``,
-    ``"clock"`` or another word of the ``detail`` column."""
+    ``"clock"`` or the first word of another ``cause``."""
     node: str
     """Whom it hit; for a link, who speaks; empty for a partition."""
     at_us: int
@@ -57,8 +58,8 @@ class Fault:
 
 
 def fault_word(row: Mapping[str, Any]) -> str:
-    """``"partitioned"`` of ``"partitioned: n1 | n2 n3"``."""
-    return re.split(r"[\s:]", str(row.get("detail") or ""), maxsplit=1)[0]
+    """Return the first word of a fault's cause: ``"disk"`` for ``"disk_failed"``."""
+    return str(row["cause"]).partition("_")[0]
 
 
 def read_faults(rows: Iterable[Mapping[str, Any]], name_of: Callable[[object], str]) -> list[Fault]:
@@ -66,7 +67,7 @@ def read_faults(rows: Iterable[Mapping[str, Any]], name_of: Callable[[object], s
     reader = _Reader(name_of)
     for row in rows:
         if row["kind"] == "fault":
-            reader.take(row)
+            reader.take(with_fields(row))
     return reader.found
 
 
@@ -89,7 +90,8 @@ class _Reader:
         if word == "healed":
             self._heal(writer, subject, at)
         elif word == "partitioned":
-            self._part(Fault(word, "", at, None, groups=self._groups(str(row["detail"]))))
+            groups = tuple(tuple(map(self._name_of, group)) for group in row["groups"])
+            self._part(Fault(word, "", at, None, groups=groups))
         elif word in LINK_FAULTS:
             # A delay or a loss of zero is none.
             whole = word == "cut" or value > 0.0
@@ -155,8 +157,3 @@ class _Reader:
                 mended = mended or fault.separates(writer, subject)
             if mended:
                 self._close(key, at)
-
-    def _groups(self, detail: str) -> tuple[tuple[str, ...], ...]:
-        text = detail.partition(":")[2]
-        groups = (tuple(map(self._name_of, part.split())) for part in text.split("|"))
-        return tuple(group for group in groups if group)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .._client.members import Member, Snapshot
+from .fields import with_fields
 
 _HEARD_AGAIN = ("false_suspicion", "member_joined")
 
@@ -31,11 +32,11 @@ def find_missing(rows: Iterable[Mapping[str, Any]]) -> dict[str, Missing]:
             continue
         # Who writes lives.
         found.pop(str(row["node"]), None)
-        kind, subject, detail = row["kind"], str(row["subject"]), str(row["detail"])
+        kind, subject = row["kind"], str(row["subject"])
         if kind in _HEARD_AGAIN:
             found.pop(subject, None)
         elif kind in ("suspected", "member_lost"):
-            refuses = detail == "connection refused" or detail.endswith("port answers no more")
+            refuses = with_fields(row)["cause"] == "refused"
             # Only a member can be lost: the node was heard after an earlier suspicion, though its
             # own rows may be gone.
             before = found.get(subject) if kind == "suspected" else None

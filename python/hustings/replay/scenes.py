@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import ConfigError
 from ..history.elections import Election
 from ..history.faults import Fault
+from ..history.fields import with_fields
 from ..history.ordering import natural_order
 from .messages import TYPICAL_US, Message, Recording, Row, find_missing, infer
 from .steps import Part, Step, Teller, ms, say
@@ -134,7 +135,7 @@ def _return_of(log: EventLog, election: Election, since_us: int, at_us: int) -> 
     """From when until when the lost leader comes back, which follows the new one at ``at_us``."""
     ended = ("healed", "resumed", "restarted")
     faults = log.filter("fault", since_us=max(since_us, at_us - LONGEST_US), until_us=at_us)
-    causes = [int(row["at_us"]) for row in faults if str(row["detail"]).startswith(ended)]
+    causes = [int(row["at_us"]) for row in faults if row["cause"] in ended]
     begin = max(causes, default=at_us) - RETURN_US
     return max(begin, since_us + 1), at_us + AFTER_US
 
@@ -240,7 +241,7 @@ def _complete(rows: list[Row], messages: Iterable[Message]) -> list[Row]:
             known.add(who)
             row: Row = {"kind": "campaigned", "node": message.sender, "node_name": message.sender}
             row |= {"subject_name": message.sender, "term": message.term, "at_us": message.sent_us}
-            rows = [*rows, row]
+            rows = [*rows, with_fields(row)]
     return sorted(rows, key=lambda row: int(row["at_us"]))
 
 

@@ -47,9 +47,9 @@ _SPOILS = {
 }
 """What is wrong with the links of a leader already."""
 _REASONS = {
-    "asked for": ", because somebody asked for it",
+    "requested": ", because somebody asked for it",
     "drain": ", because it was told to",
-    "a better voter leads": ", which has been much better for some time",
+    "better_voter": ", which has been much better for some time",
 }
 _ORDINALS = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh")
 
@@ -183,7 +183,7 @@ class Teller:
 
     def _wait(self, rows: Sequence[Row], since_us: int) -> Iterable[_Event]:
         """The moment at which the next heartbeat should have come."""
-        silent = [r for r in rows if r["kind"] == "suspected" and r.get("detail") == "silence"]
+        silent = [r for r in rows if r["kind"] == "suspected" and r["cause"] == "silence"]
         if not silent:
             return
         leader = str(silent[0]["subject_name"])
@@ -245,10 +245,9 @@ class Teller:
         return [] if teller is None else teller(event)
 
     def _say_fault(self, event: _Event) -> list[Part]:
-        word, detail = event.about
+        word, where = event.about
         if word == "partitioned":
-            sides = [part.split() for part in str(detail).partition(":")[2].split("|")]
-            sides = [[self._name(name) for name in side] for side in sides]
+            sides = [[self._name(name) for name in side] for side in where]
             sides = [[name for name in side if name in self._names] for side in sides]
             told = [side for side in sides if side]
             if len(told) < 2:
@@ -264,10 +263,10 @@ class Teller:
             return say("The network is whole again.")
         if word == "cut":
             verb = "hear" if len(event.who) > 1 else "hears"
-            return say(f"{{}} no longer {verb} {{}}.", event.who, str(detail))
+            return say(f"{{}} no longer {verb} {{}}.", event.who, str(where))
         if word in ("delayed", "lossy"):
             what = "come late" if word == "delayed" else "are lost now and then"
-            return say(f"Messages of {{}} {what}.", str(detail))
+            return say(f"Messages of {{}} {what}.", str(where))
         one, several = _FAULTS.get(word, ("", ""))
         if word in ("killed", "frozen") and event.who == [self._lost]:
             one = one.replace("{}", "{}, the leader,", 1)
@@ -288,10 +287,10 @@ class Teller:
         many = len(event.who) > 1
         if not leader:
             return []
-        if cause == "connection refused" and leader in self._refused:
+        if cause == "refused" and leader in self._refused:
             find = "find" if many else "finds"
             return say(f"{{}} {find} the port of {{}} closed, too.", event.who, leader)
-        if cause == "connection refused":
+        if cause == "refused":
             self._refused.add(leader)
             know = "know" if many else "knows"
             return say(
@@ -378,9 +377,9 @@ class Teller:
     def _say_poll_lost(self, event: _Event) -> list[Part]:
         if self._rounds[event.who[0]] > TOLD_ROUNDS:
             return []
-        if event.about[0] == "yields to another candidate":
+        if event.about[0] == "yielded":
             return say("{} sees that another one stands already, and yields.", event.who)
-        if event.about[0] == "the leader is heard again":
+        if event.about[0] == "leader_heard":
             return say("{} hears the leader again and gives up.", event.who)
         return say("{} finds no majority. It waits, then it will ask again.", event.who)
 
@@ -477,26 +476,25 @@ def _read(rows: Sequence[Row], names: Sequence[str]) -> Iterable[_Event]:
     for row in rows:
         kind, at, term = str(row["kind"]), int(row["at_us"]), int(row.get("term") or 0)
         node, subject = str(row.get("node_name") or ""), str(row.get("subject_name") or "")
-        detail, value = str(row.get("detail") or ""), float(row.get("value") or 0.0)
+        cause, value = str(row["cause"]), float(row.get("value") or 0.0)
         about: tuple[Any, ...] = ()
         who = [node]
         if kind == "fault":
             word = fault_word(row)
             who = [subject or node]
-            about = (word, detail)
+            about = (word, tuple(map(tuple, row["groups"])))
             if word in ("cut", "delayed", "lossy"):
                 about = (word, node)
             if word == "healed":
                 who = []
         elif kind == "suspected":
-            about = (subject, detail)
+            about = (subject, cause)
         elif kind == "false_suspicion":
             about = (subject,)
         elif kind == "polled":
             about, value = (at, subject, node), float(row.get("rank") or 0)
         elif kind == "poll_lost":
-            known = ("yields to another candidate", "the leader is heard again")
-            about = (detail if detail in known else "", node)
+            about = (cause, node)
         elif kind == "campaigned":
             about = (term, node)
         elif kind == "voted":
@@ -506,7 +504,7 @@ def _read(rows: Sequence[Row], names: Sequence[str]) -> Iterable[_Event]:
         elif kind == "followed":
             about = (subject, term)
         elif kind == "handover_started":
-            about = (subject, detail)
+            about = (subject, cause)
         else:
             continue
         if kind == "fault" or node in names:

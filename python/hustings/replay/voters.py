@@ -117,12 +117,11 @@ class Voters:
     def _break(self, row: Row, name: str) -> Iterator[Change]:
         word = fault_word(row)
         if word == "partitioned":
-            groups = str(row["detail"]).partition(":")[2].split("|")
-            for side, group in enumerate(groups):
-                yield from ((self._name_of(member), "side", side) for member in group.split())
+            for side, group in enumerate(row["groups"]):
+                yield from ((self._name_of(member), "side", side) for member in group)
         elif word == "healed":
             yield from [(member, "side", None) for member in self.all]
-        elif word in _DEAD and row["detail"] != "disk mended":
+        elif word in _DEAD and row["cause"] != "disk_mended":
             yield name, "state", "dead"
         elif word in ("frozen", "resumed"):
             yield name, "state", "frozen" if word == "frozen" else "well"

@@ -23,7 +23,7 @@ pub enum Placement {
 
 /// What happens to a task that only nodes beyond the leader's reach could run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OutOfReach {
+pub(crate) enum OutOfReach {
     /// The task waits until such a node moves closer or another node leads.
     #[default]
     Wait,
@@ -53,9 +53,9 @@ impl Placement {
 }
 
 impl OutOfReach {
-    pub const NAMES: &'static [&'static str] = &["wait", "relay"];
+    pub(crate) const NAMES: &'static [&'static str] = &["wait", "relay"];
 
-    pub fn parse(name: &str) -> Result<Self> {
+    pub(crate) fn parse(name: &str) -> Result<Self> {
         match name {
             "wait" => Ok(OutOfReach::Wait),
             "relay" => Ok(OutOfReach::Relay),
@@ -63,7 +63,7 @@ impl OutOfReach {
         }
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             OutOfReach::Wait => "wait",
             OutOfReach::Relay => "relay",

@@ -4,27 +4,27 @@ use crate::error::{Error, Result};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-pub const MAX_PAIRS: usize = 100_000;
+pub(crate) const MAX_PAIRS: usize = 100_000;
 
 /// A matrix in which pairs may be missing.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Distances {
+pub(crate) struct Distances {
     pairs: BTreeMap<String, BTreeMap<String, f64>>,
 }
 
 impl Distances {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
     /// The distance from `from` to `to`, or else the one in the other direction; `None` if neither is given.
-    pub fn between(&self, from: &str, to: &str) -> Option<f64> {
+    pub(crate) fn between(&self, from: &str, to: &str) -> Option<f64> {
         let given = |from: &str, to: &str| self.pairs.get(from)?.get(to).copied();
         given(from, to).or_else(|| given(to, from))
     }
 
     /// Each line has two names and a number, separated by tabs. Names cannot contain tabs.
-    pub fn parse(text: &str) -> Result<Self> {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
         let refuse = |problem: String| Error::config("distances", problem);
         let mut pairs: BTreeMap<String, BTreeMap<String, f64>> = BTreeMap::new();
         for (count, line) in text.lines().filter(|line| !line.is_empty()).enumerate() {
@@ -50,7 +50,7 @@ impl Distances {
     }
 
     /// The format of [`Distances::parse`].
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut text = String::new();
         for (from, row) in &self.pairs {
             for (to, distance) in row {
@@ -62,7 +62,7 @@ impl Distances {
     }
 
     /// All pairs as they were given.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &str, f64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str, f64)> {
         self.pairs.iter().flat_map(|(from, row)| {
             row.iter().map(move |(to, distance)| (from.as_str(), to.as_str(), *distance))
         })

@@ -8,8 +8,9 @@ use crate::error::{Error, Result};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use choices::{CHOICES, Choice, OutOfReach, Placement};
-pub use distances::Distances;
+pub(crate) use choices::OutOfReach;
+pub use choices::{CHOICES, Placement};
+pub(crate) use distances::Distances;
 pub use settings::{SETTINGS, Setting};
 
 /// All settings. `Config::default()` is the `lan` profile.
@@ -25,11 +26,11 @@ pub struct Config {
     /// Greatest distance at which the leader may assign tasks; infinite by default.
     pub assign_reach: f64,
     /// What happens to a task that only nodes beyond `assign_reach` could run.
-    pub out_of_reach: OutOfReach,
+    pub(crate) out_of_reach: OutOfReach,
     /// If true, idempotent tasks that take too long get a copy on another node.
-    pub speculate: bool,
+    pub(crate) speculate: bool,
     /// Distances between nodes by name. They take precedence over the positions.
-    pub distances: Arc<Distances>,
+    pub(crate) distances: Arc<Distances>,
     /// Limits on queues, sizes and times.
     pub limits: Limits,
 }
@@ -44,9 +45,9 @@ pub struct ElectionConfig {
     /// Longest silence that is tolerated, even after irregular heartbeats.
     pub suspicion_max: Duration,
     /// How long a candidate waits before it polls, for each better-ranked voter.
-    pub rank_delay: Duration,
+    pub(crate) rank_delay: Duration,
     /// How long a voter may refuse a candidate because it knows a better one.
-    pub poll_patience: Duration,
+    pub(crate) poll_patience: Duration,
     /// How long a voter refuses other candidates after it heard the leader, and how long a leader without a quorum
     /// still dispatches tasks.
     pub lease: Duration,
@@ -55,15 +56,15 @@ pub struct ElectionConfig {
     /// Time constant of the moving average of the score.
     pub score_tau: Duration,
     /// A handover needs a voter whose score is better by at least this much.
-    pub handover_margin: f64,
+    pub(crate) handover_margin: f64,
     /// A leader hands over only if its score is below this value
-    pub handover_floor: f64,
+    pub(crate) handover_floor: f64,
     /// ... for this time.
-    pub handover_dwell: Duration,
+    pub(crate) handover_dwell: Duration,
     /// Shortest time between two handovers. Doubles with each recent handover.
-    pub handover_cooldown: Duration,
+    pub(crate) handover_cooldown: Duration,
     /// How often the cool-down can double.
-    pub handover_doublings: u32,
+    pub(crate) handover_doublings: u32,
     /// Plain randomised Raft: the Raft library's own timers start elections, and scores have no effect.
     pub plain: bool,
 }
@@ -80,7 +81,7 @@ pub struct ScoreWeights {
     /// Size of the pseudo-random part that breaks ties. All nodes compute the same value.
     pub jitter: f64,
     /// Use the classic, unbounded formula instead.
-    pub classic: bool,
+    pub(crate) classic: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -91,15 +92,15 @@ pub struct StealPolicy {
     pub cooldown: Duration,
     /// Smallest idle share of the CPU of a node that steals. The load of its own tasks counts as idle. At 0 a busy node
     /// may steal too, but comes after idle ones.
-    pub cpu_floor: f64,
+    pub(crate) cpu_floor: f64,
     /// Tasks that one steal may move.
     pub batch: u32,
     /// How often one task may be stolen.
     pub per_task: u32,
     /// A steal must save at least this many times its own cost; 0: no such condition.
-    pub profit: f64,
+    pub(crate) profit: f64,
     /// Steal from a random node within reach, instead of the one with most work.
-    pub random_victim: bool,
+    pub(crate) random_victim: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -266,7 +267,7 @@ impl Default for Limits {
 
 impl Config {
     /// The names of the profiles.
-    pub const PROFILES: &'static [&'static str] =
+    pub(crate) const PROFILES: &'static [&'static str] =
         &["lan", "lan_fast", "wan", "ci", "raft", "classic"];
 
     /// Returns a profile: `lan` (default), `lan_fast`, `wan`, `ci` (busy shared machines), `raft` (plain randomised
@@ -412,7 +413,7 @@ impl Config {
 }
 
 /// Returns `"; did you mean 'x'?"` with the most similar name in `known`, or an empty string.
-pub fn did_you_mean<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn did_you_mean<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
     let nearest = known.map(|name| (distance_of(word, name), name)).min();
     match nearest {
         Some((distance, name)) if distance <= 2.max(word.chars().count() / 3) => {

@@ -18,13 +18,13 @@ const STILL: Duration = Duration::from_millis(250);
 const NEWS: f64 = 0.01;
 
 /// True if `now` differs enough from the last sent score `told` to be sent at once.
-pub fn is_news(told: f64, now: f64) -> bool {
+pub(crate) fn is_news(told: f64, now: f64) -> bool {
     (told - now).abs() >= NEWS
 }
 
 /// The leader's timer for its tables.
 #[derive(Clone, Debug, Default)]
-pub struct Broadcast {
+pub(crate) struct Broadcast {
     sent: u32,
     last: Option<MonotonicTime>,
     next: Option<MonotonicTime>,
@@ -34,17 +34,22 @@ pub struct Broadcast {
 
 impl Broadcast {
     /// When the next table is due; `None`: now.
-    pub fn due(&self) -> Option<MonotonicTime> {
+    pub(crate) fn due(&self) -> Option<MonotonicTime> {
         self.next
     }
 
     /// A score changed, or a voter says that its own did: the next table goes out as soon as [`LEAST`] allows.
-    pub fn on_news(&mut self) {
+    pub(crate) fn on_news(&mut self) {
         self.next = self.last.map(|last| last.after(LEAST));
     }
 
     /// A table was sent. `log` is the end of the leader's log.
-    pub fn on_told(&mut self, now: MonotonicTime, rows: &[RankEntry], log: (Term, LogIndex)) {
+    pub(crate) fn on_told(
+        &mut self,
+        now: MonotonicTime,
+        rows: &[RankEntry],
+        log: (Term, LogIndex),
+    ) {
         self.sent = self.sent.saturating_add(1);
         let ranked = |rows: &[RankEntry]| -> Vec<_> {
             rows.iter().map(|row| (row.node, row.caught_up)).collect()
@@ -61,7 +66,7 @@ impl Broadcast {
     }
 
     /// True if `row` changed enough since the last table.
-    pub fn is_news(&self, row: &RankEntry) -> bool {
+    pub(crate) fn is_news(&self, row: &RankEntry) -> bool {
         let told = self.told.iter().find(|told| told.node == row.node);
         told.is_none_or(|told| told.caught_up != row.caught_up || is_news(told.score, row.score))
     }

@@ -37,7 +37,7 @@ const UNRANKED_SPREAD: f64 = 5.0;
 
 /// Timers of one candidacy. Reset whenever the leader is heard.
 #[derive(Clone, Debug)]
-pub struct Campaign {
+pub(crate) struct Campaign {
     delays: Limit,
     rounds: Limit,
     patience: Limit,
@@ -67,7 +67,7 @@ struct Poll {
 
 impl Campaign {
     /// `seed` makes the random waits repeatable.
-    pub fn new(config: &ElectionConfig, seed: u64) -> Self {
+    pub(crate) fn new(config: &ElectionConfig, seed: u64) -> Self {
         let delays = Limit::RANK_DELAY.at_least(config.rank_delay);
         let rounds = Limit::ELECTION.at_least(config.rank_delay * ROUND_DELAYS);
         Campaign {
@@ -88,32 +88,32 @@ impl Campaign {
     }
 
     /// Sets the time within which enough voters for an election answer.
-    pub fn set_trip(&mut self, trip: Duration) {
+    pub(crate) fn set_trip(&mut self, trip: Duration) {
         self.trip = trip;
         (self.rank_delay, self.round) = (self.delays.of(trip), self.rounds.of(trip));
     }
 
     /// How long a voter may wait for a better candidate.
-    pub fn patience(&self) -> Duration {
+    pub(crate) fn patience(&self) -> Duration {
         self.patience.of(self.trip)
     }
 
     /// How long a candidate waits for the answers to a poll. An election may take as long.
-    pub fn round(&self) -> Duration {
+    pub(crate) fn round(&self) -> Duration {
         self.round
     }
 
     /// How long each rank waits for the one before.
-    pub fn rank_delay(&self) -> Duration {
+    pub(crate) fn rank_delay(&self) -> Duration {
         self.rank_delay
     }
 
     /// Called when the leader is heard, or when this node leads.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         (self.due, self.tries, self.elections, self.poll) = (None, 0, 0, None);
     }
 
-    pub fn on_vote_granted(&mut self, now: MonotonicTime, term: Term) {
+    pub(crate) fn on_vote_granted(&mut self, now: MonotonicTime, term: Term) {
         if self.granted.is_none_or(|(_, granted)| granted != term) {
             self.elections += 1;
         }
@@ -127,59 +127,64 @@ impl Campaign {
     }
 
     /// The leader of `term` was heard. Elections up to that term are over, so votes in them no longer block new ones.
-    pub fn on_leader_heard(&mut self, term: Term) {
+    pub(crate) fn on_leader_heard(&mut self, term: Term) {
         if self.granted.is_some_and(|(_, granted)| granted <= term) {
             (self.granted, self.agreed) = (None, None);
         }
     }
 
     /// This node agreed to the poll of a candidate with this rank.
-    pub fn on_agreed(&mut self, now: MonotonicTime, rank: u32) {
+    pub(crate) fn on_agreed(&mut self, now: MonotonicTime, rank: u32) {
         if !self.prefers(now, rank) {
             self.agreed = Some((now, rank));
         }
     }
 
     /// True if this node recently agreed to a better candidate. Agreeing to two would split the votes.
-    pub fn prefers(&self, now: MonotonicTime, rank: u32) -> bool {
+    pub(crate) fn prefers(&self, now: MonotonicTime, rank: u32) -> bool {
         self.agreed.is_some_and(|(at, other)| other < rank && now < at.after(self.round / 2))
     }
 
     /// True if a better candidate appeared after the poll was opened, or one that already has votes.
-    pub fn must_yield(&self, now: MonotonicTime, rank: u32) -> bool {
+    pub(crate) fn must_yield(&self, now: MonotonicTime, rank: u32) -> bool {
         self.resting(now).is_some() || (!self.is_insistent() && self.prefers(now, rank))
     }
 
     /// How long this node must still wait after it granted a vote.
-    pub fn resting(&self, now: MonotonicTime) -> Option<Duration> {
+    pub(crate) fn resting(&self, now: MonotonicTime) -> Option<Duration> {
         let until = self.granted?.0.after(self.election());
         (now < until).then(|| until.since(now))
     }
 
     /// True if voters must ignore preference.
-    pub fn is_insistent(&self) -> bool {
+    pub(crate) fn is_insistent(&self) -> bool {
         self.tries > PATIENT_TRIES
     }
 
     /// True in the first tries: the answers of the nearest voters are enough, and the suspect is not asked. Later all
     /// voters count, including the suspect. It may be back with an older log, so that it cannot lead, but its vote may
     /// be needed.
-    pub fn is_orderly(&self) -> bool {
+    pub(crate) fn is_orderly(&self) -> bool {
         self.tries <= ORDERLY_TRIES
     }
 
     /// True if this round is recorded in the history.
-    pub fn is_notable(&self) -> bool {
+    pub(crate) fn is_notable(&self) -> bool {
         self.tries <= PATIENT_TRIES || self.tries.is_multiple_of(RECORDED_EVERY)
     }
 
     /// True while a poll waits for answers. A poll that was never closed expires after two rounds.
-    pub fn is_polling(&self, now: MonotonicTime) -> bool {
+    pub(crate) fn is_polling(&self, now: MonotonicTime) -> bool {
         self.poll.as_ref().is_some_and(|poll| now < poll.opened.after(self.round * 2))
     }
 
     /// When to poll: one rank delay after `since` for each rank. Without a table, the score replaces the rank.
-    pub fn due(&mut self, since: MonotonicTime, rank: Option<u32>, score: f64) -> MonotonicTime {
+    pub(crate) fn due(
+        &mut self,
+        since: MonotonicTime,
+        rank: Option<u32>,
+        score: f64,
+    ) -> MonotonicTime {
         let base = match self.due {
             Some(due) => due,
             None => {
@@ -203,19 +208,19 @@ impl Campaign {
     }
 
     /// A poll was sent.
-    pub fn open_poll(&mut self, now: MonotonicTime, question: PreVoteRequest) {
+    pub(crate) fn open_poll(&mut self, now: MonotonicTime, question: PreVoteRequest) {
         self.tries = self.tries.saturating_add(1);
         self.poll = Some(Poll { question, opened: now });
     }
 
     /// Ends the poll and returns its question.
-    pub fn close_poll(&mut self) -> Option<PreVoteRequest> {
+    pub(crate) fn close_poll(&mut self) -> Option<PreVoteRequest> {
         self.poll.take().map(|poll| poll.question)
     }
 
     /// The poll found no quorum. Schedules the next one: at first when the voters said, later at a random time, so that
     /// equal candidates do not collide for ever.
-    pub fn on_poll_lost(&mut self, now: MonotonicTime, answers: &[PreVoteResponse]) {
+    pub(crate) fn on_poll_lost(&mut self, now: MonotonicTime, answers: &[PreVoteResponse]) {
         let wait = if self.tries <= ORDERLY_TRIES {
             let told = answers.iter().filter_map(|answer| match answer {
                 PreVoteResponse::Agree => None,
@@ -231,7 +236,7 @@ impl Campaign {
     }
 
     /// RequestVote was sent. Schedules the next poll in case nobody wins.
-    pub fn on_campaigned(&mut self, now: MonotonicTime, term: Term, rank: u32) {
+    pub(crate) fn on_campaigned(&mut self, now: MonotonicTime, term: Term, rank: u32) {
         self.on_vote_granted(now, term);
         let order = if self.is_insistent() { 0 } else { rank.min(64) };
         let wait = self.election() + self.rank_delay * order + self.backoff();
@@ -239,7 +244,7 @@ impl Campaign {
     }
 
     /// When the next step is due.
-    pub fn deadline(&self) -> Option<MonotonicTime> {
+    pub(crate) fn deadline(&self) -> Option<MonotonicTime> {
         match &self.poll {
             Some(poll) => Some(poll.opened.after(self.round * 2)),
             None => self.due,
@@ -247,7 +252,7 @@ impl Campaign {
     }
 
     /// The longest time between the answers to one poll and those to the next.
-    pub fn longest_pause(&self) -> Duration {
+    pub(crate) fn longest_pause(&self) -> Duration {
         self.longest_backoff() + self.rank_delay + self.round * 2
     }
 

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long complete founders wait for one that has not measured its score yet.
-pub const READING: Duration = Duration::from_millis(500);
+pub(crate) const READING: Duration = Duration::from_millis(500);
 /// How long a founder has to send its log to the others before the next on the list creates one too.
 const TURN: Duration = Duration::from_secs(2);
 

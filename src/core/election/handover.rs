@@ -19,6 +19,21 @@ const MUTED_FOR: Duration = Duration::from_secs(60);
 /// Failed voters that are remembered. A Raft group has fewer.
 const MAX_MUTED: usize = 64;
 
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverReason {
+    /// An operator asked for it.
+    Requested,
+    /// The leader drains or stops.
+    Drain,
+    /// The leader is being removed.
+    Removal,
+    /// Another voter has been much better for long enough.
+    BetterVoter,
+    /// The voter that was chosen before did not take over.
+    NoTakeover,
+}
+
 /// The best other voter that is caught up and `live`.
 pub fn plan_handover(table: &Ranking, me: NodeId, live: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     table.rows().iter().find(|r| r.node != me && r.caught_up && live(r.node)).map(|r| r.node)
@@ -26,7 +41,7 @@ pub fn plan_handover(table: &Ranking, me: NodeId, live: impl Fn(NodeId) -> bool)
 
 /// Prevents a handover after every short peak of load.
 #[derive(Clone, Debug)]
-pub struct Stabiliser {
+pub(crate) struct Stabiliser {
     margin: f64,
     floor: f64,
     dwell: Duration,
@@ -40,7 +55,7 @@ pub struct Stabiliser {
 }
 
 impl Stabiliser {
-    pub fn new(config: &ElectionConfig) -> Self {
+    pub(crate) fn new(config: &ElectionConfig) -> Self {
         Stabiliser {
             margin: config.handover_margin,
             floor: config.handover_floor,
@@ -54,23 +69,23 @@ impl Stabiliser {
         }
     }
 
-    pub fn on_leading(&mut self, now: MonotonicTime) {
+    pub(crate) fn on_leading(&mut self, now: MonotonicTime) {
         (self.led_since, self.worse_since, self.early_except) = (Some(now), None, None);
     }
 
     /// Allows one early handover within [`EARLY`], to any voter except `these`. It needs a better voter for the usual
     /// time, but neither a bad score of this leader nor a cool-down.
-    pub fn allow_early_except(&mut self, these: BTreeSet<NodeId>) {
+    pub(crate) fn allow_early_except(&mut self, these: BTreeSet<NodeId>) {
         // Without a floor a leader hands over soon anyway, because such a configuration has a short cool-down.
         self.early_except = Some(these).filter(|_| self.floor.is_finite());
     }
 
-    pub fn on_following(&mut self) {
+    pub(crate) fn on_following(&mut self) {
         (self.led_since, self.worse_since) = (None, None);
     }
 
     /// The voter that should take over now, if any.
-    pub fn consider(
+    pub(crate) fn consider(
         &mut self,
         now: MonotonicTime,
         table: &Ranking,
@@ -101,7 +116,7 @@ impl Stabiliser {
     }
 
     /// A failed handover counts twice, so the next one waits longer.
-    pub fn on_failed(&mut self, now: MonotonicTime) {
+    pub(crate) fn on_failed(&mut self, now: MonotonicTime) {
         self.led_since = self.led_since.and(Some(now));
         self.note_yielded(now);
     }
@@ -144,7 +159,7 @@ pub struct Failed {
 
 impl Transfer {
     /// `to` was asked to take over, and must do so within `patience`.
-    pub fn on_started(&mut self, now: MonotonicTime, to: NodeId, patience: Duration) {
+    pub(crate) fn on_started(&mut self, now: MonotonicTime, to: NodeId, patience: Duration) {
         self.pending = Some(Pending { to, due: now.after(patience) });
     }
 
@@ -159,7 +174,7 @@ impl Transfer {
     }
 
     /// Returns a handover that has failed by now, once. Its target is not asked again for a while.
-    pub fn take_overdue(&mut self, now: MonotonicTime) -> Option<Failed> {
+    pub(crate) fn take_overdue(&mut self, now: MonotonicTime) -> Option<Failed> {
         let Pending { to, .. } = self.pending.filter(|pending| now >= pending.due)?;
         self.pending = None;
         self.muted.retain(|_, until| now < *until);
@@ -171,12 +186,12 @@ impl Transfer {
     }
 
     /// True if this leader tried to hand over and nobody took over.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.failures > 0
     }
 
     /// True if `node` recently failed to take over.
-    pub fn is_muted(&self, now: MonotonicTime, node: NodeId) -> bool {
+    pub(crate) fn is_muted(&self, now: MonotonicTime, node: NodeId) -> bool {
         self.muted.get(&node).is_some_and(|until| now < *until)
     }
 }

@@ -1,12 +1,14 @@
 //! The leader's part of the election: it builds and sends the table of scores, hands over leadership, and repairs a
 //! failed handover.
 
+use super::handover::HandoverReason;
 use super::handover::{Failed, plan_handover};
 use super::ranking::RankEntry;
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
 use crate::election::boundary::ElectionEffect;
 use crate::ids::{LogIndex, NodeId, Term};
+use crate::record::Cause;
 use crate::record::{Record, RecordKind};
 use crate::round_trips::Limit;
 use std::collections::BTreeSet;
@@ -64,7 +66,7 @@ impl Elector {
             peers.is_live(now, node, Limit::REACHABLE.of(trip)) && !transfer.is_muted(now, node)
         };
         if let Some(to) = self.stabiliser.consider(now, &self.ranking, self.me, able) {
-            self.start_handover(now, to, "a better voter leads");
+            self.start_handover(now, to, HandoverReason::BetterVoter);
         }
         Some((term, self.ranking.rows().to_vec()))
     }
@@ -75,11 +77,20 @@ impl Elector {
     }
 
     /// Starts a handover at the next tick.
-    pub fn start_handover(&mut self, now: MonotonicTime, to: NodeId, why: &str) {
+    pub fn start_handover(&mut self, now: MonotonicTime, to: NodeId, why: HandoverReason) {
         let patience = self.campaign.round().max(self.limit(Limit::ELECTION, to));
         self.transfer.on_started(now, to, patience);
         let record = Record::new(RecordKind::HandoverStarted).term(self.view.term).subject(to);
-        self.record(record.score(self.own_score).detail(why));
+        let (cause, detail) = match why {
+            HandoverReason::Requested => (Cause::REQUESTED, "asked for"),
+            HandoverReason::Drain => (Cause::DRAIN, "drain"),
+            HandoverReason::Removal => (Cause::REMOVAL, "removal"),
+            HandoverReason::BetterVoter => (Cause::BETTER_VOTER, "a better voter leads"),
+            HandoverReason::NoTakeover => {
+                (Cause::NO_TAKEOVER, "the first choice did not take over")
+            }
+        };
+        self.record(record.score(self.own_score).cause(cause).detail(detail));
         self.push(ElectionEffect::TransferLeader { to });
     }
 
@@ -93,7 +104,7 @@ impl Elector {
             return;
         }
         match self.plan_handover(now) {
-            Some(next) => self.start_handover(now, next, "the first choice did not take over"),
+            Some(next) => self.start_handover(now, next, HandoverReason::NoTakeover),
             None => self.push(ElectionEffect::Reclaim { from: to }),
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A voter that was heard longer ago does not count as reachable.
-pub const REACHABLE_FOR: Duration = Duration::from_secs(1);
+pub(crate) const REACHABLE_FOR: Duration = Duration::from_secs(1);
 /// Voters that are remembered. A Raft group has fewer.
 const MAX_CONTACTS: usize = 64;
 
@@ -44,34 +44,34 @@ pub struct Told {
 
 /// What a follower knows about the reachability of the other voters.
 #[derive(Clone, Debug, Default)]
-pub struct Contacts {
+pub(crate) struct Contacts {
     told: Option<Told>,
     heard: BTreeMap<NodeId, MonotonicTime>,
 }
 
 impl Contacts {
     /// Ignores messages of older terms.
-    pub fn on_told(&mut self, told: Told) {
+    pub(crate) fn on_told(&mut self, told: Told) {
         if self.told.is_none_or(|before| before.term <= told.term) {
             self.told = Some(told);
         }
     }
 
     /// `node` answered a question of this node.
-    pub fn on_answer(&mut self, now: MonotonicTime, node: NodeId) {
+    pub(crate) fn on_answer(&mut self, now: MonotonicTime, node: NodeId) {
         if self.heard.len() < MAX_CONTACTS || self.heard.contains_key(&node) {
             self.heard.insert(node, now);
         }
     }
 
     /// False if the leader of `term` has said that it lost its quorum.
-    pub fn is_leased(&self, term: Term) -> bool {
+    pub(crate) fn is_leased(&self, term: Term) -> bool {
         self.told.is_none_or(|told| told.term != term || told.leased)
     }
 
     /// How many voters are reachable, including this node. If this node hears the leader of term `heard`, that leader's
     /// count is used, or 2 if it has sent none. Otherwise the voters count that recently answered this node's polls.
-    pub fn reachable(
+    pub(crate) fn reachable(
         &self,
         now: MonotonicTime,
         me: NodeId,

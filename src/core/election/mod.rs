@@ -9,25 +9,26 @@
 //! ```
 
 pub mod boundary;
-pub mod broadcast;
-pub mod campaign;
+pub(crate) mod broadcast;
+pub(crate) mod campaign;
 pub mod founding;
 pub mod handover;
 mod leader;
 pub mod lease;
 pub mod membership;
-pub mod peer_scores;
+pub(crate) mod peer_scores;
 pub mod ranking;
 pub mod score;
-pub mod score_sanitizer;
+pub(crate) mod score_sanitizer;
 mod scored;
-pub mod suspicion;
+pub(crate) mod suspicion;
 mod voter;
-pub mod watchdog;
+pub(crate) mod watchdog;
 
 use crate::MonotonicTime;
 use crate::config::Config;
 use crate::ids::{LogIndex, NodeId, Term};
+use crate::record;
 use crate::record::{Record, RecordKind};
 use crate::round_trips::{Limit, RoundTrips};
 use boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
@@ -339,12 +340,12 @@ impl Elector {
             return;
         }
         self.campaign.on_poll_lost(now, &words);
-        let detail = match (suspects, yields) {
-            (false, _) => "the leader is heard again".into(),
-            (true, true) => "yields to another candidate".into(),
-            (true, false) => voter::describe(&words),
+        let (cause, detail) = match (suspects, yields) {
+            (false, _) => (record::Cause::LEADER_HEARD, "the leader is heard again".into()),
+            (true, true) => (record::Cause::YIELDED, "yields to another candidate".into()),
+            (true, false) => (record::Cause::default(), voter::describe(&words)),
         };
-        let record = Record::new(RecordKind::PollLost).term(self.view.term);
+        let record = Record::new(RecordKind::PollLost).term(self.view.term).cause(cause);
         if self.campaign.is_notable() {
             self.record(record.subject(question.suspect).rank(question.rank).detail(detail));
         }
@@ -398,13 +399,13 @@ impl Elector {
         let dead = self.detector.leader();
         if dead.is_some() && self.detector.announce() {
             let silence = self.detector.contact().map_or(Duration::ZERO, |at| now.since(at));
-            let detail = match cause {
-                Cause::Silence => "silence",
-                Cause::Refused => "connection refused",
+            let (cause, detail) = match cause {
+                Cause::Silence => (record::Cause::SILENCE, "silence"),
+                Cause::Refused => (record::Cause::REFUSED, "connection refused"),
             };
             let record = Record::new(RecordKind::Suspected).term(self.view.term);
             let record = record.subject(dead.unwrap_or_default()).value(silence.as_secs_f64());
-            self.record(record.detail(detail));
+            self.record(record.cause(cause).detail(detail));
         }
         let ranked = !self.ranking.rows().is_empty();
         let rank = ranked.then(|| self.ranking.rank_of(self.me, dead));

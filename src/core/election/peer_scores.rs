@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A voter that is at most this many entries behind counts as caught up: these entries are on their way.
-pub const CAUGHT_UP_WITHIN: u64 = 64;
+pub(crate) const CAUGHT_UP_WITHIN: u64 = 64;
 /// Older scores start to fade.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 /// Older scores rank last. A target of a handover must also have answered within this time.
@@ -26,14 +26,14 @@ struct Heard {
 
 /// The last report of each other voter.
 #[derive(Clone, Debug, Default)]
-pub struct PeerScores {
+pub(crate) struct PeerScores {
     heard: BTreeMap<NodeId, Heard>,
 }
 
 impl PeerScores {
     /// Notes the score of `node` and the end of its log; `mine` is the end of the leader's log. Returns the new row,
     /// unless there are too many.
-    pub fn note(
+    pub(crate) fn note(
         &mut self,
         now: MonotonicTime,
         node: NodeId,
@@ -52,7 +52,7 @@ impl PeerScores {
 
     /// A new leader starts with the last table, without the `lost` leader. No voter counts as live before it has
     /// answered.
-    pub fn inherit(&mut self, now: MonotonicTime, table: &Ranking, lost: Option<NodeId>) {
+    pub(crate) fn inherit(&mut self, now: MonotonicTime, table: &Ranking, lost: Option<NodeId>) {
         let rows = table.rows().iter().filter(|row| Some(row.node) != lost);
         let heard = |row: &RankEntry| Heard {
             at: now.before(FRESH_FOR),
@@ -64,12 +64,12 @@ impl PeerScores {
     }
 
     /// True if `node` answered within the last `fresh`.
-    pub fn is_live(&self, now: MonotonicTime, node: NodeId, fresh: Duration) -> bool {
+    pub(crate) fn is_live(&self, now: MonotonicTime, node: NodeId, fresh: Duration) -> bool {
         self.heard.get(&node).is_some_and(|heard| heard.itself && now.since(heard.at) <= fresh)
     }
 
     /// Builds the table of `voters`. `own` is the score of `me`.
-    pub fn table(
+    pub(crate) fn table(
         &self,
         now: MonotonicTime,
         term: Term,

@@ -39,7 +39,7 @@ impl Ranking {
     }
 
     /// Keeps the order of the leader of `term`. That all voters agree is more important than fresh scores.
-    pub fn adopt(term: Term, rows: Vec<RankEntry>) -> Self {
+    pub(crate) fn adopt(term: Term, rows: Vec<RankEntry>) -> Self {
         let mut adopted: Vec<RankEntry> = Vec::with_capacity(rows.len().min(MAX_RANKED));
         for row in rows.into_iter().take(MAX_RANKED) {
             if row.score.is_finite() && !adopted.iter().any(|r| r.node == row.node) {
@@ -63,7 +63,7 @@ impl Ranking {
     }
 
     /// True if both tables have the same nodes in the same order, and the same ones are caught up.
-    pub fn has_order_of(&self, other: &Ranking) -> bool {
+    pub(crate) fn has_order_of(&self, other: &Ranking) -> bool {
         let order = |table: &Ranking| -> Vec<(NodeId, bool)> {
             table.rows.iter().map(|row| (row.node, row.caught_up)).collect()
         };
@@ -71,7 +71,7 @@ impl Ranking {
     }
 
     /// The rank of `node` without counting `dead`; 0 is the best. An unlisted node ranks last.
-    pub fn rank_of(&self, node: NodeId, dead: Option<NodeId>) -> u32 {
+    pub(crate) fn rank_of(&self, node: NodeId, dead: Option<NodeId>) -> u32 {
         self.rows.iter().filter(|r| Some(r.node) != dead).take_while(|r| r.node != node).count()
             as u32
     }

@@ -27,7 +27,7 @@ pub fn score(load: &Load, weights: &ScoreWeights) -> f64 {
 }
 
 /// The classic formula, unbounded: CPU percent, thousands of MiB, minutes, and a jitter in [-1, 1].
-pub fn classic_score(load: &Load, jitter: f64) -> f64 {
+pub(crate) fn classic_score(load: &Load, jitter: f64) -> f64 {
     let idle = 100.0 - amount(load.cpu_percent).min(100.0);
     0.5 * idle
         + 0.3 * amount(load.available_mb) / 1000.0
@@ -59,7 +59,7 @@ impl Scorer {
 }
 
 /// A pseudo-random value in [0, `size`) that breaks ties. All nodes compute the same value for a term and node.
-pub fn tie_break(term: Term, node: NodeId, size: f64) -> f64 {
+pub(crate) fn tie_break(term: Term, node: NodeId, size: f64) -> f64 {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&term.to_le_bytes());
     key[8..].copy_from_slice(&node.0.to_le_bytes());
@@ -82,19 +82,19 @@ fn weight(x: f64) -> f64 {
 
 /// An exponentially weighted moving average for samples at irregular times.
 #[derive(Clone, Debug)]
-pub struct Ewma {
+pub(crate) struct Ewma {
     tau: Duration,
     value: Option<(MonotonicTime, f64)>,
 }
 
 impl Ewma {
     /// `tau` is the time constant; with zero the average follows every sample.
-    pub fn new(tau: Duration) -> Self {
+    pub(crate) fn new(tau: Duration) -> Self {
         Ewma { tau, value: None }
     }
 
     /// Adds a sample and returns the average. NaN and infinite samples are ignored.
-    pub fn update(&mut self, now: MonotonicTime, sample: f64) -> f64 {
+    pub(crate) fn update(&mut self, now: MonotonicTime, sample: f64) -> f64 {
         let Some((at, value)) = self.value else {
             let first = if sample.is_finite() { sample } else { 0.0 };
             self.value = Some((now, first));

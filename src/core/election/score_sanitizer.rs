@@ -17,20 +17,20 @@ const MAX_COUNTED: usize = 64;
 const MAX_CLASSIC: f64 = 1e9;
 
 #[derive(Clone, Debug)]
-pub struct ScoreSanitizer {
+pub(crate) struct ScoreSanitizer {
     bounds: (f64, f64),
     corrected: BTreeMap<NodeId, u64>,
 }
 
 impl ScoreSanitizer {
-    pub fn new(weights: &ScoreWeights) -> Self {
+    pub(crate) fn new(weights: &ScoreWeights) -> Self {
         let bounds = if weights.classic { (-MAX_CLASSIC, MAX_CLASSIC) } else { (0.0, 1.0) };
         ScoreSanitizer { bounds, corrected: BTreeMap::new() }
     }
 
     /// Returns the score to use for the reported one; 0 if that is NaN or infinite. A record of the correction is
     /// returned the first, second, fourth, eighth time and so on.
-    pub fn take(&mut self, author: NodeId, told: f64) -> (f64, Option<Record>) {
+    pub(crate) fn take(&mut self, author: NodeId, told: f64) -> (f64, Option<Record>) {
         let (least, most) = self.bounds;
         let score = if told.is_finite() { told.clamp(least, most) } else { 0.0 };
         if score == told {

@@ -24,14 +24,14 @@ const PEAK_KEPT: f64 = 1.0 - 1.0 / 3_000.0;
 const PEAK_FACTOR: f64 = 2.0;
 const DOUBLED_FOR: Duration = Duration::from_secs(60);
 /// Interval of ticks of a follower whose leader has been silent for a while.
-pub const TICK: Duration = Duration::from_millis(5);
+pub(crate) const TICK: Duration = Duration::from_millis(5);
 /// Length of the grace period, in heartbeats. A node that was late suspects nobody before it has read the waiting
 /// messages.
 const GRACE: u32 = 2;
 
 /// Why the leader is suspected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     /// The leader was silent for longer than the bound.
     Silence,
     /// The leader's port refuses connections: its process is gone.
@@ -40,7 +40,7 @@ pub enum Cause {
 
 /// Watches one leader at a time.
 #[derive(Clone, Debug)]
-pub struct Detector {
+pub(crate) struct Detector {
     heartbeat: Duration,
     /// Round-trip time to the leader.
     trip: Duration,
@@ -81,7 +81,7 @@ impl Gaps {
 }
 
 impl Detector {
-    pub fn new(config: &ElectionConfig) -> Self {
+    pub(crate) fn new(config: &ElectionConfig) -> Self {
         Detector {
             heartbeat: config.heartbeat,
             trip: Duration::ZERO,
@@ -100,21 +100,21 @@ impl Detector {
         }
     }
 
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
     /// When the leader was last heard, or when this node started to listen.
-    pub fn contact(&self) -> Option<MonotonicTime> {
+    pub(crate) fn contact(&self) -> Option<MonotonicTime> {
         self.contact
     }
 
-    pub fn set_trip(&mut self, trip: Duration) {
+    pub(crate) fn set_trip(&mut self, trip: Duration) {
         self.trip = trip;
     }
 
     /// The longest silence that is not suspicious now.
-    pub fn bound(&self, now: MonotonicTime) -> Duration {
+    pub(crate) fn bound(&self, now: MonotonicTime) -> Duration {
         let (min, max) = (self.least.of(self.trip), self.most.of(self.trip));
         let bound = if self.gaps.count < WARM_SAMPLES {
             Limit::WARM_UP.of(self.trip)
@@ -131,7 +131,7 @@ impl Detector {
     ///
     /// Only regular heartbeats (`is_heartbeat`) are measured. Other appends come as often as the load, and would make
     /// the bound too short for idle times.
-    pub fn on_append(
+    pub(crate) fn on_append(
         &mut self,
         now: MonotonicTime,
         leader: NodeId,
@@ -170,24 +170,24 @@ impl Detector {
     }
 
     /// While this node leads, it suspects nobody.
-    pub fn on_leading(&mut self, now: MonotonicTime, me: NodeId, term: Term) {
+    pub(crate) fn on_leading(&mut self, now: MonotonicTime, me: NodeId, term: Term) {
         (self.leader, self.term, self.contact) = (Some(me), term, Some(now));
         (self.last_heartbeat, self.evidence, self.announced) = (None, None, false);
     }
 
     /// This node lost its leadership. The new leader must be heard soon.
-    pub fn on_stepped_down(&mut self, now: MonotonicTime) {
+    pub(crate) fn on_stepped_down(&mut self, now: MonotonicTime) {
         (self.leader, self.contact) = (None, Some(now));
     }
 
-    pub fn on_refused(&mut self, now: MonotonicTime, leader: NodeId) {
+    pub(crate) fn on_refused(&mut self, now: MonotonicTime, leader: NodeId) {
         if self.leader == Some(leader) && self.evidence.is_none() {
             self.evidence = Some(now);
         }
     }
 
     /// Starts a grace period if this tick comes later than promised, because then this node itself was slow.
-    pub fn tick(&mut self, now: MonotonicTime) {
+    pub(crate) fn tick(&mut self, now: MonotonicTime) {
         if self.is_late(now) {
             self.grace_until = now.after(self.heartbeat * GRACE);
         }
@@ -195,16 +195,16 @@ impl Detector {
     }
 
     /// Notes when the next tick will come at the latest.
-    pub fn promise(&mut self, at: MonotonicTime) {
+    pub(crate) fn promise(&mut self, at: MonotonicTime) {
         self.armed = Some(at);
     }
 
-    pub fn promised(&self) -> Option<MonotonicTime> {
+    pub(crate) fn promised(&self) -> Option<MonotonicTime> {
         self.armed
     }
 
     /// When a follower must check again: after a quiet time if it heard the leader recently, otherwise every [`TICK`].
-    pub fn next_look(&self, now: MonotonicTime) -> MonotonicTime {
+    pub(crate) fn next_look(&self, now: MonotonicTime) -> MonotonicTime {
         let Some(due) = self.deadline(now).filter(|due| *due > now) else {
             return now.after(TICK);
         };
@@ -226,7 +226,7 @@ impl Detector {
     }
 
     /// Since when and why the leader is suspected.
-    pub fn suspected(&self, now: MonotonicTime) -> Option<(MonotonicTime, Cause)> {
+    pub(crate) fn suspected(&self, now: MonotonicTime) -> Option<(MonotonicTime, Cause)> {
         if let Some(at) = self.evidence {
             return Some((at, Cause::Refused));
         }
@@ -238,7 +238,7 @@ impl Detector {
     }
 
     /// When the silence becomes suspicious.
-    pub fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
+    pub(crate) fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let contact = self.contact?;
         let bound = match (self.leader, self.term) {
             // A cluster that never had a leader need not wait.
@@ -250,12 +250,12 @@ impl Detector {
     }
 
     /// True the first time in each suspicion, so that it is recorded once.
-    pub fn announce(&mut self) -> bool {
+    pub(crate) fn announce(&mut self) -> bool {
         !std::mem::replace(&mut self.announced, true)
     }
 
     /// Raft already knows `term`, so the cluster is not new.
-    pub fn on_term(&mut self, term: Term) {
+    pub(crate) fn on_term(&mut self, term: Term) {
         if self.leader.is_none() {
             self.term = self.term.max(term);
         }

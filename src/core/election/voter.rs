@@ -7,7 +7,7 @@ use crate::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
 use std::time::Duration;
 
 /// A candidate that is better by this much is worth a short wait. Smaller differences do not matter.
-pub const CLEARLY_BETTER: f64 = 0.10;
+pub(crate) const CLEARLY_BETTER: f64 = 0.10;
 /// Tolerance for scores that differ by exactly [`CLEARLY_BETTER`].
 const ROUNDING: f64 = 1e-9;
 /// When to ask a voter again that knows no better candidate.

@@ -8,11 +8,11 @@ use crate::election::boundary::{PollRefusal, PreVoteResponse};
 use std::time::Duration;
 
 /// After this time without a leader, although a majority answers, the Raft library's own elections start.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Measures how long elections have failed although they should succeed.
 #[derive(Clone, Debug, Default)]
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     hopeful: bool,
     since: Option<MonotonicTime>,
     on: bool,
@@ -20,7 +20,7 @@ pub struct Watchdog {
 
 impl Watchdog {
     /// A poll has ended; `quorum` voters decide.
-    pub fn on_poll(&mut self, quorum: usize, answers: &[PreVoteResponse]) {
+    pub(crate) fn on_poll(&mut self, quorum: usize, answers: &[PreVoteResponse]) {
         let led = |answer: &PreVoteResponse| {
             let PreVoteResponse::Refuse { reason, .. } = answer else { return false };
             matches!(reason, PollRefusal::LeaderAlive | PollRefusal::ILead)
@@ -30,7 +30,7 @@ impl Watchdog {
 
     /// `content`: there is a leader, or this node has no vote. Returns true to start the Raft library's elections,
     /// false to stop them, and `None` if nothing changes.
-    pub fn tick(&mut self, now: MonotonicTime, content: bool) -> Option<bool> {
+    pub(crate) fn tick(&mut self, now: MonotonicTime, content: bool) -> Option<bool> {
         if content {
             self.hopeful = false;
         }

@@ -147,7 +147,10 @@ impl Scheduler {
         {
             return self.on_moved(member, out);
         }
-        let record = Record::new(RecordKind::MemberJoined).subject(member.id).detail(&member.name);
+        let record = Record::new(RecordKind::MemberJoined)
+            .subject(member.id)
+            .name(&member.name)
+            .detail(&member.name);
         out.push(Effect::Record(record));
         let mut worker = WorkerState::new(member.clone(), now);
         if let Some(mut known) = self.workers.remove(&member.id) {
@@ -195,16 +198,22 @@ impl Scheduler {
         if let (AssignCause::Stolen, Some(victim)) = (cause, from) {
             self.steals.note_logged(now, task);
             let victim = self.name_of(victim);
-            let record =
-                Record::new(RecordKind::Stolen).subject(to).task(task, attempt).detail(victim);
+            let record = Record::new(RecordKind::Stolen)
+                .subject(to)
+                .task(task, attempt)
+                .name(&victim)
+                .detail(victim);
             out.push(Effect::Record(record));
         }
         if cause == AssignCause::Copied {
             self.copies.note(task, to);
             let holder = state.live().get(&task).and_then(|live| live.holder);
             let beside = holder.map_or_else(String::new, |holder| self.name_of(holder.node));
-            let record =
-                Record::new(RecordKind::Copied).subject(to).task(task, attempt).detail(beside);
+            let record = Record::new(RecordKind::Copied)
+                .subject(to)
+                .task(task, attempt)
+                .name(&beside)
+                .detail(beside);
             out.push(Effect::Record(record));
         }
         self.idle_workers.forget(to);
@@ -326,6 +335,7 @@ fn failure_record(state: &ClusterState, finished: &Finished) -> Option<Record> {
     let record = Record::new(RecordKind::TaskFailed)
         .subject(finished.node)
         .task(finished.task, finished.attempts)
+        .name(function)
         .detail(format!("{function}{key}{place}: {error}"));
     Some(record)
 }

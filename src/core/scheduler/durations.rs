@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Estimate for a kind of which no task has ended yet.
-pub const UNKNOWN_US: u64 = 500_000;
+pub(crate) const UNKNOWN_US: u64 = 500_000;
 /// Kinds that are measured separately. All others share one.
-pub const MAX_KINDS: usize = 4_096;
+pub(crate) const MAX_KINDS: usize = 4_096;
 /// Bytes of arguments up to which all tasks have the same size. Each doubling beyond is another size.
 const SMALL: usize = 64;
 /// Weight of the newest task, once many tasks of its kind have ended.
@@ -43,7 +43,7 @@ pub struct Kind(u32);
 
 /// The estimates for each kind. A new leader starts without them.
 #[derive(Debug)]
-pub struct Durations {
+pub(crate) struct Durations {
     names: BTreeMap<String, BTreeMap<u32, Kind>>,
     known: Vec<Known>,
     entry_us: f64,
@@ -73,14 +73,14 @@ impl Default for Durations {
 
 impl Durations {
     /// An assignment was proposed. Only one at a time is measured.
-    pub fn note_proposed(&mut self, now: MonotonicTime, task: TaskId) {
+    pub(crate) fn note_proposed(&mut self, now: MonotonicTime, task: TaskId) {
         if self.awaited.is_none_or(|(_, since)| now.since(since) > ENTRY_LOST) {
             self.awaited = Some((task, now));
         }
     }
 
     /// An assignment was committed.
-    pub fn note_committed(&mut self, now: MonotonicTime, task: TaskId) {
+    pub(crate) fn note_committed(&mut self, now: MonotonicTime, task: TaskId) {
         if let Some((_, since)) = self.awaited.filter(|(awaited, _)| *awaited == task) {
             self.awaited = None;
             let took_us = (now.since(since).as_micros() as f64).min(MAX_ENTRY_US);
@@ -89,12 +89,12 @@ impl Durations {
     }
 
     /// How long it usually takes until an assignment is committed.
-    pub fn entry_us(&self) -> u64 {
+    pub(crate) fn entry_us(&self) -> u64 {
         self.entry_us as u64
     }
 
     /// The kind of a task; the shared kind if no task like it was seen before.
-    pub fn known_kind(&self, spec: &TaskSpec) -> Kind {
+    pub(crate) fn known_kind(&self, spec: &TaskSpec) -> Kind {
         self.find(spec).unwrap_or_default()
     }
 
@@ -103,7 +103,7 @@ impl Durations {
     }
 
     /// The kind of a task. Creates it if there is room.
-    pub fn kind_of(&mut self, spec: &TaskSpec) -> Kind {
+    pub(crate) fn kind_of(&mut self, spec: &TaskSpec) -> Kind {
         if let Some(kind) = self.find(spec) {
             return kind;
         }
@@ -117,29 +117,29 @@ impl Durations {
     }
 
     /// Mean duration on a node of usual speed; `None` if no task of this kind has ended yet.
-    pub fn known_us(&self, kind: Kind) -> Option<u64> {
+    pub(crate) fn known_us(&self, kind: Kind) -> Option<u64> {
         let known = self.known.get(kind.0 as usize).filter(|known| known.ended > 0)?;
         Some(known.mean_us as u64)
     }
 
     /// Mean duration on a node of usual speed, or [`UNKNOWN_US`].
-    pub fn expected_us(&self, kind: Kind) -> u64 {
+    pub(crate) fn expected_us(&self, kind: Kind) -> u64 {
         self.known_us(kind).unwrap_or(UNKNOWN_US)
     }
 
     /// A task of this kind that runs longer is a straggler. `None` if too few have ended.
-    pub fn straggles(&self, kind: Kind) -> Option<Duration> {
+    pub(crate) fn straggles(&self, kind: Kind) -> Option<Duration> {
         let known = self.known.get(kind.0 as usize).filter(|known| known.ended >= ENOUGH)?;
         Some(Duration::from_micros((known.usual_us * STRAGGLES) as u64))
     }
 
     /// The expected duration as a power of two, to sort kinds.
-    pub fn length(&self, kind: Kind) -> u32 {
+    pub(crate) fn length(&self, kind: Kind) -> u32 {
         u64::BITS - self.expected_us(kind).leading_zeros()
     }
 
     /// Notes the duration of a task. Returns true if [`Durations::length`] has changed.
-    pub fn learn(&mut self, kind: Kind, took: Duration) -> bool {
+    pub(crate) fn learn(&mut self, kind: Kind, took: Duration) -> bool {
         let before = self.length(kind);
         if let Some(known) = self.known.get_mut(kind.0 as usize) {
             known.ended = known.ended.saturating_add(1);
@@ -191,7 +191,7 @@ impl Speed {
 
 /// The expected remaining time of a running task. A task that exceeds its usual duration is expected to take as long
 /// again as it has run.
-pub fn remaining_us(expected_us: u64, age: Duration) -> u64 {
+pub(crate) fn remaining_us(expected_us: u64, age: Duration) -> u64 {
     let age_us = age.as_micros() as u64;
     if age_us < expected_us { expected_us - age_us } else { age_us }
 }
@@ -203,7 +203,7 @@ pub(super) mod tests {
     use crate::state::command::FunctionRef;
 
     /// A task of the function `name` with arguments of this size.
-    pub fn spec(name: &str, bytes: usize) -> TaskSpec {
+    pub(crate) fn spec(name: &str, bytes: usize) -> TaskSpec {
         TaskSpec {
             payload: vec![0; bytes].into(),
             ..TaskSpec::new(

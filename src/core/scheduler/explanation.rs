@@ -408,7 +408,7 @@ fn delayed(live: &ActiveTask, left: f64) -> Explanation {
     Explanation { kind: "delayed", sentence, facts, ..Explanation::default() }
 }
 
-pub fn outcome_word(outcome: &Outcome) -> &'static str {
+pub(crate) fn outcome_word(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Value(_) => "succeeded",
         Outcome::Failure(_) | Outcome::TimedOut(_) => "failed",

@@ -35,7 +35,7 @@ impl TaskCost {
 pub struct Held {
     /// Fencing token.
     pub token: FencingToken,
-    pub charge: TaskCost,
+    pub(crate) charge: TaskCost,
     /// When the node got the attempt.
     pub since: MonotonicTime,
     /// When the attempt started, as far as the leader knows.
@@ -76,7 +76,7 @@ impl Holdings {
     }
 
     /// A proposed assignment will not be committed.
-    pub fn give_up_on(&mut self, task: TaskId) {
+    pub(crate) fn give_up_on(&mut self, task: TaskId) {
         if let Some(charge) = self.incoming.remove(task) {
             self.subtract(&charge);
         }
@@ -167,7 +167,7 @@ impl Holdings {
     }
 
     /// Assigned attempts, newest first.
-    pub fn newest_first(&self) -> impl Iterator<Item = (TaskId, &Held)> {
+    pub(crate) fn newest_first(&self) -> impl Iterator<Item = (TaskId, &Held)> {
         self.by_age.iter().rev().filter_map(|(by, _)| self.with(by))
     }
 
@@ -184,7 +184,8 @@ impl Holdings {
         self.assigned.len()
     }
 
-    pub fn coming(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn coming(&self) -> usize {
         self.incoming.len()
     }
 
@@ -204,7 +205,7 @@ impl Holdings {
     }
 
     /// Updates which attempts wait for their own tasks. Their slots are free, their resources are not.
-    pub fn note_paused(&mut self, now: &[TaskId]) {
+    pub(crate) fn note_paused(&mut self, now: &[TaskId]) {
         if now.is_empty() && self.paused == 0 {
             return;
         }
@@ -235,7 +236,7 @@ impl Holdings {
     }
 
     /// Remaining work of all attempts, in microseconds of a node of usual speed.
-    pub fn work_us(&self, durations: &Durations) -> u64 {
+    pub(crate) fn work_us(&self, durations: &Durations) -> u64 {
         let whole =
             |(kind, count): &(Kind, u64)| durations.expected_us(*kind).saturating_mul(*count);
         let whole = self.kinds.iter().map(whole).fold(0, u64::saturating_add);
@@ -243,7 +244,7 @@ impl Holdings {
     }
 
     /// Like [`Holdings::work_us`], but counts the time since the node's last status.
-    pub fn work_by(&self, now: MonotonicTime, durations: &Durations, speed: f64) -> u64 {
+    pub(crate) fn work_by(&self, now: MonotonicTime, durations: &Durations, speed: f64) -> u64 {
         let since = |held: &Held| {
             held.started.filter(|_| !held.paused).map_or(0, |started| {
                 aged_us(now.since(started), held, durations, speed) - held.age_us
@@ -254,7 +255,7 @@ impl Holdings {
     }
 
     /// A running attempt has ended, so the oldest waiting one starts.
-    pub fn begin_next(&mut self, now: MonotonicTime) -> Option<TaskId> {
+    pub(crate) fn begin_next(&mut self, now: MonotonicTime) -> Option<TaskId> {
         let ((_, next), ()) = self.waiting.iter().next()?;
         self.begin(now, next);
         Some(next)
@@ -270,7 +271,7 @@ impl Holdings {
 
     /// Updates the running attempts from the node's status, and corrects their estimated work by their age. Returns
     /// attempts that were not known to run.
-    pub fn note_running(
+    pub(crate) fn note_running(
         &mut self,
         now: MonotonicTime,
         running: &[TaskId],

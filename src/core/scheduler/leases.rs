@@ -5,6 +5,7 @@ use crate::MonotonicTime;
 use crate::ids::NodeId;
 use crate::messages::Effect;
 use crate::outbox::Outbox;
+use crate::record::Cause;
 use crate::record::{Record, RecordKind};
 use crate::state::command::{Command, ReleaseCause};
 use std::collections::BTreeSet;
@@ -52,7 +53,13 @@ impl Scheduler {
             if due > now {
                 self.leases.watch(node, due);
             } else {
-                self.give_up(now, Command::Remove { node }, node, "its lease ran out", out);
+                self.give_up(
+                    now,
+                    Command::Remove { node },
+                    node,
+                    (Cause::LEASE_EXPIRED, "its lease ran out"),
+                    out,
+                );
             }
         }
     }
@@ -69,7 +76,13 @@ impl Scheduler {
         self.steals.forget_revocations(worker);
         self.moved |= self.reach.relays();
         if refused {
-            self.give_up(now, Command::Remove { node }, node, "its port answers no more", out);
+            self.give_up(
+                now,
+                Command::Remove { node },
+                node,
+                (Cause::REFUSED, "its port answers no more"),
+                out,
+            );
         }
     }
 
@@ -79,7 +92,7 @@ impl Scheduler {
         if self.workers.get(&node).is_none_or(|worker| worker.lost) {
             out.propose([expel]);
         } else {
-            self.give_up(now, expel, node, "removed", out);
+            self.give_up(now, expel, node, (Cause::REMOVED, "removed"), out);
         }
     }
 
@@ -89,7 +102,7 @@ impl Scheduler {
         now: MonotonicTime,
         last: Command,
         node: NodeId,
-        why: &str,
+        (cause, why): (Cause, &str),
         out: &mut Outbox,
     ) {
         let on_purpose = matches!(last, Command::Expel { .. });
@@ -103,6 +116,8 @@ impl Scheduler {
         let record = Record::new(RecordKind::MemberLost)
             .subject(node)
             .value(silence)
+            .cause(cause)
+            .name(&worker.member.name)
             .detail(format!("{}: {why}", worker.member.name));
         out.push(Effect::Record(record));
         let mut commands: Vec<Command> = worker

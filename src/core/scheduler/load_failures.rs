@@ -16,10 +16,10 @@ const MAX_FUNCTIONS: usize = 10_000;
 const MAX_WORDS: usize = 200;
 
 /// The nodes that failed to load one function.
-pub type Failing = BTreeMap<NodeId, Mark>;
+pub(crate) type Failing = BTreeMap<NodeId, Mark>;
 
 #[derive(Clone, Debug)]
-pub struct Mark {
+pub(crate) struct Mark {
     /// When the node is tried again.
     pub until: MonotonicTime,
     /// The error message.
@@ -31,30 +31,30 @@ pub struct Mark {
 
 impl Mark {
     /// True while the node is skipped.
-    pub fn holds(&self) -> bool {
+    pub(crate) fn holds(&self) -> bool {
         !self.over
     }
 }
 
 #[derive(Debug, Default)]
-pub struct LoadFailures {
+pub(crate) struct LoadFailures {
     by_function: BTreeMap<FunctionRef, Failing>,
     due: Option<MonotonicTime>,
 }
 
 impl LoadFailures {
-    pub fn of(&self, function: &FunctionRef) -> Option<&Failing> {
+    pub(crate) fn of(&self, function: &FunctionRef) -> Option<&Failing> {
         // Failures are rare, so the map is usually empty.
         if self.by_function.is_empty() { None } else { self.by_function.get(function) }
     }
 
     /// True if `node` is skipped for this function.
-    pub fn passes_over(&self, function: &FunctionRef, node: NodeId) -> bool {
+    pub(crate) fn passes_over(&self, function: &FunctionRef, node: NodeId) -> bool {
         self.of(function).and_then(|failing| failing.get(&node)).is_some_and(Mark::holds)
     }
 
     /// Notes that `node` failed to load `function`.
-    pub fn note(
+    pub(crate) fn note(
         &mut self,
         now: MonotonicTime,
         function: &FunctionRef,
@@ -79,12 +79,12 @@ impl LoadFailures {
     }
 
     /// Allows all nodes again, because the function was removed or changed.
-    pub fn forget(&mut self, function: &FunctionRef) {
+    pub(crate) fn forget(&mut self, function: &FunctionRef) {
         self.by_function.remove(function);
     }
 
     /// Forgets the failures of a node that was restarted or removed.
-    pub fn forget_node(&mut self, node: NodeId) {
+    pub(crate) fn forget_node(&mut self, node: NodeId) {
         self.by_function.retain(|_, failing| {
             failing.remove(&node);
             !failing.is_empty()
@@ -92,12 +92,12 @@ impl LoadFailures {
     }
 
     /// When the next node is tried again.
-    pub fn next(&self) -> Option<MonotonicTime> {
+    pub(crate) fn next(&self) -> Option<MonotonicTime> {
         self.due
     }
 
     /// Allows nodes again whose time has come. Returns true if there were any.
-    pub fn try_again(&mut self, now: MonotonicTime) -> bool {
+    pub(crate) fn try_again(&mut self, now: MonotonicTime) -> bool {
         if self.due.is_none_or(|due| due > now) {
             return false;
         }

@@ -24,7 +24,7 @@ const WIDE_WINDOW_US: u64 = 30_000;
 const LONG_QUEUE: u64 = 4;
 
 /// The nodes that a policy can choose from for one task.
-pub struct Candidates<'a> {
+pub(crate) struct Candidates<'a> {
     workers: &'a Workers,
     durations: &'a Durations,
     charge: &'a TaskCost,
@@ -40,7 +40,7 @@ pub struct Candidates<'a> {
 }
 
 /// A placement policy. It only sees nodes that are eligible, in reach, and meet the needs of the task.
-pub trait Policy {
+pub(crate) trait Policy {
     /// The node that runs the task; `None`: the task stays in the queue.
     fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId>;
 
@@ -60,7 +60,7 @@ struct Longest;
 struct LongestPushed;
 
 /// The policy for the configured name. `unreached`: some node is out of the leader's reach.
-pub fn policy(placement: Placement, unreached: bool) -> &'static dyn Policy {
+pub(crate) fn policy(placement: Placement, unreached: bool) -> &'static dyn Policy {
     match placement {
         // Nodes out of the leader's reach only get work by stealing. A window would leave nothing to steal.
         Placement::Auto if unreached => &LongestPushed,
@@ -133,7 +133,7 @@ impl Policy for LongestPushed {
 }
 
 impl<'a> Candidates<'a> {
-    pub fn new(
+    pub(crate) fn new(
         workers: &'a Workers,
         pools: &'a Pools,
         durations: &'a Durations,
@@ -156,7 +156,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// Excludes nodes that could not load the function.
-    pub fn but(self, failing: Option<&'a Failing>) -> Self {
+    pub(crate) fn but(self, failing: Option<&'a Failing>) -> Self {
         Candidates { failing, ..self }
     }
 
@@ -166,7 +166,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// True if no node could run the task even when idle.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pools.is_empty()
     }
 
@@ -182,7 +182,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// Nodes with enough idle slots, in order. Only a bounded number is examined.
-    pub fn idle(&self) -> impl Iterator<Item = &WorkerState> + '_ {
+    pub(crate) fn idle(&self) -> impl Iterator<Item = &WorkerState> + '_ {
         let first = self.pools.iter().flat_map(|pool| pool.by_want().take(LOOKS));
         let states = first.filter_map(|node| self.workers.get(&node));
         let takes = self.charge.slots();

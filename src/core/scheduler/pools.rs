@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Sort key of nodes that may get work. The lowest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rank {
+pub(crate) struct Rank {
     /// The largest share in use of any resource, in thousandths.
     scarce: u64,
     /// 0: the node has an idle slot, as far as is known; 1: no task waits there; 2: some do.
@@ -99,7 +99,7 @@ struct IndexEntry {
 
 /// Nodes that may get work.
 #[derive(Debug, Default)]
-pub struct Pool {
+pub(crate) struct Pool {
     order: BTreeSet<(Rank, NodeId)>,
     /// Nodes whose queue is not full, unsorted, for random draws.
     roomy: Vec<NodeId>,
@@ -108,17 +108,17 @@ pub struct Pool {
 
 impl Pool {
     /// Nodes in the order of their [`Rank`].
-    pub fn by_want(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn by_want(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.order.iter().map(|(_, node)| *node)
     }
 
     /// Number of nodes whose queue is not full.
-    pub fn roomy(&self) -> usize {
+    pub(crate) fn roomy(&self) -> usize {
         self.roomy.len()
     }
 
     /// One of the nodes whose queue is not full.
-    pub fn roomy_at(&self, at: usize) -> Option<NodeId> {
+    pub(crate) fn roomy_at(&self, at: usize) -> Option<NodeId> {
         self.roomy.get(at).copied()
     }
 
@@ -155,7 +155,7 @@ impl Pool {
 }
 
 #[derive(Debug, Default)]
-pub struct Pools {
+pub(crate) struct Pools {
     seats: SortedVecMap<NodeId, Box<IndexEntry>>,
     all: Pool,
     /// True once a task has needs or nodes have different registries. Only then are nodes grouped by their offers.
@@ -176,7 +176,7 @@ pub struct Pools {
 }
 
 impl Pools {
-    pub fn follow(
+    pub(crate) fn follow(
         &mut self,
         workers: &mut Workers,
         durations: &Durations,
@@ -211,7 +211,7 @@ impl Pools {
     }
 
     /// Groups nodes by their offers from now on.
-    pub fn tell_apart(&mut self) {
+    pub(crate) fn tell_apart(&mut self) {
         if std::mem::replace(&mut self.apart, true) {
             return;
         }
@@ -224,12 +224,12 @@ impl Pools {
         }
     }
 
-    pub fn all(&self) -> &Pool {
+    pub(crate) fn all(&self) -> &Pool {
         &self.all
     }
 
     /// Pools whose nodes could run the task when idle.
-    pub fn meeting(&self, charge: &TaskCost) -> Vec<&Pool> {
+    pub(crate) fn meeting(&self, charge: &TaskCost) -> Vec<&Pool> {
         if charge.needs.is_none() && self.who_runs(&charge.code).is_none() {
             return vec![&self.all];
         }
@@ -241,7 +241,7 @@ impl Pools {
     }
 
     /// Positions of the registries that can run this code; `None`: all can.
-    pub fn who_runs(&self, code: &Code) -> Option<Vec<usize>> {
+    pub(crate) fn who_runs(&self, code: &Code) -> Option<Vec<usize>> {
         if self.registries.len() <= REGISTRIES && self.registries.keys().all(|r| knows(r, code)) {
             return None;
         }
@@ -250,37 +250,37 @@ impl Pools {
     }
 
     /// True if some node could get work, but is out of the leader's reach.
-    pub fn has_unreached(&self) -> bool {
+    pub(crate) fn has_unreached(&self) -> bool {
         self.unreached > 0
     }
 
     /// True if some node is far from the leader.
-    pub fn has_far(&self) -> bool {
+    pub(crate) fn has_far(&self) -> bool {
         self.far > 0
     }
 
     /// Slots of all nodes that may get work.
-    pub fn slots(&self) -> u64 {
+    pub(crate) fn slots(&self) -> u64 {
         self.slots
     }
 
     /// Changes whenever a kind of offer appears or disappears.
-    pub fn offers_version(&self) -> u64 {
+    pub(crate) fn offers_version(&self) -> u64 {
         self.offers_version
     }
 
     /// Nodes that have more work to give away than at the last call.
-    pub fn take_enriched(&mut self) -> BTreeSet<NodeId> {
+    pub(crate) fn take_enriched(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.enriched)
     }
 
     /// Number of nodes with work to give away.
-    pub fn rich_count(&self) -> usize {
+    pub(crate) fn rich_count(&self) -> usize {
         self.rich_count
     }
 
     /// Nodes in `cells` with work to give away: at most `most` from each cell, the one with most work first.
-    pub fn rich_around<'a>(
+    pub(crate) fn rich_around<'a>(
         &'a self,
         cells: &'a [Cell],
         most: usize,
@@ -433,7 +433,7 @@ fn tier(worker: &WorkerState) -> u8 {
 }
 
 /// A random node whose queue is not full, from all `pools`.
-pub fn draw(pools: &[&Pool], chance: &mut SeededRng) -> Option<NodeId> {
+pub(crate) fn draw(pools: &[&Pool], chance: &mut SeededRng) -> Option<NodeId> {
     let total = pools.iter().map(|pool| pool.roomy()).sum();
     let mut at = if total == 0 { return None } else { chance.below(total) };
     for pool in pools {

@@ -27,11 +27,11 @@ const TURN_BITS: u32 = 48;
 /// The bits of a rank below the priority.
 const DEPTH_BITS: u32 = 60;
 
-pub const PRIORITIES: usize = 10;
+pub(crate) const PRIORITIES: usize = 10;
 
 /// Position of a task: its line, and its key in that line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spot {
+pub(crate) struct Spot {
     line: u32,
     key: Key,
 }
@@ -64,7 +64,7 @@ impl Spot {
 
 /// Why a line is skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Parked {
+pub(crate) enum Parked {
     /// No node has a free place. Skipped until some node changes.
     NoPlace,
     /// No node could run these tasks even when idle. Skipped until another kind of node joins.
@@ -111,7 +111,7 @@ pub(super) fn oldest_of(tasks: &BTreeMap<Key, Waiting>) -> Option<u64> {
 }
 
 #[derive(Debug, Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     lines: BTreeMap<u32, Line>,
     by_charge: BTreeMap<Like, u32>,
     /// The first task of each line that is not parked.
@@ -130,32 +130,33 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Number of tasks by priority, from 0 to 9.
-    pub fn depths(&self) -> [usize; PRIORITIES] {
+    pub(crate) fn depths(&self) -> [usize; PRIORITIES] {
         self.depths
     }
 
     /// Arrival of the oldest task, by the clock of the log.
-    pub fn oldest_ms(&self) -> Option<u64> {
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.lines.values().filter_map(|line| oldest_of(&line.tasks)).min()
     }
 
     /// True if no queued task can run on any node known today.
-    pub fn is_hopeless(&self) -> bool {
+    pub(crate) fn is_hopeless(&self) -> bool {
         self.lines.len() == self.hopeless
     }
 
     /// Adds a task that has waited since `since_ms`. `length` is
     /// [`Durations::length`](super::durations::Durations::length) of its kind.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         task: TaskId,
         (priority, depth): (u8, u32),
@@ -194,7 +195,7 @@ impl Queue {
         Spot { line, key }
     }
 
-    pub fn remove(&mut self, spot: Spot) {
+    pub(crate) fn remove(&mut self, spot: Spot) {
         let left = self.change(spot.line, |line| line.tasks.remove(&spot.key));
         if left.flatten().is_none() {
             return;
@@ -210,7 +211,7 @@ impl Queue {
     }
 
     /// The next task from the lines that are not parked.
-    pub fn first(&self, longest_first: bool) -> Option<(Spot, TaskId, &TaskCost)> {
+    pub(crate) fn first(&self, longest_first: bool) -> Option<(Spot, TaskId, &TaskCost)> {
         let line = match longest_first && !self.taken.is_multiple_of(TURN) {
             true => self.by_length.first().map(|(_, _, _, line)| *line),
             false => self.by_age.first().map(|(_, line)| *line),
@@ -221,19 +222,19 @@ impl Queue {
     }
 
     /// Removes a task that got a node.
-    pub fn take(&mut self, spot: Spot) {
+    pub(crate) fn take(&mut self, spot: Spot) {
         self.taken = self.taken.wrapping_add(1);
         self.remove(spot);
     }
 
     /// Skips the line at `spot` from now on, because its first task finds no node.
-    pub fn park(&mut self, spot: Spot, why: Parked) {
+    pub(crate) fn park(&mut self, spot: Spot, why: Parked) {
         self.change(spot.line, |line| line.parked = Some(why));
         self.parked.insert(spot.line);
     }
 
     /// Stops skipping lines: `all` of them, or only those without a free place.
-    pub fn unpark(&mut self, all: bool) {
+    pub(crate) fn unpark(&mut self, all: bool) {
         if self.parked.is_empty() {
             return;
         }
@@ -248,7 +249,7 @@ impl Queue {
     }
 
     /// Sets the new expected length of all tasks of a kind.
-    pub fn set_length(&mut self, kind: Kind, length: u32) {
+    pub(crate) fn set_length(&mut self, kind: Kind, length: u32) {
         let first = (kind, None, Knowing::default());
         let of_kind = self.by_charge.range(first..).take_while(|((k, ..), _)| *k == kind);
         let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
@@ -258,13 +259,13 @@ impl Queue {
     }
 
     /// Number of tasks before this one by priority, depth and arrival, counted up to `most`.
-    pub fn ahead(&self, spot: Spot, most: usize) -> usize {
+    pub(crate) fn ahead(&self, spot: Spot, most: usize) -> usize {
         let lines = self.lines.values();
         lines.flat_map(|line| line.tasks.range(..spot.key)).take(most).count()
     }
 
     /// The first task by priority, depth and arrival.
-    pub fn oldest(&self) -> Option<TaskId> {
+    pub(crate) fn oldest(&self) -> Option<TaskId> {
         let heads = self.lines.values().filter_map(|line| line.tasks.first_key_value());
         heads.min_by_key(|(key, _)| **key).map(|(_, waiting)| waiting.task)
     }

@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A square of the plane. Without a limit of the reach, there is only one.
-pub type Cell = (i64, i64);
+pub(crate) type Cell = (i64, i64);
 
 /// The configured distances and limits.
 #[derive(Clone, Debug)]
-pub struct Reach {
+pub(crate) struct Reach {
     assign: f64,
     steal: f64,
     relays: bool,
@@ -23,7 +23,7 @@ pub struct Reach {
 }
 
 impl Reach {
-    pub fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         Reach {
             assign: config.assign_reach,
             steal: config.steal.reach,
@@ -33,7 +33,7 @@ impl Reach {
     }
 
     /// The distance given by name, or else the one between the positions.
-    pub fn distance(&self, from: &Member, to: &Member) -> f64 {
+    pub(crate) fn distance(&self, from: &Member, to: &Member) -> f64 {
         if from.id == to.id {
             return 0.0;
         }
@@ -45,27 +45,27 @@ impl Reach {
     }
 
     /// True if `from` may assign tasks to `to`.
-    pub fn may_assign(&self, from: &Member, to: &Member) -> bool {
+    pub(crate) fn may_assign(&self, from: &Member, to: &Member) -> bool {
         within(self.distance(from, to), self.assign)
     }
 
     /// True if `thief` may steal from `victim`.
-    pub fn may_steal(&self, victim: &Member, thief: &Member) -> bool {
+    pub(crate) fn may_steal(&self, victim: &Member, thief: &Member) -> bool {
         within(self.distance(victim, thief), self.steal)
     }
 
     /// True if members forward tasks to nodes that are out of the leader's reach.
-    pub fn relays(&self) -> bool {
+    pub(crate) fn relays(&self) -> bool {
         self.relays
     }
 
     /// True if some distances are given by name.
-    pub fn is_by_name(&self) -> bool {
+    pub(crate) fn is_by_name(&self) -> bool {
         !self.distances.is_empty()
     }
 
     /// The cell for steals.
-    pub fn cell(&self, position: Position) -> Cell {
+    pub(crate) fn cell(&self, position: Position) -> Cell {
         match self.is_bounded() {
             true => cell(position, self.steal),
             false => (0, 0),
@@ -73,7 +73,7 @@ impl Reach {
     }
 
     /// Cells that contain every node within the reach of a thief in `cell`.
-    pub fn cells_around(&self, (x, y): Cell) -> Vec<Cell> {
+    pub(crate) fn cells_around(&self, (x, y): Cell) -> Vec<Cell> {
         if !self.is_bounded() {
             return vec![(0, 0)];
         }
@@ -89,7 +89,7 @@ impl Reach {
     /// Number of steps from `leader` to each member, each step within the reach for assignments. Without relays at most
     /// one step is allowed; with relays all members on the way must answer. Members that are missing from the result
     /// are out of reach.
-    pub fn hops(&self, leader: &Member, workers: &Workers) -> BTreeMap<NodeId, u32> {
+    pub(crate) fn hops(&self, leader: &Member, workers: &Workers) -> BTreeMap<NodeId, u32> {
         let mut hops = BTreeMap::from([(leader.id, 1)]);
         if !self.relays || self.assign.is_infinite() {
             let near = workers.values().filter(|worker| self.may_assign(leader, &worker.member));

@@ -149,13 +149,13 @@ pub struct ScheduleRow {
 
 impl Scheduler {
     /// True if [`Scheduler::see_wall`] must be called.
-    pub fn wants_wall(&self, now: MonotonicTime) -> bool {
+    pub(crate) fn wants_wall(&self, now: MonotonicTime) -> bool {
         let is_due = self.schedules.next.is_some_and(|next| next <= now);
         self.leading && self.schedules.has_cron && is_due
     }
 
     /// Notes a reading of the wall clock, in milliseconds since 1970.
-    pub fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64) {
+    pub(crate) fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64) {
         self.schedules.wall = Some((now, wall_ms));
     }
 

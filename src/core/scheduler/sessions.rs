@@ -7,6 +7,7 @@ use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
 use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
 use crate::outbox::Outbox;
+use crate::record::Cause;
 use crate::registry::Registry;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
@@ -74,13 +75,25 @@ impl Scheduler {
             .collect();
         for node in previous {
             let gone = Command::Remove { node };
-            self.give_up(MonotonicTime(0), gone, node, "its address was taken over", out);
+            self.give_up(
+                MonotonicTime(0),
+                gone,
+                node,
+                (Cause::ADDRESS_TAKEN, "its address was taken over"),
+                out,
+            );
         }
         // After a restart the node has forgotten its assignments.
         let known = state.members().get(&member.id);
         if known.is_some_and(|known| known.incarnation < member.incarnation) {
             let gone = Command::Remove { node: member.id };
-            self.give_up(MonotonicTime(0), gone, member.id, "it was started again", out);
+            self.give_up(
+                MonotonicTime(0),
+                gone,
+                member.id,
+                (Cause::STARTED_AGAIN, "it was started again"),
+                out,
+            );
         }
         if state.members().get(&member.id) == Some(&member) {
             // The node is a member already, but its session may have been given up.

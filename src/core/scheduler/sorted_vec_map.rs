@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 const KEPT: usize = 16;
 
 #[derive(Clone, Debug)]
-pub struct SortedVecMap<K, V> {
+pub(crate) struct SortedVecMap<K, V> {
     entries: VecDeque<(K, V)>,
 }
 
@@ -26,20 +26,20 @@ impl<K: Copy + Ord, V> SortedVecMap<K, V> {
         search(&self.entries, &key, |(key, _)| key)
     }
 
-    pub fn get(&self, key: K) -> Option<&V> {
+    pub(crate) fn get(&self, key: K) -> Option<&V> {
         self.find(key).ok().map(|at| &self.entries[at].1)
     }
 
-    pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut V> {
         self.find(key).ok().map(|at| &mut self.entries[at].1)
     }
 
-    pub fn contains(&self, key: K) -> bool {
+    pub(crate) fn contains(&self, key: K) -> bool {
         self.find(key).is_ok()
     }
 
     /// Returns the old value.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.entries.back().is_none_or(|(last, _)| *last < key) {
             self.entries.push_back((key, value));
             return None;
@@ -53,7 +53,7 @@ impl<K: Copy + Ord, V> SortedVecMap<K, V> {
         }
     }
 
-    pub fn remove(&mut self, key: K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: K) -> Option<V> {
         let at = self.find(key).ok()?;
         let (_, value) = self.entries.remove(at)?;
         if self.entries.is_empty() && self.entries.capacity() > KEPT {
@@ -62,19 +62,19 @@ impl<K: Copy + Ord, V> SortedVecMap<K, V> {
         Some(value)
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (K, &V)> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (K, &V)> {
         self.entries.iter().map(|(key, value)| (*key, value))
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (K, &mut V)> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (K, &mut V)> {
         self.entries.iter_mut().map(|(key, value)| (*key, value))
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 }

@@ -27,7 +27,7 @@ const LOOKS_BEYOND: usize = 64;
 
 /// The tasks to ask back from a victim.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Steal {
+pub(crate) struct Steal {
     pub victim: NodeId,
     /// The newest assignments of the victim, because it would start them last.
     pub tasks: Vec<TaskId>,
@@ -35,7 +35,7 @@ pub struct Steal {
 
 /// Why an idle node gets nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StealRefusal {
+pub(crate) enum StealRefusal {
     /// The node is no member, has no open session, or drains.
     NotEligible,
     /// The node has no free slot, or work for it is on its way.
@@ -59,7 +59,7 @@ pub enum StealRefusal {
 }
 
 impl StealRefusal {
-    pub const ALL: [StealRefusal; 10] = [
+    pub(crate) const ALL: [StealRefusal; 10] = [
         StealRefusal::NotEligible,
         StealRefusal::NotIdle,
         StealRefusal::CpuFloor,
@@ -72,7 +72,7 @@ impl StealRefusal {
         StealRefusal::ThiefGone,
     ];
 
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             StealRefusal::NotEligible => "not_eligible",
             StealRefusal::NotIdle => "not_idle",
@@ -89,23 +89,23 @@ impl StealRefusal {
 }
 
 /// The data for choosing a steal.
-pub struct StealContext<'a> {
+pub(crate) struct StealContext<'a> {
     pub now: MonotonicTime,
     pub workers: &'a Workers,
-    pub pools: &'a Pools,
+    pub(crate) pools: &'a Pools,
     pub state: &'a ClusterState,
     pub durations: &'a Durations,
     pub reach: &'a Reach,
-    pub load_failures: &'a LoadFailures,
-    pub policy: &'a StealPolicy,
+    pub(crate) load_failures: &'a LoadFailures,
+    pub(crate) policy: &'a StealPolicy,
     /// Expected time from the request to the assignment of a steal, in microseconds.
-    pub cost_us: u64,
+    pub(crate) cost_us: u64,
 }
 
 impl StealContext<'_> {
     /// Chooses a victim and tasks for a thief. The thief gets such a share of the waiting work that both nodes finish
     /// at the same time.
-    pub fn plan(
+    pub(crate) fn plan(
         &self,
         thief: NodeId,
         free_slots: u32,
@@ -125,7 +125,7 @@ impl StealContext<'_> {
     }
 
     /// Like [`StealContext::plan`], for a given victim.
-    pub fn offer(
+    pub(crate) fn offer(
         &self,
         victim: NodeId,
         thief: NodeId,
@@ -269,7 +269,7 @@ impl StealContext<'_> {
 }
 
 /// Time for the tasks that wait on a victim and are not asked back, in microseconds of one slot at usual speed.
-pub fn waiting_us(victim: &WorkerState, durations: &Durations) -> u64 {
+pub(crate) fn waiting_us(victim: &WorkerState, durations: &Durations) -> u64 {
     let held = (victim.holds.len() as u64).max(1);
     victim.holds.work_us(durations) / held * victim.queued() as u64
 }

@@ -30,11 +30,11 @@ pub struct WorkerState {
     /// Assigned and proposed attempts.
     pub holds: Holdings,
     /// Tasks that were asked back and not answered yet. `Some`: the thief that will get the task.
-    pub revoking: BTreeMap<TaskId, Option<NodeId>>,
+    pub(crate) revoking: BTreeMap<TaskId, Option<NodeId>>,
     /// Speed relative to other nodes.
     pub speed: Speed,
     /// Number of steps to the leader, each within its reach; `None`: out of reach.
-    pub hops: Option<u32>,
+    pub(crate) hops: Option<u32>,
     /// The node was given up, and its removal is proposed.
     pub lost: bool,
     /// The node is in the list of changed nodes.
@@ -70,22 +70,22 @@ impl WorkerState {
     }
 
     /// True if the node may get new work.
-    pub fn eligible(&self) -> bool {
+    pub(crate) fn eligible(&self) -> bool {
         self.answers() && !self.status.draining
     }
 
     /// The work that the node may hold in advance.
-    pub fn window_us(&self) -> u64 {
+    pub(crate) fn window_us(&self) -> u64 {
         WINDOW_US + self.status.round_trip.as_micros() as u64
     }
 
     /// True if the node's distance decides how much work it may hold in advance.
-    pub fn is_far(&self) -> bool {
+    pub(crate) fn is_far(&self) -> bool {
         self.window_us() > 2 * WINDOW_US
     }
 
     /// Number of assigned and proposed tasks.
-    pub fn assigned_count(&self) -> usize {
+    pub(crate) fn assigned_count(&self) -> usize {
         self.holds.count()
     }
 
@@ -94,26 +94,26 @@ impl WorkerState {
     }
 
     /// How long one slot is busy with the current tasks, in microseconds.
-    pub fn backlog_us(&self, durations: &Durations) -> u64 {
+    pub(crate) fn backlog_us(&self, durations: &Durations) -> u64 {
         self.time_us(self.holds.work_us(durations) / self.slots())
     }
 
     /// How long another task would wait: for the current tasks, and for a new process if none is ready.
-    pub fn wait_us(&self, durations: &Durations) -> u64 {
+    pub(crate) fn wait_us(&self, durations: &Durations) -> u64 {
         let has_slot = self.holds.slots() < self.slots();
         let is_cold = has_slot && self.holds.count() >= self.status.runners as usize;
         self.backlog_us(durations).saturating_add(if is_cold { START_US } else { 0 })
     }
 
     /// Like [`WorkerState::backlog_us`], but counts the time since the last status.
-    pub fn backlog_by(&self, now: MonotonicTime, durations: &Durations) -> u64 {
+    pub(crate) fn backlog_by(&self, now: MonotonicTime, durations: &Durations) -> u64 {
         let work_us = self.holds.work_by(now, durations, self.speed.ratio());
         self.time_us(work_us / self.slots())
     }
 
     /// The node reported the end of an attempt. Returns the task that has probably started next. If tasks need
     /// resources, this cannot be known.
-    pub fn note_end(
+    pub(crate) fn note_end(
         &mut self,
         now: MonotonicTime,
         task: TaskId,
@@ -125,7 +125,7 @@ impl WorkerState {
     }
 
     /// Time on this node for work that takes `work_us` at usual speed.
-    pub fn time_us(&self, work_us: u64) -> u64 {
+    pub(crate) fn time_us(&self, work_us: u64) -> u64 {
         (work_us as f64 / self.speed.ratio()) as u64
     }
 
@@ -207,12 +207,12 @@ impl Workers {
     }
 
     /// True if a node has changed since the last [`Workers::take_changed`].
-    pub fn has_changed(&self) -> bool {
+    pub(crate) fn has_changed(&self) -> bool {
         !self.touched.is_empty()
     }
 
     /// The nodes that have changed since the last call, including removed ones.
-    pub fn take_changed(&mut self) -> Vec<NodeId> {
+    pub(crate) fn take_changed(&mut self) -> Vec<NodeId> {
         let changed = std::mem::take(&mut self.touched);
         for node in &changed {
             if let Some(worker) = self.states.get_mut(*node) {
@@ -223,7 +223,7 @@ impl Workers {
     }
 
     /// Updates the number of steps from the leader to each node.
-    pub fn set_hops(&mut self, hops: impl Fn(&WorkerState) -> Option<u32>) {
+    pub(crate) fn set_hops(&mut self, hops: impl Fn(&WorkerState) -> Option<u32>) {
         for (node, worker) in self.states.iter_mut() {
             let found = hops(worker);
             if found != worker.hops {

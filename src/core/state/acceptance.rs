@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Submissions that may join one task by its key.
-pub const MAX_JOINED: usize = 10_000;
+pub(crate) const MAX_JOINED: usize = 10_000;
 /// When a client may submit again after `MAX_JOINED` is reached.
 const JOIN_LATER: Duration = Duration::from_secs(1);
 

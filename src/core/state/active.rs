@@ -168,17 +168,17 @@ impl ActiveTask {
     }
 
     /// True if the task is known to have started once. Its `queue_timeout` then no longer applies.
-    pub fn has_run(&self) -> bool {
+    pub(crate) fn has_run(&self) -> bool {
         self.failures + self.crashes > 0 || self.reported != FencingToken(0)
     }
 
     /// Numbers of failed attempts (timeouts included) and of deaths of runners or nodes.
-    pub fn mishaps(&self) -> (u32, u32) {
+    pub(crate) fn mishaps(&self) -> (u32, u32) {
         (self.failures, self.crashes)
     }
 
     /// Latest first start, by the clock of the log.
-    pub fn start_by_ms(&self) -> Option<u64> {
+    pub(crate) fn start_by_ms(&self) -> Option<u64> {
         let timing = &self.spec.timing;
         if !self.spec.inputs.is_empty() {
             // The task cannot start before its inputs are finished, so the timeout counts from there.

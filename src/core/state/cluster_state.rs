@@ -71,7 +71,8 @@ impl ClusterState {
         self.rules.as_ref()
     }
 
-    pub fn holder_of(&self, key: &str) -> Option<TaskId> {
+    #[cfg(test)]
+    pub(crate) fn holder_of(&self, key: &str) -> Option<TaskId> {
         self.keys.get(key).copied()
     }
 
@@ -130,7 +131,7 @@ impl ClusterState {
     }
 
     /// True if an unfinished task uses the function, or a failed task that can be run again.
-    pub fn is_used(&self, function: FunctionHash) -> bool {
+    pub(crate) fn is_used(&self, function: FunctionHash) -> bool {
         self.uses.contains_key(&function) || self.failures.names(function)
     }
 
@@ -179,12 +180,12 @@ impl ClusterState {
     }
 
     /// The function behind a name. Hash 0 means the function that nodes registered.
-    pub fn meaning(&self, name: &str) -> Option<FunctionHash> {
+    pub(crate) fn meaning(&self, name: &str) -> Option<FunctionHash> {
         self.newest.get(name).copied()
     }
 
     /// Known function names, sorted.
-    pub fn function_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn function_names(&self) -> impl Iterator<Item = &str> {
         self.newest.keys().map(String::as_str)
     }
 

@@ -9,10 +9,10 @@ use crate::state::command::{Codec, Failure, FunctionRef, Payload, ReleaseCause, 
 use crate::state::messages::LEVEL;
 use bytes::Bytes;
 
-pub const A: NodeId = NodeId(1);
-pub const B: NodeId = NodeId(2);
+pub(crate) const A: NodeId = NodeId(1);
+pub(crate) const B: NodeId = NodeId(2);
 
-pub fn spec(id: u128, retries: u32) -> Arc<TaskSpec> {
+pub(crate) fn spec(id: u128, retries: u32) -> Arc<TaskSpec> {
     let function = FunctionRef { name: "f".into(), hash: FunctionHash(1) };
     Arc::new(TaskSpec {
         payload: Bytes::from_static(b"[]"),
@@ -22,11 +22,11 @@ pub fn spec(id: u128, retries: u32) -> Arc<TaskSpec> {
     })
 }
 
-pub fn value(text: &'static str) -> Report {
+pub(crate) fn value(text: &'static str) -> Report {
     Report::Value(Payload::inline(Codec::Json, Bytes::from_static(text.as_bytes())))
 }
 
-pub fn failure() -> Report {
+pub(crate) fn failure() -> Report {
     Report::Failure(Failure {
         type_name: "ValueError".into(),
         message: "no".into(),
@@ -37,13 +37,13 @@ pub fn failure() -> Report {
 }
 
 /// A log that applies each command at once.
-pub struct Log {
+pub(crate) struct Log {
     pub state: ClusterState,
     pub now_ms: u64,
 }
 
 impl Log {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut log = Log { state: ClusterState::default(), now_ms: 1_000 };
         let rules = Rules {
             crash_budget: 3,
@@ -62,7 +62,7 @@ impl Log {
     }
 
     /// Also encodes and decodes every batch, and every state as a snapshot.
-    pub fn say(&mut self, command: Command) -> Vec<Change> {
+    pub(crate) fn say(&mut self, command: Command) -> Vec<Change> {
         let batch = Batch { at_ms: self.now_ms, commands: vec![command] };
         let read = Batch::decode(batch.encode()).unwrap();
         assert_eq!(read, batch);
@@ -76,15 +76,15 @@ impl Log {
         changes
     }
 
-    pub fn submit(&mut self, spec: &Arc<TaskSpec>, to: Option<NodeId>) -> Vec<Change> {
+    pub(crate) fn submit(&mut self, spec: &Arc<TaskSpec>, to: Option<NodeId>) -> Vec<Change> {
         self.say(Command::Submit { spec: spec.clone(), to })
     }
 
-    pub fn token(&self, id: u128) -> FencingToken {
+    pub(crate) fn token(&self, id: u128) -> FencingToken {
         self.state.live()[&TaskId(id)].token()
     }
 
-    pub fn complete(
+    pub(crate) fn complete(
         &mut self,
         id: u128,
         token: FencingToken,

@@ -4,9 +4,9 @@ use super::schedules::{Fire, Schedule};
 use super::steps::StepResult;
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::load::Position;
+pub(crate) use crate::task::DedupKey;
 pub use crate::task::{
-    Codec, DEFAULT_PRIORITY, DedupKey, Failure, FunctionRef, OnDuplicate, Outcome, Payload, Report,
-    TaskSpec, Timing,
+    Codec, Failure, FunctionRef, OnDuplicate, Outcome, Payload, Report, TaskSpec, Timing,
 };
 use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
@@ -50,8 +50,8 @@ pub enum Command {
         task: TaskId,
         to: NodeId,
         cause: AssignCause,
-        /// The live attempt that this one replaces or runs beside; `FencingToken(0)` if the task is queued. If another attempt
-        /// is live, the command is ignored.
+        /// The live attempt that this one replaces or runs beside; `FencingToken(0)` if the task is queued. If another
+        /// attempt is live, the command is ignored.
         replaces: FencingToken,
     },
     /// Takes an attempt from its node and queues the task again.

@@ -17,7 +17,7 @@ pub const BECAUSE: &str = "It waited for task ";
 
 impl ActiveTask {
     /// Unfinished tasks whose values are missing.
-    pub fn waits_for(&self) -> impl Iterator<Item = TaskId> + '_ {
+    pub(crate) fn waits_for(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.spec.inputs.iter().filter(|input| !input.has_come).map(|input| input.task)
     }
 

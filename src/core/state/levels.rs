@@ -22,7 +22,7 @@ impl ClusterState {
     }
 
     /// The level that the cluster can rise to. `None` while a voter is away: it may come back with an older version.
-    pub fn next_level(&self, voters: &BTreeSet<NodeId>) -> Option<u32> {
+    pub(crate) fn next_level(&self, voters: &BTreeSet<NodeId>) -> Option<u32> {
         let all_here = voters.iter().all(|voter| self.members.contains_key(voter));
         let known = self.members.values().map(Member::knows).min()?;
         (all_here && known > self.level()).then_some(known)

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Keys that unfinished tasks may have at once.
-pub const MAX_KEYS: usize = 100_000;
+pub(crate) const MAX_KEYS: usize = 100_000;
 /// When a client may submit again after `MAX_KEYS` is reached.
 const KEYS_LATER: Duration = Duration::from_secs(1);
 /// Starts may come this much earlier than their turn, so that a high rate does not need a log entry for each. Turns are
@@ -49,7 +49,7 @@ pub struct LimitedKey {
 
 /// Whether another attempt may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gate {
+pub(crate) enum Gate {
     Open,
     /// As many attempts as allowed are live.
     Full,
@@ -64,7 +64,7 @@ impl LimitedKey {
 
     /// `coming`: assignments that are proposed but not committed. Whoever keeps to the answer proposes none that the
     /// log would ignore.
-    pub fn gate(&self, log_ms: u64, coming: u32) -> Gate {
+    pub(crate) fn gate(&self, log_ms: u64, coming: u32) -> Gate {
         let Limit { concurrent, per_second, .. } = *self.limit;
         if concurrent > 0 && self.live.saturating_add(coming) >= concurrent {
             return Gate::Full;

@@ -83,7 +83,7 @@ impl Batch {
 const COMMAND_KEY: u8 = 2 << 3 | 2;
 
 /// Copies a payload to where it is kept. A slice would keep the whole buffer of its entry in memory.
-pub type Keep<'a> = &'a dyn Fn(&[u8]) -> Bytes;
+pub(crate) type Keep<'a> = &'a dyn Fn(&[u8]) -> Bytes;
 
 /// Copies the arguments of a task out of the buffer that they were decoded from.
 pub(super) fn keep_arguments(spec: &mut TaskSpec, keep: Keep<'_>) {

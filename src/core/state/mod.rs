@@ -2,7 +2,7 @@
 
 mod acceptance;
 pub mod active;
-pub mod cluster_state;
+pub(crate) mod cluster_state;
 pub mod command;
 mod endings;
 pub mod failures;

@@ -5,17 +5,17 @@ use crate::proto as pb;
 use std::collections::BTreeMap;
 
 /// Labels of one node or task.
-pub const MAX_LABELS: usize = 32;
+pub(crate) const MAX_LABELS: usize = 32;
 /// Bytes of a label's name or value, or of a resource's name.
 pub const MAX_WORD: usize = 256;
 /// Resources of one node or task, besides slots.
-pub const MAX_RESOURCES: usize = 16;
+pub(crate) const MAX_RESOURCES: usize = 16;
 /// Amounts are counted in thousandths, so that sums are exact.
 pub const THOUSANDTHS: u64 = 1_000;
 /// Largest amount of one resource, in thousandths.
-pub const MAX_AMOUNT: u64 = 1_000_000_000_000_000 * THOUSANDTHS;
+pub(crate) const MAX_AMOUNT: u64 = 1_000_000_000_000_000 * THOUSANDTHS;
 /// Slots of one node.
-pub const MAX_SLOTS: u32 = 4_096;
+pub(crate) const MAX_SLOTS: u32 = 4_096;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Needs {
@@ -65,7 +65,7 @@ impl Needs {
     }
 
     /// True if `node` could run the task when idle.
-    pub fn is_met_by(&self, node: &Member) -> bool {
+    pub(crate) fn is_met_by(&self, node: &Member) -> bool {
         self.slots <= node.slots.max(1)
             && self.labels.iter().all(|(name, value)| node.labels.get(name) == Some(value))
             && self.resources.iter().all(|(name, amount)| offered(node, name) >= *amount)
@@ -120,7 +120,7 @@ impl Taken {
     }
 
     /// The largest share in use of any resource that `node` offers, in thousandths.
-    pub fn dominant_share(&self, node: &Member) -> u64 {
+    pub(crate) fn dominant_share(&self, node: &Member) -> u64 {
         let share = |(name, amount): (&String, &u64)| {
             let all = u128::from(offered(node, name).max(1));
             (u128::from(*amount) * u128::from(THOUSANDTHS) / all) as u64
@@ -129,17 +129,17 @@ impl Taken {
     }
 }
 
-pub fn labels_to_proto(labels: &BTreeMap<String, String>) -> Vec<pb::Label> {
+pub(crate) fn labels_to_proto(labels: &BTreeMap<String, String>) -> Vec<pb::Label> {
     let label =
         |(name, value): (&String, &String)| pb::Label { name: name.clone(), value: value.clone() };
     labels.iter().map(label).collect()
 }
 
-pub fn labels_from_proto(labels: Vec<pb::Label>) -> BTreeMap<String, String> {
+pub(crate) fn labels_from_proto(labels: Vec<pb::Label>) -> BTreeMap<String, String> {
     labels.into_iter().map(|label| (label.name, label.value)).collect()
 }
 
-pub fn resources_to_proto(resources: &BTreeMap<String, u64>) -> Vec<pb::Resource> {
+pub(crate) fn resources_to_proto(resources: &BTreeMap<String, u64>) -> Vec<pb::Resource> {
     let resource = |(name, thousandths): (&String, &u64)| pb::Resource {
         name: name.clone(),
         thousandths: *thousandths,
@@ -147,7 +147,7 @@ pub fn resources_to_proto(resources: &BTreeMap<String, u64>) -> Vec<pb::Resource
     resources.iter().map(resource).collect()
 }
 
-pub fn resources_from_proto(resources: Vec<pb::Resource>) -> BTreeMap<String, u64> {
+pub(crate) fn resources_from_proto(resources: Vec<pb::Resource>) -> BTreeMap<String, u64> {
     resources.into_iter().map(|resource| (resource.name, resource.thousandths)).collect()
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 const MARK: u8 = 0x1e;
 /// Bytes kept of the output of earlier attempts, in whole lines if possible. The output of the last attempt is bounded
 /// where it is captured.
-pub const EARLIER: usize = 2 << 10;
+pub(crate) const EARLIER: usize = 2 << 10;
 
 /// Appends the output of `attempt`. The oldest output is dropped first.
 pub(super) fn append(earlier: &[u8], attempt: u32, output: &[u8]) -> Bytes {

@@ -12,7 +12,7 @@ const MAX_RENEWALS: u64 = 10_000;
 
 impl TaskSpec {
     /// The id in the client's submission.
-    pub fn asked_as(&self) -> TaskId {
+    pub(crate) fn asked_as(&self) -> TaskId {
         self.given_id.as_ref().and_then(|given| given.renews).unwrap_or(self.id)
     }
 }

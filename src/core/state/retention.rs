@@ -232,7 +232,7 @@ impl Retention {
     }
 
     /// Number of ids that are remembered without their outcome.
-    pub fn remembered(&self) -> usize {
+    pub(crate) fn remembered(&self) -> usize {
         self.dated.len() + self.undated.len()
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub const MAX_STEPS: u32 = 10_000;
 
 /// The results by the numbers of their steps. `None` for the many tasks without steps. Shared with clones of the state.
-pub type Steps = Option<Arc<BTreeMap<u32, StepResult>>>;
+pub(crate) type Steps = Option<Arc<BTreeMap<u32, StepResult>>>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepResult {

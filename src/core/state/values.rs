@@ -20,7 +20,7 @@ impl ActiveTask {
 }
 
 /// The bytes of the distinct values among `blobs`.
-pub fn distinct_bytes(blobs: impl Iterator<Item = BlobRef>) -> u64 {
+pub(crate) fn distinct_bytes(blobs: impl Iterator<Item = BlobRef>) -> u64 {
     let sizes: BTreeMap<_, _> = blobs.map(|blob| (blob.id, blob.size)).collect();
     sizes.values().fold(0, |sum, size| sum.saturating_add(*size))
 }
@@ -32,34 +32,34 @@ impl ClusterState {
     }
 
     /// True if a command must not refer to `blob`, because a majority may not have it.
-    pub fn lacks(&self, blob: BlobRef) -> bool {
+    pub(crate) fn lacks(&self, blob: BlobRef) -> bool {
         self.lists_uploads() && !self.blobs.has(blob)
     }
 
     /// True if a value of the task or of its function must be uploaded before the task can be accepted.
-    pub fn lacks_value_of(&self, spec: &TaskSpec) -> bool {
+    pub(crate) fn lacks_value_of(&self, spec: &TaskSpec) -> bool {
         spec.blobs().chain(self.blob_of(spec.function.hash)).any(|blob| self.lacks(blob))
     }
 
     /// The values of functions and schedules, which no end of a task frees.
-    pub fn standing_blobs(&self) -> impl Iterator<Item = BlobRef> {
+    pub(crate) fn standing_blobs(&self) -> impl Iterator<Item = BlobRef> {
         let functions = self.functions.keys().filter_map(|hash| self.blob_of(*hash));
         functions.chain(self.schedules.values().flat_map(|known| known.schedule.task.blobs()))
     }
 
     /// Bytes of the values that only this unfinished task needs.
-    pub fn freed_by(&self, task: TaskId) -> u64 {
+    pub(crate) fn freed_by(&self, task: TaskId) -> u64 {
         let blobs = self.live.get(&task).into_iter().flat_map(|live| live.blobs());
         blobs.filter(|blob| self.blobs.has_one_user(*blob)).map(|blob| blob.size).sum()
     }
 
     /// The unfinished tasks that wait for `task`.
-    pub fn dependents(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+    pub(crate) fn dependents(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
         self.awaited_by.get(&task).into_iter().flatten().copied()
     }
 
     /// True if an entry at `now_ms` would drop outcomes, failed tasks or values.
-    pub fn is_overdue(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
         let Some(rules) = &self.rules else { return false };
         self.retention.is_overdue(now_ms, rules)
             || self.failures.is_overdue(now_ms, rules)

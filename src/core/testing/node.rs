@@ -40,7 +40,7 @@ pub struct TestNode {
 #[derive(Debug, Default)]
 pub struct Process {
     /// Added to the monotonic time, in milliseconds, it gives the wall clock.
-    pub wall_offset_ms: i64,
+    pub(crate) wall_offset_ms: i64,
     pub has_lease: bool,
     /// The round trip that the leader measures to this node.
     pub round_trip: Duration,

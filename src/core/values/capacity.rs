@@ -38,7 +38,7 @@ impl Capacity {
 
     /// Returns `limits` with those that have their default value lowered to this capacity. The shares leave room for a
     /// snapshot, which needs up to two more copies of the state while it is sent.
-    pub fn fit(self, limits: &Limits) -> Limits {
+    pub(crate) fn fit(self, limits: &Limits) -> Limits {
         let (mut fitted, default) = (limits.clone(), Limits::default());
         let Capacity { memory, storage } = self;
         let shares = [

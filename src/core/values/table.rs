@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The kind of a reference. A value's bytes count for the first kind that refers to the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub(crate) enum Use {
     /// An unfinished task, a schedule or a function.
     Work,
     /// A result that a client may be downloading, or an upload whose command has not come yet.
@@ -44,7 +44,7 @@ pub struct Value {
 
 impl Value {
     /// The kind of use that the bytes count for.
-    pub fn used_for(&self) -> Use {
+    pub(crate) fn used_for(&self) -> Use {
         let is_used = |kind: &Use| {
             self.references[*kind as usize] > 0 || (*kind == Use::Transit && self.claims > 0)
         };
@@ -88,7 +88,7 @@ impl ValueTable {
     }
 
     /// True if a command may refer to `blob`.
-    pub fn has(&self, blob: BlobRef) -> bool {
+    pub(crate) fn has(&self, blob: BlobRef) -> bool {
         self.get(blob.id).is_some_and(|value| !value.is_lost && value.size == blob.size)
     }
 
@@ -113,7 +113,7 @@ impl ValueTable {
         self.bytes.iter().sum()
     }
 
-    pub fn bytes_for(&self, kind: Use) -> u64 {
+    pub(crate) fn bytes_for(&self, kind: Use) -> u64 {
         self.bytes[kind as usize]
     }
 
@@ -122,17 +122,17 @@ impl ValueTable {
     }
 
     /// True if only spare uses refer to the value.
-    pub fn is_spare(&self, id: BlobId) -> bool {
+    pub(crate) fn is_spare(&self, id: BlobId) -> bool {
         self.get(id).is_some_and(|value| value.used_for() == Use::Spare)
     }
 
     /// True if the value is stored, and exactly one unfinished task, schedule or function refers to it.
-    pub fn has_one_user(&self, blob: BlobRef) -> bool {
+    pub(crate) fn has_one_user(&self, blob: BlobRef) -> bool {
         self.has(blob) && self.get(blob.id).is_some_and(|v| v.references[Use::Work as usize] == 1)
     }
 
     /// True if a claim or a cache time has ended by `now_ms`.
-    pub fn is_overdue(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
         self.claimed.first().into_iter().chain(self.idle.first()).any(|(at, _)| *at <= now_ms)
     }
 

@@ -29,7 +29,7 @@ pub enum Denial {
 }
 
 #[derive(Debug, Default)]
-pub struct Uploads {
+pub(crate) struct Uploads {
     open: BTreeMap<Stamp, Upload>,
     /// Sum of the reserved bytes.
     reserved: u64,
@@ -44,14 +44,14 @@ struct Upload {
 
 /// True if a result of `size` bytes is admitted while `taken` bytes cannot be evicted. Arguments never fill the store
 /// beyond its limit, so they cannot keep the results out that would end their tasks.
-pub fn admits_result(taken: u64, size: u64, limit: u64) -> bool {
+pub(crate) fn admits_result(taken: u64, size: u64, limit: u64) -> bool {
     taken <= limit || taken + size <= limit + limit / HEADROOM
 }
 
 impl Uploads {
     /// Reserves room for an upload. `evicts`: the log evicts spare values, as it does from feature level 3.
     /// `frees`: bytes that become free when the value is used, because its task ends.
-    pub fn begin(
+    pub(crate) fn begin(
         &mut self,
         (table, evicts, frees): (&ValueTable, bool, u64),
         limits: &Limits,
@@ -102,7 +102,7 @@ impl Uploads {
 
     /// The command that lists the value of an upload. `None` unless `holders` are a majority of `voters`. Each upload
     /// gets at most one command, because the voters end their promise when they see it.
-    pub fn finish(
+    pub(crate) fn finish(
         &mut self,
         stamp: Stamp,
         lease: Lease,
@@ -115,12 +115,12 @@ impl Uploads {
     }
 
     /// Frees the room of an upload that is listed or has failed.
-    pub fn end(&mut self, stamp: Stamp) {
+    pub(crate) fn end(&mut self, stamp: Stamp) {
         self.reserved -= self.open.remove(&stamp).map_or(0, |upload| upload.reserved);
     }
 
     /// The highest floor that no upload in progress is below, if the leader has applied the entry `applied`.
-    pub fn floor(&self, applied: LogIndex) -> LogIndex {
+    pub(crate) fn floor(&self, applied: LogIndex) -> LogIndex {
         self.open.first_key_value().map_or(applied, |(stamp, _)| stamp.index)
     }
 }

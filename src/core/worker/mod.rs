@@ -133,7 +133,7 @@ impl Worker {
     }
 
     /// True if nothing is queued, running or unsettled.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.queued() == 0 && self.running.is_empty() && self.ended.is_empty()
     }
 
@@ -147,7 +147,7 @@ impl Worker {
     }
 
     /// The session with the leader has ended.
-    pub fn on_disconnected(&mut self) {
+    pub(crate) fn on_disconnected(&mut self) {
         self.connected = false;
         self.ask_at = None;
     }
@@ -168,7 +168,7 @@ impl Worker {
 
     /// The runners work on these attempts. Several runners need not start staged attempts in their order; those that
     /// were passed over are staged again.
-    pub fn on_begun(&mut self, begun: &[(TaskId, FencingToken)]) {
+    pub(crate) fn on_begun(&mut self, begun: &[(TaskId, FencingToken)]) {
         for attempt in begun {
             if self.running.contains_key(attempt) {
                 continue;

@@ -16,13 +16,13 @@ type Cell = Arc<OnceCell<Arc<Function>>>;
 
 /// The fetched functions, oldest first.
 #[derive(Debug, Default)]
-pub struct Bodies {
+pub(crate) struct Bodies {
     kept: Mutex<VecDeque<(FunctionHash, u64, Cell)>>,
 }
 
 impl Bodies {
     /// The function with its content, if that is on this node.
-    pub fn find(&self, function: &Arc<Function>) -> Option<Arc<Function>> {
+    pub(crate) fn find(&self, function: &Arc<Function>) -> Option<Arc<Function>> {
         if !matches!(function.source, FunctionSource::Stored(_)) {
             return Some(function.clone());
         }
@@ -32,7 +32,7 @@ impl Bodies {
     }
 
     /// The function with its content, which is fetched if necessary.
-    pub async fn load<E, F: Future<Output = Result<Bytes, E>>>(
+    pub(crate) async fn load<E, F: Future<Output = Result<Bytes, E>>>(
         &self,
         function: &Arc<Function>,
         fetch: impl FnOnce(BlobRef) -> F,

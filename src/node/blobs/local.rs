@@ -79,7 +79,7 @@ impl LocalCopies {
     }
 
     /// Follows an applied entry.
-    pub fn on_applied(&self, index: LogIndex, changes: &[Change]) {
+    pub(crate) fn on_applied(&self, index: LogIndex, changes: &[Change]) {
         // The changes of values come last.
         let count = changes.iter().rev().take_while(|c| matches!(c, Change::Value(_))).count();
         let of_values = changes[changes.len() - count..].iter().filter_map(|change| match change {
@@ -94,7 +94,7 @@ impl LocalCopies {
     }
 
     /// Notes whether the log has this start of the node as a member.
-    pub fn see_membership(&self, me: &Member, is_voter: bool) {
+    pub(crate) fn see_membership(&self, me: &Member, is_voter: bool) {
         self.with(|copies, state| {
             if state.members().get(&me.id).is_some_and(|known| known.incarnation == me.incarnation)
             {
@@ -111,7 +111,7 @@ impl LocalCopies {
         lock(&self.copies).holds(blob)
     }
 
-    pub fn is_in_memory(&self) -> bool {
+    pub(crate) fn is_in_memory(&self) -> bool {
         matches!(self.medium, Medium::Memory(_))
     }
 

@@ -1,5 +1,5 @@
-//! Moves the bytes of large values (blobs) as [`hustings_core::values`] decides. The simulation runs this code too, with
-//! its own [`transport`].
+//! Moves the bytes of large values (blobs) as [`hustings_core::values`] decides. The simulation runs this code too,
+//! with its own [`transport`].
 //!
 //! ```text
 //!   client, worker ──Put──▶ leader ──Put──▶ voters      once a majority has it, the leader lists it in the log
@@ -12,7 +12,7 @@ pub mod executor;
 mod fetching;
 pub mod local;
 mod repair;
-pub mod uploading;
+pub(crate) mod uploading;
 mod voters;
 
 use crate::clock::Clock;
@@ -83,13 +83,13 @@ impl Values {
     }
 
     /// Notes the members that the leader sent. A node without the log knows the voters only from them.
-    pub fn see_members(&self, members: &[Member]) {
+    pub(crate) fn see_members(&self, members: &[Member]) {
         let voters = members.iter().filter(|member| member.voter);
         self.voters.set_told(voters.map(|member| (member.id, member.address.clone())).collect());
     }
 
     /// Notes the leader that has connected to this node.
-    pub fn see_leader(&self, leader: NodeId, address: &str) {
+    pub(crate) fn see_leader(&self, leader: NodeId, address: &str) {
         self.voters.set_leader(leader, address);
     }
 

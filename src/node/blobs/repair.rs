@@ -97,7 +97,7 @@ impl Values {
 
     /// Waits until the voter `node` may be removed: a majority of the others holds all values that are listed now.
     /// A voter that does not answer has no copies to give, so it is not waited for.
-    pub async fn await_spare(&self, node: NodeId) {
+    pub(crate) async fn await_spare(&self, node: NodeId) {
         let index =
             self.local.with(|_, state| (!state.blobs().is_empty()).then(|| state.applied()));
         let Some(index) = index else { return };

@@ -38,7 +38,7 @@ pub enum ValueRequest {
 }
 
 /// Completes once the log lists a value, and fails if it does not. `None`: below feature level 3 nothing is proposed.
-pub type Listing = Option<oneshot::Receiver<()>>;
+pub(crate) type Listing = Option<oneshot::Receiver<()>>;
 
 /// An admitted upload. Dropping it frees its room.
 pub struct Ticket {

@@ -23,7 +23,7 @@ pub(super) struct Voter {
 
 impl Voter {
     /// Notes the result of a call.
-    pub fn note<T>(&self, answer: &Transfer<T>) {
+    pub(crate) fn note<T>(&self, answer: &Transfer<T>) {
         let is_silent = matches!(answer, Err(TransferError::Unavailable(_)));
         self.is_silent.store(is_silent, Ordering::Relaxed);
     }
@@ -41,20 +41,24 @@ struct Known {
 }
 
 impl Voters {
-    pub fn set_told(&self, voters: Vec<(NodeId, String)>) {
+    pub(crate) fn set_told(&self, voters: Vec<(NodeId, String)>) {
         lock(&self.0).told = voters;
     }
 
-    pub fn set_leader(&self, id: NodeId, address: &str) {
+    pub(crate) fn set_leader(&self, id: NodeId, address: &str) {
         lock(&self.0).leader = Some(Peer { id, address: address.to_owned() });
     }
 
-    pub fn leader(&self) -> Option<Peer> {
+    pub(crate) fn leader(&self) -> Option<Peer> {
         lock(&self.0).leader.clone()
     }
 
     /// The voters other than `me`, silent ones last: those of `group`, or else those that the leader named.
-    pub fn others(&self, me: NodeId, group: Option<Vec<(NodeId, String)>>) -> Vec<Arc<Voter>> {
+    pub(crate) fn others(
+        &self,
+        me: NodeId,
+        group: Option<Vec<(NodeId, String)>>,
+    ) -> Vec<Arc<Voter>> {
         let mut known = lock(&self.0);
         let present = group.unwrap_or_else(|| known.told.clone());
         let voter = |(id, address)| {

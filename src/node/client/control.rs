@@ -20,7 +20,7 @@ use std::future::Future;
 use std::time::Duration;
 
 /// Maximum number of rows in one list.
-pub const MAX_LISTED: u32 = 100_000;
+pub(crate) const MAX_LISTED: u32 = 100_000;
 /// Number of tasks on one page of a list.
 const PAGE: u32 = 10_000;
 /// Maximum number of failed tasks that one message names.

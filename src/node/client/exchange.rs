@@ -49,11 +49,11 @@ pub(super) struct Fetch {
 /// What the connection must do after an answer to a batch.
 #[derive(Default)]
 pub(super) struct Answered {
-    pub settlements: Settlements,
+    pub(crate) settlements: Settlements,
     /// Some tasks can be sent again at once.
-    pub requeued: bool,
+    pub(crate) requeued: bool,
     /// Some tasks must be sent again after a pause.
-    pub deferred: bool,
+    pub(crate) deferred: bool,
     /// Some ids must be followed.
     pub follow: bool,
     /// Tasks whose values must be uploaded again.
@@ -62,7 +62,7 @@ pub(super) struct Answered {
 
 impl Table {
     /// The next message for the Submit stream, if there is one.
-    pub fn take_batch(&mut self, session: &Bytes) -> Option<proto::SubmitRequest> {
+    pub(crate) fn take_batch(&mut self, session: &Bytes) -> Option<proto::SubmitRequest> {
         if !is_enough(self.queue.len(), self.unanswered) && self.closed.is_none() {
             return None;
         }
@@ -120,7 +120,7 @@ impl Table {
     }
 
     /// The next message for the Outcomes stream, if there is one.
-    pub fn take_ids(&mut self, session: &Bytes) -> Option<proto::OutcomesRequest> {
+    pub(crate) fn take_ids(&mut self, session: &Bytes) -> Option<proto::OutcomesRequest> {
         if self.follow.is_empty() && self.acknowledge.is_empty() && self.downloaded.is_empty() {
             return None;
         }
@@ -139,7 +139,7 @@ impl Table {
     }
 
     /// Applies the answers to sent tasks.
-    pub fn on_answer(&mut self, answer: proto::SubmitResponse) -> Answered {
+    pub(crate) fn on_answer(&mut self, answer: proto::SubmitResponse) -> Answered {
         let mut answered = Answered::default();
         let count = answer.accepted.len() + answer.joined.len() + answer.rejected.len();
         self.unanswered = self.unanswered.saturating_sub(count);
@@ -241,7 +241,10 @@ impl Table {
     }
 
     /// Applies received outcomes. Large results that must be downloaded first are returned separately.
-    pub fn on_outcomes(&mut self, message: proto::OutcomesResponse) -> (Settlements, Vec<Fetch>) {
+    pub(crate) fn on_outcomes(
+        &mut self,
+        message: proto::OutcomesResponse,
+    ) -> (Settlements, Vec<Fetch>) {
         let mut settlements = Vec::with_capacity(message.outcomes.len());
         let mut fetches = Vec::new();
         self.has_old_stream = false;
@@ -297,7 +300,7 @@ impl Table {
         (settlements, fetches)
     }
 
-    pub fn end_download(&mut self, task: TaskId) {
+    pub(crate) fn end_download(&mut self, task: TaskId) {
         match self.downloading.get_mut(&task) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
@@ -308,7 +311,7 @@ impl Table {
     }
 
     /// Sends a task again whose values were uploaded, or fails it.
-    pub fn end_upload(&mut self, id: TaskId, failure: Option<Error>) -> Settlements {
+    pub(crate) fn end_upload(&mut self, id: TaskId, failure: Option<Error>) -> Settlements {
         let uploading = self.entries.get_mut(&id).filter(|entry| entry.stage == Stage::Uploading);
         let Some(entry) = uploading else { return Vec::new() };
         let Some(error) = failure else {
@@ -324,7 +327,7 @@ impl Table {
 
     /// Prepares for a new connection. Tasks without an answer are sent again with the same ids, in the order of
     /// submission. Accepted tasks are followed.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.functions_sent.clear();
         self.deferred.clear();
         self.unanswered = 0;
@@ -352,7 +355,7 @@ impl Table {
     }
 
     /// Puts deferred tasks at the front of the queue. Returns true if there were any.
-    pub fn requeue_deferred(&mut self) -> bool {
+    pub(crate) fn requeue_deferred(&mut self) -> bool {
         let deferred = std::mem::take(&mut self.deferred);
         let any = !deferred.is_empty();
         for id in deferred.into_iter().rev() {
@@ -367,7 +370,7 @@ impl Table {
     }
 
     /// Cancels tasks that were never sent. Returns the ids that the cluster must cancel.
-    pub fn cancel_queued(&mut self, ids: &[TaskId]) -> (Settlements, Vec<TaskId>) {
+    pub(crate) fn cancel_queued(&mut self, ids: &[TaskId]) -> (Settlements, Vec<TaskId>) {
         let (mut settlements, mut rest) = (Vec::new(), Vec::new());
         for &id in ids {
             // The cluster has refused a task that waits for uploads, so it does not have it.
@@ -383,7 +386,7 @@ impl Table {
     }
 
     /// Settles tasks whose cancellation the cluster confirmed, and acknowledges their outcomes.
-    pub fn on_cancelled(&mut self, ids: &[TaskId]) -> Settlements {
+    pub(crate) fn on_cancelled(&mut self, ids: &[TaskId]) -> Settlements {
         let mut settlements = Vec::with_capacity(ids.len());
         for &id in ids {
             for entry in self.remove_all(id) {

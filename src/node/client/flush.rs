@@ -36,12 +36,12 @@ struct Wait {
 
 impl Answers {
     /// Adds `count` submitted tasks.
-    pub fn expect(&mut self, count: usize) {
+    pub(crate) fn expect(&mut self, count: usize) {
         self.open += count;
     }
 
     /// The task with this `order` was answered, or its answer is not needed any more.
-    pub fn note(&mut self, order: u64) {
+    pub(crate) fn note(&mut self, order: u64) {
         self.open = self.open.saturating_sub(1);
         let mut at = 0;
         while let Some(wait) = self.waits.get_mut(at) {
@@ -65,7 +65,7 @@ impl Answers {
     }
 
     /// Remembers a refused task for the next flush.
-    pub fn refuse(&mut self, handle: Arc<Handle>) {
+    pub(crate) fn refuse(&mut self, handle: Arc<Handle>) {
         if self.refused.len() >= MAX_REFUSED {
             self.refused.retain(|handle| !handle.is_known());
         }
@@ -77,7 +77,7 @@ impl Answers {
     }
 
     /// Ends all waits, because no more answers will come.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.open = 0;
         self.waits.clear();
     }

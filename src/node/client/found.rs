@@ -40,7 +40,7 @@ impl From<&StatusResponse> for ValueRules {
 
 impl Found {
     /// A leader of a later term than this one is a new leader.
-    pub fn known_term(&self) -> u64 {
+    pub(crate) fn known_term(&self) -> u64 {
         if self.expected { self.term.saturating_sub(1) } else { self.term }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of callbacks and queues on one handle.
-pub const MAX_WATCHERS: usize = 100_000;
+pub(crate) const MAX_WATCHERS: usize = 100_000;
 
 /// The final result of a task for this client.
 #[derive(Clone, Debug)]
@@ -239,7 +239,8 @@ impl Handle {
     }
 
     /// Blocks this thread for at most `at_most`. Returns true once the cluster has accepted or refused the task.
-    pub fn wait_answered(&self, at_most: Duration) -> bool {
+    #[cfg(test)]
+    pub(crate) fn wait_answered(&self, at_most: Duration) -> bool {
         self.expect_answer();
         self.wait_until(at_most, || self.is_answered())
     }
@@ -279,7 +280,7 @@ impl Handle {
 
     /// Calls `f` when the cluster has accepted or refused the task: at once if it has, otherwise on the thread that
     /// receives the answer.
-    pub fn on_answered(&self, f: impl FnOnce() + Send + 'static) -> Result<()> {
+    pub(crate) fn on_answered(&self, f: impl FnOnce() + Send + 'static) -> Result<()> {
         self.expect_answer();
         if let Some(watcher) = self.watch(|| Watcher::Answer(Box::new(f)))? {
             notify(watcher);

@@ -13,7 +13,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    pub fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let random = StdRng::try_from_rng(&mut SysRng).map_err(|error| {
             Error::config("session", format!("the operating system has no random bytes: {error}"))
         })?;
@@ -21,12 +21,12 @@ impl Identity {
     }
 
     /// A session id, never 0.
-    pub fn session_id(&mut self) -> SessionId {
+    pub(crate) fn session_id(&mut self) -> SessionId {
         SessionId(self.bits() | 1)
     }
 
     /// A UUIDv7 whose 12 sub-millisecond bits keep the ids of one client in order (RFC 9562, section 6.2, method 3).
-    pub fn task_id(&mut self) -> TaskId {
+    pub(crate) fn task_id(&mut self) -> TaskId {
         let now = Clock::wall_us();
         let millis = u128::from(now / 1_000) & 0xffff_ffff_ffff;
         let fraction = u128::from((now % 1_000) * 4_096 / 1_000);
@@ -39,7 +39,7 @@ impl Identity {
     }
 
     /// A random duration between half of `d` and `d`, so that many clients do not reconnect at the same time.
-    pub fn jitter(&mut self, d: Duration) -> Duration {
+    pub(crate) fn jitter(&mut self, d: Duration) -> Duration {
         d.mul_f64(self.random.random_range(0.5..=1.0))
     }
 }
@@ -53,16 +53,16 @@ impl Backoff {
     const LEAST: Duration = Duration::from_millis(2);
     const MOST: Duration = Duration::from_millis(200);
 
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Backoff { next: Self::LEAST }
     }
 
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.next = Self::LEAST;
     }
 
     /// The next pause, before jitter.
-    pub fn step(&mut self) -> Duration {
+    pub(crate) fn step(&mut self) -> Duration {
         let wait = self.next;
         self.next = (wait * 2).min(Self::MOST);
         wait

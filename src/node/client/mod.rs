@@ -21,6 +21,7 @@ mod flush;
 mod found;
 mod handle;
 mod identity;
+pub mod json;
 mod large_functions;
 mod loopback;
 mod parts;
@@ -35,20 +36,21 @@ pub mod words;
 pub use attachments::Attachments;
 pub use blobs::Upload;
 pub use completion::CompletionQueue;
-pub use control::MAX_LISTED;
-pub use handle::{Handle, MAX_WATCHERS, Phase, Settled};
+pub use handle::{Handle, Phase, Settled};
 pub use large_functions::INLINE_FUNCTION;
 pub use parts::SharedPart;
-pub use reader::{Item, READ_AHEAD, READ_AHEAD_BYTES, Reader};
-pub use table::{MAX_BODY, MAX_KEY, MAX_NAME, MAX_PENDING, MAX_QUEUED_BYTES, Submitted};
-pub use watch::MAX_RECORDS;
+pub use reader::{Item, Reader};
+pub use table::{MAX_BODY, MAX_KEY, MAX_QUEUED_BYTES, Submitted};
 
 /// The protobuf messages that a cluster answers with.
 pub mod messages {
+    pub(crate) use crate::proto::{
+        Counters, LimitStatus, RankedVoter, Refusals, Steals, TaskState,
+    };
     pub use crate::proto::{
-        Counters, ExplainResponse, FailedFilter, FailedTask, InjectFaultsRequest, LimitStatus,
-        LinkFault, Load, Member, MemberStatus, RankedVoter, Record, Refusals, Retried, Role,
-        ScheduleInfo, StatusResponse, Steals, TaskEvent, TaskInfo, TaskState, fact, outcome,
+        ExplainResponse, FailedFilter, FailedTask, InjectFaultsRequest, LinkFault, Load, Member,
+        MemberStatus, Record, Retried, Role, ScheduleInfo, StatusResponse, TaskEvent, TaskInfo,
+        fact, outcome,
     };
 }
 pub use crate::proto::change_schedule_request::Change as ScheduleChange;
@@ -211,7 +213,7 @@ impl Shared {
 }
 
 /// Checks that a client can use the certificate in `folder`.
-pub fn check_folder(folder: &Path) -> Result<()> {
+pub(crate) fn check_folder(folder: &Path) -> Result<()> {
     dialler(Some(folder)).map(drop)
 }
 

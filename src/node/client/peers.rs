@@ -63,7 +63,7 @@ struct Known {
 }
 
 impl Peers {
-    pub fn new(seeds: Vec<String>, dialler: Dialler) -> Self {
+    pub(crate) fn new(seeds: Vec<String>, dialler: Dialler) -> Self {
         Peers {
             seeds,
             dialler,
@@ -74,19 +74,19 @@ impl Peers {
         }
     }
 
-    pub fn dialler(&self) -> &Dialler {
+    pub(crate) fn dialler(&self) -> &Dialler {
         &self.dialler
     }
 
     /// The error of a node that refuses this client or that this client does not trust.
-    pub fn refusal(&self) -> Option<Error> {
+    pub(crate) fn refusal(&self) -> Option<Error> {
         let refusals = lock(&self.refusals);
         let (address, why) = refusals.iter().next()?;
         Some(Error::Auth { problem: format!("{address}: {why}") })
     }
 
     /// Returns once all nodes given at the start have refused this client.
-    pub async fn refused_by_all(&self) -> Error {
+    pub(crate) async fn refused_by_all(&self) -> Error {
         loop {
             let all = {
                 let refusals = lock(&self.refusals);
@@ -118,7 +118,7 @@ impl Peers {
     }
 
     /// All known addresses: first the probable leader, then the members, then the addresses given at the start.
-    pub fn candidates(&self) -> Vec<String> {
+    pub(crate) fn candidates(&self) -> Vec<String> {
         let known = lock(&self.known);
         let all = known.leader.iter().chain(&known.members).chain(&self.seeds);
         let mut seen = HashSet::new();
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// True if the next call goes to a node on this machine.
-    pub fn are_near(&self) -> bool {
+    pub(crate) fn are_near(&self) -> bool {
         self.candidates().first().is_some_and(|address| self.dialler.is_near(address))
     }
 
@@ -138,7 +138,7 @@ impl Peers {
     }
 
     /// A node other than `address`; a different one each time.
-    pub fn another(&self, address: &str) -> Option<String> {
+    pub(crate) fn another(&self, address: &str) -> Option<String> {
         let mut list = self.candidates();
         list.retain(|candidate| candidate != address);
         let mut known = lock(&self.known);
@@ -155,7 +155,7 @@ impl Peers {
     }
 
     /// Remembers the members and the leader in a status.
-    pub fn learn(&self, status: &StatusResponse) {
+    pub(crate) fn learn(&self, status: &StatusResponse) {
         let mut known = lock(&self.known);
         if !status.cluster_id.is_empty() {
             known.cluster = status.cluster_id.clone();
@@ -175,7 +175,7 @@ impl Peers {
     }
 
     /// A client for `address`. It connects on first use and reconnects after errors.
-    pub fn grpc(&self, address: &str) -> Result<Grpc> {
+    pub(crate) fn grpc(&self, address: &str) -> Result<Grpc> {
         let mut channels = lock(&self.channels);
         if let Some(channel) = channels.get(address) {
             return Ok(speak(channel.clone()));
@@ -189,13 +189,17 @@ impl Peers {
     }
 
     /// The status of the node at `address`.
-    pub async fn status(&self, address: &str, most: Duration) -> Result<StatusResponse, String> {
+    pub(crate) async fn status(
+        &self,
+        address: &str,
+        most: Duration,
+    ) -> Result<StatusResponse, String> {
         self.ask_status(address, proto::StatusRequest::default(), most).await
     }
 
     /// The status of the node at `address`. The node answers once it leads, or knows a leader of a term after `term`,
     /// or after `wait`.
-    pub async fn await_leader(
+    pub(crate) async fn await_leader(
         &self,
         address: &str,
         term: u64,
@@ -234,7 +238,7 @@ impl Peers {
 
     /// Asks all nodes. Returns early if one of them leads. Also returns the other answers, and a text about the nodes
     /// that did not answer.
-    pub async fn ask_all(&self) -> (Option<Respondent>, Vec<Respondent>, String) {
+    pub(crate) async fn ask_all(&self) -> (Option<Respondent>, Vec<Respondent>, String) {
         let ask = |address: String| async move { self.status(&address, STATUS_TIMEOUT).await };
         let pick = |answer: &Respondent| leads(&answer.status).then_some(());
         let (leader, others, silent) = self.gather(ask, STATUS_TIMEOUT, pick).await;
@@ -299,7 +303,7 @@ impl Peers {
 impl Shared {
     /// Finds the node to connect to; tries until there is one. With `after`, accepts a leader of a later term as soon
     /// as one node knows it.
-    pub async fn find_node(&self, after: Option<u64>) -> Found {
+    pub(crate) async fn find_node(&self, after: Option<u64>) -> Found {
         let mut backoff = Backoff::new();
         let clock = Clock::start();
         let began = clock.now();

@@ -28,9 +28,9 @@ use tokio::sync::Notify;
 use tonic::Code;
 
 /// Approximate number of items to read ahead.
-pub const READ_AHEAD: usize = 64;
+pub(crate) const READ_AHEAD: usize = 64;
 /// Approximate number of bytes to read ahead; one more answer may be added.
-pub const READ_AHEAD_BYTES: usize = 1 << 20;
+pub(crate) const READ_AHEAD_BYTES: usize = 1 << 20;
 /// How long a node waits for an item before it answers. A waiting generator hears of its reader this often.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Additional time for an answer before the node counts as lost.

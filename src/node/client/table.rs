@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Weak};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// Maximum number of handles without an outcome in one client.
-pub const MAX_PENDING: usize = 1_000_000;
+pub(crate) const MAX_PENDING: usize = 1_000_000;
 /// Maximum number of bytes of tasks that are not accepted yet. Beyond it, a submit blocks.
 pub const MAX_QUEUED_BYTES: usize = 256 << 20;
 /// Maximum size of arguments or a function: the upper bound of `limits.payload_bytes` and `limits.function_bytes`.
@@ -23,7 +23,7 @@ pub const MAX_BODY: usize = 2 << 20;
 /// unsent task needs are dropped.
 const MAX_FUNCTIONS: usize = 200_000;
 /// Maximum length of a function's name in bytes.
-pub const MAX_NAME: usize = 1_024;
+pub(crate) const MAX_NAME: usize = 1_024;
 /// Maximum length of a key in bytes.
 pub const MAX_KEY: usize = 256;
 /// Maximum number of finished tasks whose handle can be found by id, while the script still has it.
@@ -72,9 +72,9 @@ pub(super) struct Entry {
     /// The task was sent more than once, so its outcome may have gone to an earlier connection.
     pub resent: bool,
     /// The task was sent while [`Table::has_old_stream`] was true.
-    pub sent_early: bool,
+    pub(crate) sent_early: bool,
     /// The cluster once did not know the function although it was sent.
-    pub body_resent: bool,
+    pub(crate) body_resent: bool,
     /// The task that this one joined by its key.
     pub joined: Option<TaskId>,
     /// A hash of function and arguments; `None` if the task is only followed.
@@ -89,8 +89,8 @@ pub(super) struct Table {
     /// Number of unanswered tasks on the present connection.
     pub unanswered: usize,
     /// The leader may still send outcomes to the stream of an earlier connection: nothing has come on the new one yet.
-    pub has_old_stream: bool,
-    pub deferred: Vec<TaskId>,
+    pub(crate) has_old_stream: bool,
+    pub(crate) deferred: Vec<TaskId>,
     /// Tasks that others joined by their key, with the ids of the others.
     joined: BTreeMap<TaskId, Vec<TaskId>>,
     /// Ids to follow on the present connection.
@@ -107,7 +107,7 @@ pub(super) struct Table {
     /// The keys of `functions`, oldest first.
     functions_by_age: VecDeque<FunctionHash>,
     /// Functions that were sent on the present connection.
-    pub functions_sent: BTreeSet<FunctionHash>,
+    pub(crate) functions_sent: BTreeSet<FunctionHash>,
     finished: BTreeMap<TaskId, (Weak<Handle>, Option<u128>)>,
     finished_order: VecDeque<TaskId>,
     bytes: usize,
@@ -124,25 +124,25 @@ pub(super) struct Table {
 
 impl Table {
     /// Sets the maximum size of arguments, if the connected node reported it.
-    pub fn heed_limit(&mut self, payload_bytes: Option<u64>) {
+    pub(crate) fn heed_limit(&mut self, payload_bytes: Option<u64>) {
         if let Some(bytes) = payload_bytes {
             self.payload_limit = bytes as usize;
         }
     }
 
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.entries.len() < MAX_PENDING && self.bytes < MAX_QUEUED_BYTES
     }
 
     /// Wakes threads that wait for space, if there is some or the table is closed.
-    pub fn wake_waiting(&self, room: &Condvar) {
+    pub(crate) fn wake_waiting(&self, room: &Condvar) {
         if self.waiting > 0 && (self.has_room() || self.closed.is_some()) {
             room.notify_all();
         }
     }
 
     /// Registers a function and returns the hash that tasks refer to.
-    pub fn function(&mut self, name: &str, source: FunctionSource) -> Result<FunctionHash> {
+    pub(crate) fn function(&mut self, name: &str, source: FunctionSource) -> Result<FunctionHash> {
         check_name(name)?;
         if source.size() > MAX_BODY {
             return Err(Error::PayloadTooLarge {
@@ -173,7 +173,7 @@ impl Table {
         self.functions.remove(&oldest);
     }
 
-    pub fn body(&self, hash: FunctionHash) -> Option<&Arc<Function>> {
+    pub(crate) fn body(&self, hash: FunctionHash) -> Option<&Arc<Function>> {
         self.functions.get(&hash).map(|known| &known.function)
     }
 
@@ -186,7 +186,7 @@ impl Table {
 
     /// Queues a task. If the id exists with the same content, returns the existing handle; with different content, it
     /// is a conflict.
-    pub fn submit(
+    pub(crate) fn submit(
         &mut self,
         task: TaskSpec,
         id: Option<TaskId>,
@@ -241,7 +241,7 @@ impl Table {
     }
 
     /// A handle for a task that any client submitted before. The flag is true if the cluster must be asked.
-    pub fn follow(&mut self, id: TaskId) -> Result<(Arc<Handle>, bool)> {
+    pub(crate) fn follow(&mut self, id: TaskId) -> Result<(Arc<Handle>, bool)> {
         if let Some(error) = &self.closed {
             return Err(error.clone());
         }
@@ -264,7 +264,7 @@ impl Table {
     }
 
     /// The `order` of the next task.
-    pub fn next_order(&self) -> u64 {
+    pub(crate) fn next_order(&self) -> u64 {
         self.next_order
     }
 
@@ -303,7 +303,7 @@ impl Table {
     }
 
     /// Marks a task as accepted: a majority has stored it, or the one that it joined.
-    pub fn accept(&mut self, id: TaskId) {
+    pub(crate) fn accept(&mut self, id: TaskId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         if std::mem::replace(&mut entry.stage, Stage::Accepted) != Stage::Accepted {
             self.answers.note(entry.order);
@@ -318,7 +318,7 @@ impl Table {
     }
 
     /// The task joined another one by its key and gets the same outcome.
-    pub fn join_key(&mut self, id: TaskId, existing: TaskId) {
+    pub(crate) fn join_key(&mut self, id: TaskId, existing: TaskId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.handle.join(existing);
         if entry.joined.replace(existing).is_none() {
@@ -330,7 +330,7 @@ impl Table {
     }
 
     /// Stores the progress of a task and of those that joined it.
-    pub fn note_progress(&self, id: TaskId, progress: &Progress) {
+    pub(crate) fn note_progress(&self, id: TaskId, progress: &Progress) {
         let joined = self.joined.get(&id).map_or(&[][..], Vec::as_slice);
         for entry in joined.iter().chain([&id]).filter_map(|id| self.entries.get(id)) {
             entry.handle.note_progress(progress.clone());
@@ -338,18 +338,18 @@ impl Table {
     }
 
     /// The id under which the cluster knows a task.
-    pub fn known_as(&self, id: TaskId) -> TaskId {
+    pub(crate) fn known_as(&self, id: TaskId) -> TaskId {
         self.entries.get(&id).and_then(|entry| entry.joined).unwrap_or(id)
     }
 
     /// Removes a task and those that joined it.
-    pub fn remove_all(&mut self, id: TaskId) -> Vec<Entry> {
+    pub(crate) fn remove_all(&mut self, id: TaskId) -> Vec<Entry> {
         let joined = self.joined.remove(&id).unwrap_or_default();
         joined.into_iter().chain([id]).filter_map(|id| self.remove(id)).collect()
     }
 
     /// Removes a task; the caller settles its handle.
-    pub fn remove(&mut self, id: TaskId) -> Option<Entry> {
+    pub(crate) fn remove(&mut self, id: TaskId) -> Option<Entry> {
         let entry = self.entries.remove(&id)?;
         if entry.stage != Stage::Accepted {
             self.answers.note(entry.order);
@@ -370,7 +370,7 @@ impl Table {
     }
 
     /// Removes all tasks and refuses new ones.
-    pub fn close(&mut self, error: Error) -> Vec<Arc<Handle>> {
+    pub(crate) fn close(&mut self, error: Error) -> Vec<Arc<Handle>> {
         self.closed.get_or_insert(error);
         self.queue.clear();
         self.deferred.clear();

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Maximum number of records to keep; the oldest are dropped first.
-pub const MAX_RECORDS: usize = 100_000;
+pub(crate) const MAX_RECORDS: usize = 100_000;
 /// Maximum number of members to watch at once.
 const MAX_WATCHED: usize = 1_000;
 /// Time between checks for new members, and the pause before a broken stream is opened again.
@@ -58,7 +58,7 @@ impl Records {
     }
 
     /// At most `limit` rows from position `after` on, and the next position.
-    pub fn after(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {
+    pub(crate) fn after(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {
         let begin = self.end - self.rows.len() as u64;
         let from = after.clamp(begin, self.end);
         let rows: Vec<Record> =

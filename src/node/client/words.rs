@@ -31,7 +31,7 @@ pub fn number(value: f64) -> f64 {
     if value.is_nan() { 0.0 } else { value + 0.0 }
 }
 
-pub fn role_text(role: Role) -> &'static str {
+pub(crate) fn role_text(role: Role) -> &'static str {
     match role {
         Role::Unspecified => "unknown",
         Role::Follower => "follower",
@@ -41,7 +41,7 @@ pub fn role_text(role: Role) -> &'static str {
     }
 }
 
-pub fn state_text(state: TaskState) -> &'static str {
+pub(crate) fn state_text(state: TaskState) -> &'static str {
     match state {
         TaskState::Unspecified => "unknown",
         TaskState::Pending => "pending",

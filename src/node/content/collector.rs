@@ -37,7 +37,7 @@ impl Collector {
     }
 
     /// A collector that only checks the pieces. Its content is empty.
-    pub fn checking(blob: BlobRef) -> Self {
+    pub(crate) fn checking(blob: BlobRef) -> Self {
         Collector { blob, naming: Naming::like(blob.id), target: Target::Nowhere }
     }
 

@@ -74,7 +74,7 @@ pub fn name(content: &[u8]) -> BlobRef {
 }
 
 /// Like [`name`], for the node's own threads: heartbeats and small tasks go on meanwhile.
-pub async fn name_in_steps(content: &[u8]) -> BlobRef {
+pub(crate) async fn name_in_steps(content: &[u8]) -> BlobRef {
     let mut naming = Naming::by_hash();
     for piece in content.chunks(STEP) {
         naming.add(piece);

@@ -52,7 +52,7 @@ pub struct Region {
 }
 
 /// A region that is being written.
-pub struct Draft {
+pub(crate) struct Draft {
     blob: BlobRef,
     file: File,
 }
@@ -122,7 +122,7 @@ impl Drop for Mapping {
 
 impl Draft {
     /// Fails if the system has no such memory, or this process has [`MAX_MAPPINGS`].
-    pub fn begin(blob: BlobRef) -> io::Result<Self> {
+    pub(crate) fn begin(blob: BlobRef) -> io::Result<Self> {
         if !has_room() {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
@@ -138,12 +138,12 @@ impl Draft {
         Ok(Draft { blob, file })
     }
 
-    pub fn write(&mut self, piece: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, piece: &[u8]) -> io::Result<()> {
         self.file.write_all(piece)
     }
 
     /// The content of a complete draft: as a region, or as a copy if it cannot be sealed or mapped.
-    pub fn into_content(self) -> io::Result<Bytes> {
+    pub(crate) fn into_content(self) -> io::Result<Bytes> {
         let (file, size) = (Arc::new(self.file), self.blob.size as usize);
         if let Ok(region) = seal(&file).and_then(|()| Region::map(self.blob, file.clone())) {
             return Ok(region.content());

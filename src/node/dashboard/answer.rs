@@ -8,11 +8,11 @@ use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue}
 use hyper::{Response, StatusCode};
 use std::convert::Infallible;
 
-pub type Body = BoxBody<Bytes, Infallible>;
-pub type Answer = Response<Body>;
+pub(crate) type Body = BoxBody<Bytes, Infallible>;
+pub(crate) type Answer = Response<Body>;
 
-pub const TEXT: &str = "text/plain; charset=utf-8";
-pub const JSON: &str = "application/json";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const JSON: &str = "application/json";
 
 /// Security headers: no content from other sites, no inline scripts, no frames.
 const GUARDS: [(&str, &str); 6] = [
@@ -29,19 +29,19 @@ const GUARDS: [(&str, &str); 6] = [
 ];
 
 /// An answer with status 200 and this content type.
-pub fn whole(kind: &'static str, body: impl Into<Bytes>) -> Answer {
+pub(crate) fn whole(kind: &'static str, body: impl Into<Bytes>) -> Answer {
     of(StatusCode::OK, kind, Full::new(body.into()).boxed())
 }
 
 /// An answer with one sentence of text.
-pub fn sentence(status: StatusCode, text: impl Into<String>) -> Answer {
+pub(crate) fn sentence(status: StatusCode, text: impl Into<String>) -> Answer {
     let mut text = text.into();
     text.push('\n');
     of(status, TEXT, Full::new(Bytes::from(text)).boxed())
 }
 
 /// The answer to a request that the guard refused.
-pub fn refusal(refused: Refused) -> Answer {
+pub(crate) fn refusal(refused: Refused) -> Answer {
     let mut answer = sentence(refused.status, refused.remedy);
     if refused.status == StatusCode::METHOD_NOT_ALLOWED {
         answer.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -50,12 +50,12 @@ pub fn refusal(refused: Refused) -> Answer {
 }
 
 /// A 404 answer; `known` names the existing paths.
-pub fn not_found(known: &str) -> Answer {
+pub(crate) fn not_found(known: &str) -> Answer {
     sentence(StatusCode::NOT_FOUND, format!("nothing is here; there is {known}"))
 }
 
 /// An answer with this status and content type.
-pub fn of(status: StatusCode, kind: &'static str, body: Body) -> Answer {
+pub(crate) fn of(status: StatusCode, kind: &'static str, body: Body) -> Answer {
     let mut answer = Response::new(body);
     *answer.status_mut() = status;
     let headers = answer.headers_mut();

@@ -5,8 +5,8 @@
 //!   client (follows the leader, watches all nodes) ──▶ last status and records ──▶ viewers, each at its own pace
 //! ```
 
-use super::json;
 use super::trouble::{Texts, detail};
+use crate::client::json;
 use crate::client::messages::Record;
 use crate::client::words::condense;
 use crate::client::{Client, ClientOptions};
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Maximum number of viewers of one node.
-pub const VIEWERS: usize = 16;
+pub(crate) const VIEWERS: usize = 16;
 /// Maximum number of concurrent requests of viewers.
 const ASKING: usize = 8;
 /// Number of records to keep for new viewers.
@@ -55,7 +55,7 @@ const LINGER: u32 = 50;
 const CONNECT_TTL: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_secs(1);
 /// The data source for all viewers of a node.
-pub struct Feed {
+pub(crate) struct Feed {
     /// The address of this node for clients.
     address: String,
     /// The folder with the certificate.
@@ -107,7 +107,7 @@ impl Kept {
 
 impl Feed {
     /// Creates a feed. It stays idle until there is a viewer.
-    pub fn start(address: String, tls: Option<PathBuf>, texts: Texts) -> Arc<Self> {
+    pub(crate) fn start(address: String, tls: Option<PathBuf>, texts: Texts) -> Arc<Self> {
         let feed = Arc::new(Feed {
             address,
             tls,
@@ -123,7 +123,7 @@ impl Feed {
     }
 
     /// Adds a viewer, unless there are too many.
-    pub fn seat(self: &Arc<Self>) -> Option<Viewer> {
+    pub(crate) fn seat(self: &Arc<Self>) -> Option<Viewer> {
         take_place(&self.viewers, VIEWERS)?;
         self.wanted.notify_one();
         let begin = {
@@ -134,7 +134,7 @@ impl Feed {
     }
 
     /// Asks the cluster; connects the client first if necessary.
-    pub async fn ask<T, A>(&self, question: impl FnOnce(Arc<Client>) -> A) -> Result<T>
+    pub(crate) async fn ask<T, A>(&self, question: impl FnOnce(Arc<Client>) -> A) -> Result<T>
     where
         A: Future<Output = Result<T>>,
     {
@@ -272,7 +272,7 @@ impl Drop for Place<'_> {
 }
 
 /// One viewer and its position. A slow viewer misses records, which are counted; it does not delay others.
-pub struct Viewer {
+pub(crate) struct Viewer {
     feed: Arc<Feed>,
     /// The number of the last status it received; `None` if it received none.
     told: Option<u64>,
@@ -287,7 +287,7 @@ impl Drop for Viewer {
 
 impl Viewer {
     /// The next message as JSON, once there is news. May be cancelled and called again.
-    pub async fn news(&mut self) -> String {
+    pub(crate) async fn news(&mut self) -> String {
         let feed = self.feed.clone();
         loop {
             // Registered before the check, so that no notification is missed.

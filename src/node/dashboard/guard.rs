@@ -10,11 +10,11 @@ use hyper::{Method, StatusCode, Version};
 use std::net::{IpAddr, Ipv6Addr};
 
 /// The paths of health checks.
-pub const HEALTH: [&str; 2] = ["/healthz", "/readyz"];
+pub(crate) const HEALTH: [&str; 2] = ["/healthz", "/readyz"];
 
 /// The host names that a request may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Names {
+pub(crate) enum Names {
     /// `localhost` or an IP address, which DNS cannot redirect.
     Loopback,
     Any,
@@ -22,14 +22,14 @@ pub enum Names {
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub(crate) struct Refused {
     pub status: StatusCode,
     /// What the user should do, in one sentence.
     pub remedy: &'static str,
 }
 
 /// Refuses requests that are not meant for this server.
-pub fn check(request: &Parts, names: Names) -> Result<(), Refused> {
+pub(crate) fn check(request: &Parts, names: Names) -> Result<(), Refused> {
     // HAProxy's checks use OPTIONS unless they are told otherwise.
     let is_check = request.method == Method::OPTIONS && HEALTH.contains(&request.uri.path());
     if !is_check && ![Method::GET, Method::HEAD].contains(&request.method) {

@@ -9,15 +9,14 @@
 mod answer;
 mod feed;
 mod guard;
-mod json;
 mod page;
 mod scrape;
 mod server;
 mod trouble;
 
 pub use page::{DOCUMENT, ICON, MODULE, STYLE};
-pub use scrape::Scrape;
-pub use trouble::{Parameters, Texts, answer as answer_page};
+pub(crate) use scrape::Scrape;
+pub use trouble::{Texts, answer as answer_page};
 
 use crate::client;
 use crate::net::listen::resolve;
@@ -63,7 +62,7 @@ pub struct Endpoints {
 }
 
 /// The bound listeners, before anything is served.
-pub struct Listeners {
+pub(crate) struct Listeners {
     metrics: Option<(TcpListener, bool)>,
     page: Option<(TcpListener, bool)>,
     page_tls: Option<PathBuf>,
@@ -81,7 +80,7 @@ pub struct Served {
 
 impl Listeners {
     /// Binds the requested listeners.
-    pub async fn bind(endpoints: &Endpoints, secret: bool) -> Result<Self> {
+    pub(crate) async fn bind(endpoints: &Endpoints, secret: bool) -> Result<Self> {
         check_page_tls(endpoints, secret)?;
         check_start(endpoints.page_start.as_deref())?;
         let page = bind("http", endpoints.page.as_ref()).await?;
@@ -100,12 +99,12 @@ impl Listeners {
     }
 
     /// True if metrics are enabled.
-    pub fn wants_metrics(&self) -> bool {
+    pub(crate) fn wants_metrics(&self) -> bool {
         self.metrics.is_some()
     }
 
     /// The bound addresses.
-    pub fn served(&self) -> Served {
+    pub(crate) fn served(&self) -> Served {
         let address = |bound: &Option<(TcpListener, bool)>| {
             bound.as_ref().and_then(|(listener, _)| Some(listener.local_addr().ok()?.to_string()))
         };
@@ -113,7 +112,7 @@ impl Listeners {
     }
 
     /// Serves as long as the node runs.
-    pub fn serve(self, scrape: Scrape) {
+    pub(crate) fn serve(self, scrape: Scrape) {
         let address = scrape.view.me.address_for_clients().to_owned();
         if let Some((listener, open)) = self.metrics {
             tokio::spawn(scrape.metrics.clone().keep_up());

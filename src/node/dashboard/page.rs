@@ -3,9 +3,9 @@
 
 use super::answer::{self, Answer, JSON};
 use super::feed::{Feed, Viewer};
-use super::json;
 use super::server::{Line, Site};
 use super::trouble::{self, Parameters, Texts, task_id};
+use crate::client::json;
 use crate::client::messages::TaskInfo;
 use crate::client::words;
 use crate::clock::Clock;
@@ -54,15 +54,15 @@ const SHARED_US: u64 = 3_000_000;
 
 /// What the page knows by itself.
 #[derive(Clone, Debug)]
-pub struct About {
+pub(crate) struct About {
     /// What it tells of failed tasks.
-    pub texts: Texts,
+    pub(crate) texts: Texts,
     /// The command that starts a node again, with `{name}` and `{host}`.
     pub start: Option<String>,
 }
 
 /// Answers browsers.
-pub struct Page {
+pub(crate) struct Page {
     feed: Arc<Feed>,
     about: Arc<About>,
     trouble: Arc<SharedTrouble>,
@@ -71,7 +71,7 @@ pub struct Page {
 
 impl Page {
     /// A page for one node. With TLS, it connects to the cluster with the certificate in `tls`.
-    pub fn start(address: String, tls: Option<PathBuf>, about: About) -> Self {
+    pub(crate) fn start(address: String, tls: Option<PathBuf>, about: About) -> Self {
         let has_tls = tls.is_some();
         let (feed, about) = (Feed::start(address, tls, about.texts), Arc::new(about));
         Page { feed, about, trouble: Arc::default(), has_tls }

@@ -20,12 +20,12 @@ const PROBE_TTL: Duration = Duration::from_secs(5);
 
 /// Answers scrapes and health checks.
 #[derive(Clone)]
-pub struct Scrape {
+pub(crate) struct Scrape {
     pub metrics: Arc<Metrics>,
     pub view: Arc<ClusterView>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
-    pub lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub values: Arc<Values>,
 }
 

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
 /// Maximum number of connections of one listener. Further ones are closed at once.
-pub const CONNECTIONS: usize = 64;
+pub(crate) const CONNECTIONS: usize = 64;
 /// Longest time to receive a request's head.
 const HEAD_TTL: Duration = Duration::from_secs(5);
 /// Longest time for a request and its answer, except for streams.
@@ -30,26 +30,26 @@ const HEADERS: usize = 64;
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
 /// Answers the requests on a listener.
-pub trait Site: Send + Sync {
+pub(crate) trait Site: Send + Sync {
     /// Answers a request that passed the guard.
     fn answer(&self, request: Parts, line: Arc<Line>) -> BoxFuture<'static, Answer>;
 }
 
 /// Lets an answer control its connection.
 #[derive(Default)]
-pub struct Line {
+pub(crate) struct Line {
     streams: AtomicBool,
     cut: Notify,
 }
 
 impl Line {
     /// Turns off the time limit: the connection lasts until [`Line::cut`].
-    pub fn stream(&self) {
+    pub(crate) fn stream(&self) {
         self.streams.store(true, Ordering::Release);
     }
 
     /// Closes the connection because its reader is too slow.
-    pub fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.cut.notify_one();
     }
 
@@ -62,7 +62,7 @@ impl Line {
 }
 
 /// Serves until the node ends.
-pub async fn serve(listener: TcpListener, site: Arc<dyn Site>, names: Names) {
+pub(crate) async fn serve(listener: TcpListener, site: Arc<dyn Site>, names: Names) {
     let seats = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         let Ok((socket, _)) = listener.accept().await else {

@@ -1,8 +1,8 @@
 //! Answers what the page asks about trouble: which tasks failed, in groups; all about one task; and what waiting tasks
 //! wait for. Notebooks ask the same.
 
-use super::json;
 use crate::client::Client;
+use crate::client::json;
 use crate::client::messages::{
     ExplainResponse, FailedFilter, FailedTask, Record, TaskInfo, TaskState, outcome,
 };
@@ -11,6 +11,7 @@ use crate::clock::Clock;
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
+use hustings_core::record::Fields;
 use hustings_core::state::output;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +46,7 @@ pub enum Texts {
 }
 
 /// The parameters of a question.
-pub type Parameters = BTreeMap<String, String>;
+pub(crate) type Parameters = BTreeMap<String, String>;
 
 /// Answers the question `what`: `trouble` or `task`.
 pub async fn answer(
@@ -272,7 +273,7 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
 }
 
 /// Removes from an explanation what exceptions said.
-pub fn hide(why: &mut ExplainResponse, texts: Texts) {
+pub(crate) fn hide(why: &mut ExplainResponse, texts: Texts) {
     if texts == Texts::All {
         return;
     }
@@ -288,16 +289,15 @@ pub fn hide(why: &mut ExplainResponse, texts: Texts) {
 }
 
 /// The detail of a record, without what exceptions said, and without keys.
-pub fn detail(row: &Record, texts: Texts) -> &str {
-    if texts == Texts::All || row.kind != "task_failed" {
-        return &row.detail;
+pub(crate) fn detail(row: &Record, texts: Texts) -> String {
+    match texts == Texts::All || row.kind != "task_failed" {
+        true => row.detail.clone(),
+        false => Fields::of(row).name,
     }
-    let end = [" key=", " on ", ": "].iter().filter_map(|mark| row.detail.find(mark)).min();
-    &row.detail[..end.unwrap_or(row.detail.len())]
 }
 
 /// The id in the usual form of a UUID.
-pub fn task_id(text: &str) -> Option<TaskId> {
+pub(crate) fn task_id(text: &str) -> Option<TaskId> {
     let groups: Vec<usize> = text.split('-').map(str::len).collect();
     let hex = |c: char| c == '-' || c.is_ascii_hexdigit();
     if groups != [8, 4, 4, 4, 12] || !text.chars().all(hex) {

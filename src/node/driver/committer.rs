@@ -42,8 +42,8 @@ pub(super) fn propose(
     });
 }
 
-/// Sends `then` to the task loop once a quorum has confirmed that this node leads. Without a quorum nothing is sent: the
-/// caller is disconnected when this leadership ends and asks the next leader.
+/// Sends `then` to the task loop once a quorum has confirmed that this node leads. Without a quorum nothing is sent:
+/// the caller is disconnected when this leadership ends and asks the next leader.
 pub(super) fn confirm(commit: Option<Arc<dyn Commit>>, then: Event, driver: &DriverHandle) {
     let (Some(commit), driver) = (commit, driver.clone()) else { return };
     tokio::spawn(async move {

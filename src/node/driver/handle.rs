@@ -83,7 +83,7 @@ impl DriverHandle {
     }
 
     /// Returns a new stream number, unique on this node.
-    pub fn number_stream(&self) -> u64 {
+    pub(crate) fn number_stream(&self) -> u64 {
         self.next_stream.fetch_add(1, Ordering::Relaxed)
     }
 }

@@ -54,7 +54,7 @@ pub fn check(
 }
 
 /// Reads a task from a client's message and checks it.
-pub fn spec_in(
+pub(crate) fn spec_in(
     spec: pb::TaskSpec,
     session: SessionId,
     limits: &Limits,
@@ -75,7 +75,7 @@ pub fn spec_in(
 }
 
 /// Reads a function from a message. Its hash is always computed here; a hash from the client is never trusted.
-pub fn function_in(
+pub(crate) fn function_in(
     function: pb::Function,
     limits: &Limits,
     allow_pickle: bool,

@@ -34,7 +34,7 @@ pub struct LeaderTracker {
     /// Notified when the leader or its address changes.
     pub moved: Notify,
     /// Notified when the last AssignTask stream has ended.
-    pub parted: Notify,
+    pub(crate) parted: Notify,
 }
 
 impl LeaderTracker {
@@ -79,7 +79,7 @@ impl LeaderTracker {
     }
 
     /// The leader of the newest term that this node knows.
-    pub fn hint(&self) -> Option<LeaderHint> {
+    pub(crate) fn hint(&self) -> Option<LeaderHint> {
         lock(&self.hint).clone()
     }
 
@@ -111,7 +111,7 @@ impl LeaderTracker {
     }
 
     /// Waits until this node leads or learns of a leader with a term after `term`, for at most `patience`.
-    pub async fn wait_newer_leader(&self, term: u64, patience: Duration) {
+    pub(crate) async fn wait_newer_leader(&self, term: u64, patience: Duration) {
         let newer = async {
             let mut acks = self.acks();
             loop {

@@ -9,13 +9,13 @@ pub mod committer;
 mod handle;
 pub mod intake;
 pub mod leadership;
-pub mod own_worker;
+pub(crate) mod own_worker;
 mod requests;
 pub mod sessions;
 mod task_loop;
 pub mod upstream;
 mod values;
-pub mod views;
+pub(crate) mod views;
 mod worker_links;
 
 pub use handle::{DriverHandle, Input};

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Opens streams to this node directly, and to all other nodes with `others`.
-pub struct OwnWorker<T> {
+pub(crate) struct OwnWorker<T> {
     pub me: Member,
     pub limits: Limits,
     pub own: Arc<OwnLeader>,
@@ -53,7 +53,7 @@ impl<T> OwnWorker<T> {
 }
 
 /// The leader on this node.
-pub struct OwnLeader {
+pub(crate) struct OwnLeader {
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
 }

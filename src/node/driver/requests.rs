@@ -39,7 +39,7 @@ pub enum Request {
 /// The answer to [`Request::Cancel`].
 pub struct Cancellation {
     pub unknown: Vec<TaskId>,
-    pub cancelled_before: Vec<TaskId>,
+    pub(crate) cancelled_before: Vec<TaskId>,
     /// The tasks whose cancellation is committed. Fails if this node does not lead until then.
     pub cancelled: oneshot::Receiver<Vec<TaskId>>,
 }

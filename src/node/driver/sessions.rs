@@ -19,7 +19,7 @@ use tonic::Status;
 /// Maximum number of answers that wait for one client. Beyond it, the stream is closed and the client reconnects.
 pub const OUTBOX: usize = 1_024;
 /// Maximum number of outcome messages in a client's channel. Beyond it, outcomes are queued unencoded.
-pub const OUTCOMES_OUTBOX: usize = 16;
+pub(crate) const OUTCOMES_OUTBOX: usize = 16;
 /// Maximum number of outcomes that wait for one client. Beyond it, the stream is closed and the client asks again.
 const MAX_WAITING: usize = 1_000_000;
 /// Maximum number of outcomes in one message.
@@ -30,13 +30,13 @@ const HELD_BACK: usize = 10_000;
 const MESSAGE_BYTES: usize = 512 << 10;
 
 /// The sending half of a response stream.
-pub type Outbox<T> = mpsc::Sender<Result<T, Status>>;
-pub type SubmitOutbox = Outbox<pb::SubmitResponse>;
-pub type OutcomesOutbox = Outbox<pb::OutcomesResponse>;
+pub(crate) type Outbox<T> = mpsc::Sender<Result<T, Status>>;
+pub(crate) type SubmitOutbox = Outbox<pb::SubmitResponse>;
+pub(crate) type OutcomesOutbox = Outbox<pb::OutcomesResponse>;
 
 /// All clients that are connected to this node.
 #[derive(Default)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     open: BTreeMap<SessionId, Session>,
 }
 
@@ -61,7 +61,7 @@ struct Session {
 
 impl Sessions {
     /// Opens a client's Submit stream; `stream` is its number.
-    pub fn open_submit(&mut self, id: SessionId, stream: u64, outbox: SubmitOutbox) {
+    pub(crate) fn open_submit(&mut self, id: SessionId, stream: u64, outbox: SubmitOutbox) {
         let session = self.open.entry(id).or_default();
         let before = session.submit.replace((stream, outbox));
         end(before.filter(|(old, _)| *old != stream && !session.half_closed), replaced());
@@ -69,14 +69,14 @@ impl Sessions {
     }
 
     /// Counts `count` received tasks, which need one answer each.
-    pub fn owe(&mut self, id: SessionId, count: usize) {
+    pub(crate) fn owe(&mut self, id: SessionId, count: usize) {
         if let Some(session) = self.open.get_mut(&id) {
             session.owed += count;
         }
     }
 
     /// The client sends no more tasks, but waits for the answers.
-    pub fn half_close(&mut self, id: SessionId, stream: u64) {
+    pub(crate) fn half_close(&mut self, id: SessionId, stream: u64) {
         let session = self.open.get_mut(&id);
         if let Some(session) =
             session.filter(|s| s.submit.as_ref().is_some_and(|(s, _)| *s == stream))
@@ -85,7 +85,7 @@ impl Sessions {
         }
     }
 
-    pub fn open_outcomes(
+    pub(crate) fn open_outcomes(
         &mut self,
         id: SessionId,
         stream: u64,
@@ -98,7 +98,7 @@ impl Sessions {
     }
 
     /// Closes a stream. Returns true if the client has none left.
-    pub fn close(&mut self, id: SessionId, stream: u64) -> bool {
+    pub(crate) fn close(&mut self, id: SessionId, stream: u64) -> bool {
         let Some(session) = self.open.get_mut(&id) else { return true };
         if session.submit.as_ref().is_some_and(|(s, _)| *s == stream) {
             session.submit = None;
@@ -115,7 +115,7 @@ impl Sessions {
 
     /// Ends all streams because this node no longer leads. Clients look for the new leader and try `to` first, if it is
     /// given.
-    pub fn cut_all(&mut self, to: Option<&LeaderHint>) {
+    pub(crate) fn cut_all(&mut self, to: Option<&LeaderHint>) {
         for (_, session) in std::mem::take(&mut self.open) {
             end(session.submit, moved(to));
             end(session.outcomes, moved(to));
@@ -123,7 +123,7 @@ impl Sessions {
     }
 
     /// Queues a message for a client.
-    pub fn send(&mut self, id: SessionId, message: ToClient) {
+    pub(crate) fn send(&mut self, id: SessionId, message: ToClient) {
         let Some(session) = self.open.get_mut(&id) else { return };
         match message {
             ToClient::Accepted(tasks) => {
@@ -150,7 +150,7 @@ impl Sessions {
     }
 
     /// The client has read a message of outcomes.
-    pub fn on_drained(&mut self, id: SessionId, stream: u64) {
+    pub(crate) fn on_drained(&mut self, id: SessionId, stream: u64) {
         if let Some(session) = self.open.get_mut(&id)
             && session.outcomes.as_ref().is_some_and(|(s, _)| *s == stream)
         {
@@ -160,7 +160,7 @@ impl Sessions {
 
     /// Sends everything queued, in messages of limited size. When a slow client has room again, `driver` receives an
     /// event.
-    pub fn flush(&mut self, driver: &DriverHandle) {
+    pub(crate) fn flush(&mut self, driver: &DriverHandle) {
         self.open.retain(|id, session| {
             session.flush_submit();
             session.flush_outcomes();

@@ -179,7 +179,9 @@ impl TaskLoop {
                 biased;
                 // The loop has a sender itself, so the channel never closes.
                 _ = inputs.recv_many(&mut batch, STEP) => {}
-                () = tokio::time::sleep_until(deadline) => batch.push(Input::Core(Event::TimerFired)),
+                () = tokio::time::sleep_until(deadline) => {
+                    batch.push(Input::Core(Event::TimerFired));
+                }
             }
             batch.drain(..).for_each(|input| self.take(input));
             self.end_step();

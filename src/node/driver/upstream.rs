@@ -24,7 +24,7 @@ const MESSAGE_BYTES: usize = 1 << 20;
 pub struct Instructions {
     pub term: Term,
     /// Drop the functions of earlier messages; the leader sends them again when they are needed.
-    pub forget_functions: bool,
+    pub(crate) forget_functions: bool,
     /// Functions that the assignments need.
     pub functions: Vec<Arc<Function>>,
     pub messages: Vec<ToWorker>,
@@ -134,7 +134,7 @@ impl Upstream {
     }
 
     /// Refuses a leader of an older term.
-    pub fn refuse_stale(&self, term: Term) {
+    pub(crate) fn refuse_stale(&self, term: Term) {
         let text = format!("term {} is over, this node follows term {term}", self.term);
         let _ = self.outbox.send(Err(Status::aborted(text)));
     }
@@ -188,7 +188,7 @@ impl Upstream {
 
     /// Sends what was collected in a step. Reports wait for more of them while many are uncommitted, but no longer than
     /// until the next status; see also [`HeldReports`]. `queued` attempts have not started here.
-    pub fn flush_step(&mut self, now: MonotonicTime, queued: usize) {
+    pub(crate) fn flush_step(&mut self, now: MonotonicTime, queued: usize) {
         self.due = self.held.until(now, queued);
         let pending = &self.pending;
         let reports_only =

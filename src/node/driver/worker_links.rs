@@ -102,14 +102,14 @@ impl Links {
 
 /// The leader's data for the start of each stream.
 #[derive(Clone, Debug)]
-pub struct Speaker {
+pub(crate) struct Speaker {
     pub node: NodeId,
     /// Set once the cluster is known.
     pub cluster_id: Arc<OnceLock<Bytes>>,
     pub term: Term,
     pub address: String,
     /// Maximum size of a message in either direction.
-    pub message_bytes: usize,
+    pub(crate) message_bytes: usize,
     pub clock: Clock,
 }
 
@@ -117,8 +117,8 @@ pub struct Speaker {
 /// are recognised.
 type Report = Box<dyn Fn(Event) + Send + Sync>;
 
-/// Serves one member until `instructions` is closed. Reports each broken connection. If the node's process is gone, the link
-/// ends.
+/// Serves one member until `instructions` is closed. Reports each broken connection. If the node's process is gone, the
+/// link ends.
 async fn run(
     speaker: Speaker,
     transport: Arc<dyn WorkerTransport>,

@@ -21,8 +21,8 @@ mod source;
 mod window;
 
 pub use cores::usable_cores;
-pub use own::TasksCpu;
-pub use source::{LoadSource, MAX_TRACE_POINTS};
+pub(crate) use own::TasksCpu;
+pub use source::LoadSource;
 
 use cgroup::Cgroups;
 use hustings_core::load::Load;
@@ -35,11 +35,11 @@ use std::time::Duration;
 use sysinfo::{MINIMUM_CPU_UPDATE_INTERVAL, MemoryRefreshKind, System};
 
 /// The CPU value until there are two readings: neither idle nor busy.
-pub const UNKNOWN_RATIO: f64 = 0.5;
+pub(crate) const UNKNOWN_RATIO: f64 = 0.5;
 /// Share of free memory from which `memory_available` is 1.
-pub const MEMORY_PLENTY: f64 = 0.25;
+pub(crate) const MEMORY_PLENTY: f64 = 0.25;
 /// Share of free memory below which `memory_available` is 0.
-pub const MEMORY_EMPTY: f64 = 0.03;
+pub(crate) const MEMORY_EMPTY: f64 = 0.03;
 /// Smallest CPU quota in cores; lower values count as this.
 const MIN_CORES: f64 = 0.01;
 /// Maximum number of bytes to read from one kernel file.
@@ -83,13 +83,13 @@ struct Host {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sources {
     /// A control group limits this process's CPU.
-    pub cpu_quota: bool,
+    pub(crate) cpu_quota: bool,
     /// A control group limits this process's memory.
-    pub memory_limit: bool,
+    pub(crate) memory_limit: bool,
     /// Pressure stall information for the CPU exists.
-    pub cpu_pressure: bool,
+    pub(crate) cpu_pressure: bool,
     /// Pressure stall information for memory exists.
-    pub memory_pressure: bool,
+    pub(crate) memory_pressure: bool,
 }
 
 impl Sampler {
@@ -224,7 +224,7 @@ impl Sampler {
 }
 
 /// Bytes of memory that this process may use: the least of the machine's, its control groups' and its resource limits.
-pub fn usable_memory() -> u64 {
+pub(crate) fn usable_memory() -> u64 {
     let total = System::new().map_or(0, |mut system| {
         system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
         system.total_memory()

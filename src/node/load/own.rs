@@ -40,7 +40,7 @@ impl OwnCpu {
 
 /// The CPU time of a node's runners, or of its threads that run tasks. Both change over time.
 #[derive(Debug)]
-pub struct TasksCpu {
+pub(crate) struct TasksCpu {
     folder: PathBuf,
     seen_s: BTreeMap<u32, f64>,
     total_s: f64,
@@ -55,7 +55,7 @@ impl Default for TasksCpu {
 
 impl TasksCpu {
     /// Measures threads of this process.
-    pub fn of_threads() -> Self {
+    pub(crate) fn of_threads() -> Self {
         TasksCpu::below("/proc/self/task".into())
     }
 
@@ -66,7 +66,7 @@ impl TasksCpu {
     }
 
     /// Average number of cores that the processes or threads `ids` used in the last seconds.
-    pub fn cores(&mut self, now: Duration, ids: &[u32]) -> f64 {
+    pub(crate) fn cores(&mut self, now: Duration, ids: &[u32]) -> f64 {
         self.known_cores(now, ids).unwrap_or(0.0)
     }
 

@@ -6,7 +6,7 @@ use hustings_core::load::Load;
 use std::time::Duration;
 
 /// Maximum number of points of a trace.
-pub const MAX_TRACE_POINTS: usize = 100_000;
+pub(crate) const MAX_TRACE_POINTS: usize = 100_000;
 /// The free memory in MB that `memory_available = 1` stands for, if a given load has no `available_mb`.
 const PLENTY_MB: f64 = 8_192.0;
 /// Highest allowed `uptime_s`: 100 years.
@@ -37,7 +37,7 @@ impl LoadSource {
     }
 
     /// True if the last sample contains a CPU value. A measured source needs two readings for that.
-    pub fn has_reading(&self) -> bool {
+    pub(crate) fn has_reading(&self) -> bool {
         match self {
             LoadSource::Measured(sampler) => sampler.compared,
             LoadSource::Constant(_) | LoadSource::Trace { .. } => true,
@@ -45,14 +45,14 @@ impl LoadSource {
     }
 
     /// Sets the number of cores that thread tasks in this process use. They count as load, unlike the node's own use.
-    pub fn set_of_tasks(&mut self, cores: f64) {
+    pub(crate) fn set_of_tasks(&mut self, cores: f64) {
         if let LoadSource::Measured(sampler) = self {
             sampler.of_tasks = cores;
         }
     }
 
     /// Number of cores that this node may use, as of the last sample.
-    pub fn cores(&self) -> f64 {
+    pub(crate) fn cores(&self) -> f64 {
         match self {
             LoadSource::Measured(sampler) => sampler.allowed,
             _ => 1.0,

@@ -28,9 +28,9 @@ const NAMES: [(&str, Verbosity); 8] = [
     ("all", Verbosity::Trace),
 ];
 /// Maximum number of rules in one text.
-pub const MAX_RULES: usize = 64;
+pub(crate) const MAX_RULES: usize = 64;
 /// The root of all loggers of this product.
-pub const ROOT: &str = "hustings";
+pub(crate) const ROOT: &str = "hustings";
 /// Modules and their loggers; the first match counts. Users configure loggers by name, so a module that moves keeps its
 /// logger.
 const LOGGERS: &[(&str, &str)] = &[
@@ -80,7 +80,7 @@ impl Filter {
     }
 
     /// The verbosity for `target`, which is a module path.
-    pub fn verbosity(&self, target: &str) -> Verbosity {
+    pub(crate) fn verbosity(&self, target: &str) -> Verbosity {
         let logger = logger_of(target);
         let fits = |rule: &str| match logger.strip_prefix(rule) {
             Some(rest) => rest.is_empty() || rest.starts_with('.'),
@@ -99,7 +99,7 @@ impl Filter {
 }
 
 /// The logger for a module path, such as `hustings.node.membership`, or `hustings.openraft.core` for a library.
-pub fn logger_of(target: &str) -> String {
+pub(crate) fn logger_of(target: &str) -> String {
     let named = |(module, logger): &(&str, &str)| {
         target.strip_prefix(module).map(|rest| format!("{logger}{rest}"))
     };

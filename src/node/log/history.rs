@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// Maximum number of records in one read.
-pub const MAX_READ: usize = 4_096;
+pub(crate) const MAX_READ: usize = 4_096;
 /// Maximum length of `detail` in bytes.
-pub const MAX_DETAIL: usize = 1_024;
+pub(crate) const MAX_DETAIL: usize = 1_024;
 
 /// A record with its number, time and node.
 #[derive(Clone, Debug, PartialEq)]
@@ -92,6 +92,7 @@ impl History {
     /// Adds a record and returns its `seq`. Never waits. Drops the oldest record if the history is full.
     pub fn push(&self, mut record: Record) -> u64 {
         cut(&mut record.detail);
+        cut(&mut record.fields.name);
         if self.shared.aloud {
             log(&self.shared.node_name, &record);
         }
@@ -144,7 +145,7 @@ impl History {
     }
 
     /// The `seq` of the newest record; 0 if there is none.
-    pub fn last_seq(&self) -> u64 {
+    pub(crate) fn last_seq(&self) -> u64 {
         self.kept().last_seq
     }
 

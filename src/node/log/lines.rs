@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of waiting lines.
-pub const MAX_LINES: usize = 10_000;
+pub(crate) const MAX_LINES: usize = 10_000;
 /// Maximum number of bytes of waiting lines.
 pub const MAX_BYTES: usize = 4 << 20;
 /// Tasks may use half of both limits, so that a task with endless output cannot silence its node.
@@ -22,18 +22,18 @@ const TASKS_SHARE: usize = 2;
 /// Assumed overhead of a line in bytes.
 const OVERHEAD: usize = 128;
 /// A warning that is repeated within this time is only counted. The count is logged at the end of the time.
-pub const REPEATS: Duration = Duration::from_secs(30);
+pub(crate) const REPEATS: Duration = Duration::from_secs(30);
 /// Maximum number of different warnings whose repetitions are counted. Further ones are always logged.
 const MAX_REPEATS: usize = 64;
 /// Starts each further line of one record.
 const CONTINUED: &str = "\n    ";
 
 /// Log levels with the numbers of Python's `logging`.
-pub mod level {
-    pub const DEBUG: u8 = 10;
-    pub const INFO: u8 = 20;
-    pub const WARNING: u8 = 30;
-    pub const ERROR: u8 = 40;
+pub(crate) mod level {
+    pub(crate) const DEBUG: u8 = 10;
+    pub(crate) const INFO: u8 = 20;
+    pub(crate) const WARNING: u8 = 30;
+    pub(crate) const ERROR: u8 = 40;
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -74,12 +74,12 @@ impl Line {
 
 /// Escapes line breaks, control characters and characters that change the writing direction. So nobody can forge log
 /// lines.
-pub fn one_line(text: String) -> String {
+pub(crate) fn one_line(text: String) -> String {
     escape(text, |_| false)
 }
 
 /// Like [`one_line`], but keeps line breaks. Further lines are indented, so that they do not look like new records.
-pub fn one_record(text: String) -> String {
+pub(crate) fn one_record(text: String) -> String {
     if !text.contains('\n') {
         return one_line(text);
     }
@@ -218,7 +218,7 @@ impl Logbook {
     }
 
     /// Logs a warning, unless one with the same `alike` was logged recently; then it is counted.
-    pub fn write_warning(&self, alike: u64, line: Line) {
+    pub(crate) fn write_warning(&self, alike: u64, line: Line) {
         if !self.is_open() {
             return;
         }
@@ -254,7 +254,7 @@ impl Logbook {
     }
 
     /// Number of lines dropped since the start of the process.
-    pub fn dropped_in_all(&self) -> u64 {
+    pub(crate) fn dropped_in_all(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 

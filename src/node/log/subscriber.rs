@@ -11,7 +11,7 @@ use tracing::subscriber::{Interest, Subscriber};
 use tracing::{Event, Level, Metadata};
 
 /// The target for failed tasks; many of them may be similar.
-pub const TASKS: &str = "hustings::tasks";
+pub(crate) const TASKS: &str = "hustings::tasks";
 /// Maximum length of an event's text in bytes.
 const MAX_TEXT: usize = 4 << 10;
 

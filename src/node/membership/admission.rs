@@ -35,18 +35,18 @@ pub enum Refused {
 }
 
 /// The answer to a join request.
-pub struct Admission {
+pub(crate) struct Admission {
     /// The leader accepted the request.
     pub admitted: bool,
     /// The leader's address, if another node must be asked.
     pub leader_address: Option<String>,
     /// This node was removed from the cluster and must not ask again.
-    pub removed: bool,
+    pub(crate) removed: bool,
 }
 
 /// Refuses a caller that shares no protocol version with this node. The caller speaks the versions from `oldest` to
 /// `newest`; `oldest` is 0 if there is only one.
-pub fn check_protocol(newest: u32, oldest: u32) -> Result<(), Status> {
+pub(crate) fn check_protocol(newest: u32, oldest: u32) -> Result<(), Status> {
     let oldest = if oldest == 0 { newest } else { oldest };
     if newest >= *PROTOCOLS.start() && oldest <= *PROTOCOLS.end() {
         return Ok(());
@@ -70,7 +70,7 @@ pub struct AdmissionCalls {
     pub founding: FoundingState,
     pub dialler: Dialler,
     /// Maximum size of a message to another node.
-    pub message_bytes: usize,
+    pub(crate) message_bytes: usize,
 }
 
 impl FounderTransport for &AdmissionCalls {
@@ -89,7 +89,7 @@ impl FounderTransport for &AdmissionCalls {
 
 impl AdmissionCalls {
     /// Introduces this founder to the founder at `address`.
-    pub async fn call_meet(&self, address: &str) -> Result<Introduction, Refused> {
+    pub(crate) async fn call_meet(&self, address: &str) -> Result<Introduction, Refused> {
         let me = self.introduce();
         let request = pb::MeetRequest {
             envelope: envelope::address(&self.view, NodeId(0)),
@@ -121,7 +121,7 @@ impl AdmissionCalls {
     }
 
     /// Asks the node at `address` to let this node join.
-    pub async fn call_join(&self, address: &str) -> Result<Admission, Refused> {
+    pub(crate) async fn call_join(&self, address: &str) -> Result<Admission, Refused> {
         let request = pb::JoinRequest {
             envelope: envelope::address(&self.view, NodeId(0)),
             me: Some(self.view.member().to_proto()),

@@ -14,10 +14,10 @@ use tonic::{Code, Status};
 
 /// The details of a refusal because the caller belongs to another cluster. They tell the caller that somebody else uses
 /// this address now.
-pub const STRANGER: &[u8] = b"another cluster";
+pub(crate) const STRANGER: &[u8] = b"another cluster";
 
 /// The envelope of a call to `node`; 0 means any node at the address.
-pub fn address(view: &ClusterView, node: NodeId) -> Option<pb::Envelope> {
+pub(crate) fn address(view: &ClusterView, node: NodeId) -> Option<pb::Envelope> {
     Some(pb::Envelope {
         cluster_id: view.cluster_bytes(),
         from_node: view.me.id.0,
@@ -36,11 +36,11 @@ pub struct Refusals {
     /// The call was meant for another node.
     pub wrong_node: AtomicU64,
     /// Polls and vote requests from nodes that are not voters here.
-    pub strangers: AtomicU64,
+    pub(crate) strangers: AtomicU64,
 }
 
 /// Checks the envelopes of incoming calls.
-pub struct EnvelopeCheck {
+pub(crate) struct EnvelopeCheck {
     pub view: Arc<ClusterView>,
     /// The certificate names of other nodes.
     pub identities: PeerIdentities,
@@ -48,10 +48,10 @@ pub struct EnvelopeCheck {
 }
 
 impl EnvelopeCheck {
-    /// Refuses calls that are meant for another node or come from another cluster. A node that does not know its cluster
-    /// yet joins the cluster of the first caller that knows its id: the leader that added it to the log may be gone before
-    /// another node tells it.
-    pub fn check_member(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
+    /// Refuses calls that are meant for another node or come from another cluster. A node that does not know its
+    /// cluster yet joins the cluster of the first caller that knows its id: the leader that added it to the log may be
+    /// gone before another node tells it.
+    pub(crate) fn check_member(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
         let Some(envelope) = envelope else {
             return Err(Status::invalid_argument("envelope: missing"));
         };
@@ -73,7 +73,7 @@ impl EnvelopeCheck {
     }
 
     /// Refuses calls that name another node or another cluster. Callers without a cluster are allowed.
-    pub fn check_anybody(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
+    pub(crate) fn check_anybody(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
         let Some(envelope) = envelope else {
             return Err(Status::invalid_argument("envelope: missing"));
         };
@@ -89,7 +89,8 @@ impl EnvelopeCheck {
         }
     }
 
-    /// With TLS, refuses a node that uses another node's id: the log or the first use binds each id to a certificate name.
+    /// With TLS, refuses a node that uses another node's id: the log or the first use binds each id to a certificate
+    /// name.
     fn check_speaker(&self, envelope: &pb::Envelope) -> Result<(), Status> {
         let node = NodeId(envelope.from_node);
         let by_log = self.view.consensus.as_ref().and_then(|consensus| {

@@ -33,6 +33,9 @@ const MAX_TOLD: usize = 32;
 /// How long the next leader may take to open its stream before the node asks for it.
 const NEXT_LEADER: Duration = Duration::from_millis(100);
 
+const NO_CONTACT: &str =
+    "it knows the address of no other node; to found a cluster, start it with --voters";
+
 /// How a node enters a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Entry {
@@ -45,19 +48,19 @@ pub struct Entry {
 }
 
 /// Brings this node into its cluster, and keeps it there.
-pub struct Joiner {
+pub(crate) struct Joiner {
     pub config: Arc<Config>,
     pub clock: Clock,
     pub view: Arc<ClusterView>,
     pub admission: Arc<AdmissionCalls>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
-    pub lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
 }
 
 impl Joiner {
     /// Founds, joins or resumes, then keeps this node a member until it stops.
-    pub async fn enter(self: Arc<Self>, entry: Entry) {
+    pub(crate) async fn enter(self: Arc<Self>, entry: Entry) {
         tokio::spawn(self.clone().tell_trouble());
         let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
         contacts.extend(entry.founders.iter().cloned());
@@ -208,8 +211,8 @@ impl Joiner {
     }
 
     /// Asks to be admitted whenever no leader has a stream open to this node. Asks at least once, so that the cluster
-    /// learns the new data of a restarted node. `given`: the contacts that the user gave. The others come from this node's
-    /// log or from members.
+    /// learns the new data of a restarted node. `given`: the contacts that the user gave. The others come from this
+    /// node's log or from members.
     async fn stay_joined(
         self: &Arc<Self>,
         mut contacts: BTreeSet<String>,
@@ -247,8 +250,7 @@ impl Joiner {
             let address = self.next_contact(&contacts, turn);
             turn += 1;
             if address.is_none() {
-                self.view.set_trouble("it knows the address of no other node; to found a cluster, start it with --voters"
-                    .into());
+                self.view.set_trouble(NO_CONTACT.to_owned());
             }
             if let Some(address) = address {
                 match self.ask_to_join(&address, given, &mut contacts, &mut in_use_since).await {
@@ -344,8 +346,8 @@ impl Joiner {
         members.into_iter().map(|member| member.address).collect()
     }
 
-    /// Stores a permanent refusal for `wait_ready`. If another process uses this node's id, or the node is too old for its
-    /// cluster, it stops, since it must not vote.
+    /// Stores a permanent refusal for `wait_ready`. If another process uses this node's id, or the node is too old for
+    /// its cluster, it stops, since it must not vote.
     fn note_refusal(&self, error: Error) {
         let must_end = matches!(
             error,
@@ -362,8 +364,8 @@ impl Joiner {
         }
     }
 
-    /// This node learns that it was removed. It takes no part in elections any more and does not join again. It may finish
-    /// its running tasks.
+    /// This node learns that it was removed. It takes no part in elections any more and does not join again. It may
+    /// finish its running tasks.
     async fn accept_removal(self: &Arc<Self>) {
         let error = Error::Removed { node: self.view.me.name.clone() };
         tracing::warn!("{error}");

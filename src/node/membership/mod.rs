@@ -2,15 +2,16 @@
 //! A node that restarts with its data keeps its voter's seat; without its data it gets another one.
 
 pub mod admission;
-pub mod envelope;
+pub(crate) mod envelope;
 pub mod founding;
 mod joining;
 mod lifecycle;
-pub mod relocation;
-pub mod removal;
-pub mod seating;
+pub(crate) mod relocation;
+pub(crate) mod removal;
+pub(crate) mod seating;
 mod view;
 
-pub use joining::{Entry, Joiner};
-pub use lifecycle::Lifecycle;
-pub use view::ClusterView;
+pub use joining::Entry;
+pub(crate) use joining::Joiner;
+pub(crate) use lifecycle::Lifecycle;
+pub(crate) use view::ClusterView;

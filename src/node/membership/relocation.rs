@@ -12,7 +12,7 @@ use std::time::Duration;
 const WRITTEN: Duration = Duration::from_secs(5);
 
 /// Sets the position of `node`, on the leader. Returns once that is committed.
-pub async fn relocate(
+pub(crate) async fn relocate(
     consensus: &Consensus,
     driver: &DriverHandle,
     node: NodeId,

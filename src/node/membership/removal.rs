@@ -3,6 +3,7 @@
 use crate::blobs::Values;
 use crate::driver::DriverHandle;
 use crate::raft::{Consensus, State};
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
@@ -16,7 +17,7 @@ const FORGOTTEN: Duration = Duration::from_secs(5);
 const COPIES: Duration = Duration::from_secs(2);
 
 /// Checks whether the leader would remove `node`. Returns a warning about the remaining group, if there is one.
-pub async fn check(consensus: &Arc<Consensus>, node: NodeId) -> Result<Option<String>> {
+pub(crate) async fn check(consensus: &Arc<Consensus>, node: NodeId) -> Result<Option<String>> {
     consensus.confirm().await?;
     find(consensus, node)?;
     Ok(consensus.plan_unseat(node).await?.and_then(|plan| plan.warning))
@@ -37,7 +38,7 @@ fn find(consensus: &Consensus, node: NodeId) -> Result<bool> {
 
 /// Removes `node`, on the leader. Returns once that is committed, with a warning about the remaining group. A leader
 /// that is to be removed itself transfers leadership and returns `NoQuorum`; the caller must ask the new leader.
-pub async fn remove(
+pub(crate) async fn remove(
     consensus: &Arc<Consensus>,
     (driver, values): (&DriverHandle, &Arc<Values>),
     node: NodeId,
@@ -50,7 +51,7 @@ pub async fn remove(
     if let Some(plan) = consensus.plan_unseat(node).await?
         && plan.hand_over
     {
-        let to = consensus.transfer_leader(None, "removal").await?;
+        let to = consensus.transfer_leader(None, HandoverReason::Removal).await?;
         let detail = format!("leadership went to {to} first; ask again");
         return Err(Error::NoQuorum { detail });
     }

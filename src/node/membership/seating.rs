@@ -6,7 +6,7 @@ use hustings_core::state::command::Member;
 
 /// On the leader: makes a node a voter if it asked for that, or if it is a founder with a new id. A voter that
 /// restarted with its id keeps its seat, and its address is updated.
-pub fn seat_voter(view: &ClusterView, member: Member) {
+pub(crate) fn seat_voter(view: &ClusterView, member: Member) {
     let Some(consensus) = view.consensus.clone() else { return };
     let seat = consensus.voters().get(&member.id).map(|voter| voter.address.clone());
     if seat.as_ref() == Some(&member.address) {

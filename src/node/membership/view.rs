@@ -69,7 +69,7 @@ impl ClusterView {
     }
 
     /// Sets whether this node asks to be a voter.
-    pub fn set_voting(&self, votes: bool) {
+    pub(crate) fn set_voting(&self, votes: bool) {
         self.seated.store(votes, Ordering::Release);
     }
 
@@ -78,7 +78,7 @@ impl ClusterView {
     }
 
     /// The cluster's id as protobuf bytes; empty until it is known.
-    pub fn cluster_bytes(&self) -> Bytes {
+    pub(crate) fn cluster_bytes(&self) -> Bytes {
         self.cluster_id.get().cloned().unwrap_or_default()
     }
 
@@ -118,7 +118,7 @@ impl ClusterView {
     }
 
     /// True if this node will vote once it has a seat: there is room for it.
-    pub fn awaits_seat(&self) -> bool {
+    pub(crate) fn awaits_seat(&self) -> bool {
         let has_room = |consensus: &Arc<Consensus>| consensus.voters().len() < MAX_VOTERS;
         self.lacks_seat() && self.consensus.as_ref().is_some_and(has_room)
     }

@@ -12,18 +12,18 @@ use hustings_core::record::RecordKind;
 use std::sync::Arc;
 
 /// How an election that this node started can end: it leads, another node leads, or no majority agreed in the poll.
-pub const OUTCOMES: [&str; 3] = ["won", "lost", "called_off"];
+pub(crate) const OUTCOMES: [&str; 3] = ["won", "lost", "called_off"];
 
 /// Counters since this node's start.
 #[derive(Clone, Debug)]
-pub struct ElectionTally {
+pub(crate) struct ElectionTally {
     read_up_to: u64,
     /// Ended elections by [`OUTCOMES`].
     pub ended: [u64; OUTCOMES.len()],
     /// Number of times that the leader changed to another node.
-    pub leader_changes: u64,
+    pub(crate) leader_changes: u64,
     /// Seconds from the first sign of a failed leader to the next leader.
-    pub durations: Histogram,
+    pub(crate) durations: Histogram,
     leader: Option<NodeId>,
     campaigns: bool,
     suspected_us: Option<u64>,
@@ -34,7 +34,7 @@ pub struct ElectionTally {
 
 impl ElectionTally {
     /// Counters for a node that started at `now_us` (microseconds since 1970) and knows no leader yet.
-    pub fn new(now_us: u64) -> Self {
+    pub(crate) fn new(now_us: u64) -> Self {
         ElectionTally {
             read_up_to: 0,
             ended: [0; OUTCOMES.len()],
@@ -49,7 +49,7 @@ impl ElectionTally {
     }
 
     /// Reads the new records of the node's history.
-    pub fn read_on(&mut self, history: &History) {
+    pub(crate) fn read_on(&mut self, history: &History) {
         loop {
             let (rows, next) = history.after(self.read_up_to, MAX_READ);
             self.read_up_to = next;
@@ -61,7 +61,7 @@ impl ElectionTally {
     }
 
     /// Total time without a leader until `now_us`, in seconds.
-    pub fn leaderless_s(&self, now_us: u64) -> f64 {
+    pub(crate) fn leaderless_s(&self, now_us: u64) -> f64 {
         let now = self.leaderless_us.map_or(0, |since| now_us.saturating_sub(since));
         (self.leaderless_before_us + now) as f64 / 1e6
     }
@@ -123,17 +123,17 @@ impl ElectionTally {
 
 /// The same counters for a non-voter. It takes part in no election and only learns who leads.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NonVoterMetrics {
+pub(crate) struct NonVoterMetrics {
     leader: Option<NodeId>,
     /// Number of times that the leader changed to another node.
-    pub leader_changes: u64,
+    pub(crate) leader_changes: u64,
     /// Total time without a stream of a leader, in seconds.
-    pub leaderless_s: f64,
+    pub(crate) leaderless_s: f64,
 }
 
 impl NonVoterMetrics {
     /// Notes the present state, `since_s` seconds after the last call.
-    pub fn note(&mut self, leader: Option<NodeId>, connected: bool, since_s: f64) {
+    pub(crate) fn note(&mut self, leader: Option<NodeId>, connected: bool, since_s: f64) {
         if !connected {
             self.leaderless_s += since_s;
         }

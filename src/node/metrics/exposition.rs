@@ -12,11 +12,11 @@ const PREFIX: &str = "hustings_";
 /// cannot become one series.
 const MAX_LABEL: usize = crate::net::wire::MAX_NAME;
 /// The content type of a scrape.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Can increase and decrease.
     Gauge,
     /// Only increases, or starts again at 0.
@@ -24,18 +24,18 @@ pub enum Kind {
     Histogram,
 }
 
-pub type Labels<'a> = &'a [(&'a str, &'a str)];
+pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// The text so far.
 #[derive(Debug, Default)]
-pub struct Exposition {
+pub(crate) struct Exposition {
     text: String,
     family: &'static str,
 }
 
 impl Exposition {
     /// Starts a metric family; its samples follow. Each family may be started only once.
-    pub fn family(&mut self, name: &'static str, kind: Kind, help: &str) -> &mut Self {
+    pub(crate) fn family(&mut self, name: &'static str, kind: Kind, help: &str) -> &mut Self {
         let word = match kind {
             Kind::Gauge => "gauge",
             Kind::Counter => "counter",
@@ -48,17 +48,17 @@ impl Exposition {
     }
 
     /// Adds a sample to the present family.
-    pub fn sample(&mut self, labels: Labels, value: f64) -> &mut Self {
+    pub(crate) fn sample(&mut self, labels: Labels, value: f64) -> &mut Self {
         self.line("", labels, None, value)
     }
 
     /// Adds a family with one sample and no labels.
-    pub fn single(&mut self, name: &'static str, kind: Kind, help: &str, value: f64) {
+    pub(crate) fn single(&mut self, name: &'static str, kind: Kind, help: &str, value: f64) {
         self.family(name, kind, help).sample(&[], value);
     }
 
     /// Adds a histogram to the present family.
-    pub fn histogram(&mut self, labels: Labels, histogram: &Histogram) -> &mut Self {
+    pub(crate) fn histogram(&mut self, labels: Labels, histogram: &Histogram) -> &mut Self {
         for (bound, count) in histogram.cumulated() {
             self.line("_bucket", labels, Some(bound), count as f64);
         }
@@ -82,7 +82,7 @@ impl Exposition {
         self
     }
 
-    pub fn into_text(self) -> String {
+    pub(crate) fn into_text(self) -> String {
         self.text
     }
 }

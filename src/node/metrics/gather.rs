@@ -14,7 +14,7 @@ use hustings_core::error::Result;
 use std::sync::Arc;
 
 /// The parts of a node that its metrics are read from.
-pub struct Sources {
+pub(crate) struct Sources {
     pub view: Arc<ClusterView>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
@@ -35,7 +35,7 @@ pub(super) struct Gathered {
     pub voters: Option<(usize, usize)>,
     /// Histograms of round trips and of commits.
     pub times: Option<(Histogram, Histogram)>,
-    pub log_dropped: u64,
+    pub(crate) log_dropped: u64,
     /// `None` if spans are not exported.
     pub spans: Option<SpanCounts>,
     pub tally: TaskTally,

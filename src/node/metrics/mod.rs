@@ -11,10 +11,10 @@ mod elections;
 mod exposition;
 mod families;
 mod gather;
-pub mod tasks;
+pub(crate) mod tasks;
 
-pub use exposition::CONTENT_TYPE;
-pub use gather::Sources;
+pub(crate) use exposition::CONTENT_TYPE;
+pub(crate) use gather::Sources;
 
 use crate::clock::Clock;
 use elections::{ElectionTally, NonVoterMetrics};
@@ -27,7 +27,7 @@ use std::time::Duration;
 const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// The metrics that are not counted in the task loop.
-pub struct Metrics {
+pub(crate) struct Metrics {
     sources: Sources,
     clock: Clock,
     counted: Mutex<Counted>,
@@ -41,7 +41,7 @@ struct Counted {
 
 impl Metrics {
     /// Starts to count; needs [`Metrics::keep_up`].
-    pub fn new(sources: Sources, clock: Clock) -> Arc<Self> {
+    pub(crate) fn new(sources: Sources, clock: Clock) -> Arc<Self> {
         let counted = Counted {
             elections: ElectionTally::new(Clock::wall_us()),
             non_voter: NonVoterMetrics::default(),
@@ -51,7 +51,7 @@ impl Metrics {
     }
 
     /// Reads the history regularly, as long as the node runs.
-    pub async fn keep_up(self: Arc<Self>) {
+    pub(crate) async fn keep_up(self: Arc<Self>) {
         loop {
             drop(self.read_on());
             tokio::time::sleep(READ_EVERY).await;
@@ -59,7 +59,7 @@ impl Metrics {
     }
 
     /// All metrics as text.
-    pub async fn scrape(&self) -> Result<String> {
+    pub(crate) async fn scrape(&self) -> Result<String> {
         let gathered = self.sources.gather().await?;
         let counted = self.read_on();
         let votes = self.sources.view.consensus.is_some();

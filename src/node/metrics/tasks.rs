@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// Maximum number of functions with their own counters. Further ones are counted together as [`OTHERS`].
-pub const MAX_NAMES: usize = 200;
+pub(crate) const MAX_NAMES: usize = 200;
 /// The name for functions beyond [`MAX_NAMES`].
-pub const OTHERS: &str = "(others)";
+pub(crate) const OTHERS: &str = "(others)";
 /// Why an attempt was started.
-pub const REASONS: [&str; 9] = [
+pub(crate) const REASONS: [&str; 9] = [
     "first",
     "failed",
     "timed_out",
@@ -31,22 +31,22 @@ pub const REASONS: [&str; 9] = [
 ];
 /// Where duplicates appear: a submission with an existing id or key, a report that was sent again, and a report of an
 /// outdated attempt.
-pub const PLACES: [&str; 3] = ["submission", "report", "late_report"];
+pub(crate) const PLACES: [&str; 3] = ["submission", "report", "late_report"];
 
 /// Counters of one function.
 #[derive(Clone, Debug)]
-pub struct OfFunction {
+pub(crate) struct OfFunction {
     pub name: String,
     /// Number of accepted tasks.
     pub submitted: u64,
     /// Ended tasks by [`OUTCOMES`].
-    pub completed: [u64; OUTCOMES.len()],
+    pub(crate) completed: [u64; OUTCOMES.len()],
     /// Run times of attempts in seconds.
-    pub durations: Histogram,
+    pub(crate) durations: Histogram,
 }
 
 #[derive(Clone, Debug)]
-pub struct TaskTally {
+pub(crate) struct TaskTally {
     by_name: BTreeMap<String, usize>,
     functions: Vec<OfFunction>,
     /// Index of the last used function; the next task usually has the same one.
@@ -58,11 +58,11 @@ pub struct TaskTally {
     /// Time from acceptance to the first start, in seconds.
     pub waits: Histogram,
     /// Sizes of arguments in bytes.
-    pub payloads: Histogram,
+    pub(crate) payloads: Histogram,
 }
 
 /// The counters, shared by the task loop and the scrapes.
-pub type SharedTally = Arc<Mutex<TaskTally>>;
+pub(crate) type SharedTally = Arc<Mutex<TaskTally>>;
 
 impl Observer for SharedTally {
     fn see(&mut self, leads: bool, log_ms: u64, state: &ClusterState, event: &Event) {
@@ -97,13 +97,13 @@ fn of_function(name: &str) -> OfFunction {
 
 impl TaskTally {
     /// The functions with their own counters, and [`OTHERS`] if it is used.
-    pub fn functions(&self) -> impl Iterator<Item = &OfFunction> {
+    pub(crate) fn functions(&self) -> impl Iterator<Item = &OfFunction> {
         let others = self.by_name.len() >= MAX_NAMES;
         self.functions.iter().skip(usize::from(!others))
     }
 
     /// Counts an event before the leader handles it. `log_ms` is the time of the log's clock.
-    pub fn see(&mut self, log_ms: u64, state: &ClusterState, event: &Event) {
+    pub(crate) fn see(&mut self, log_ms: u64, state: &ClusterState, event: &Event) {
         match event {
             Event::Applied { changes, .. } => {
                 changes.iter().for_each(|change| self.on_change(state, change));

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Pause after a failed accept. Without free file descriptors the next accept fails too, and retrying at once would use
 /// a whole core.
-pub const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 /// Maximum number of accepted connections that wait to be served.
 const WAITING: usize = 64;
 /// A refused caller may still send this much before the connection is closed, so that it receives the reason.

@@ -26,7 +26,7 @@ pub enum Caller {
 
 /// The permission of a role for one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
+pub(crate) enum Grant {
     Never,
     /// Only to forward the call of a client.
     PassedOn,
@@ -39,7 +39,7 @@ pub struct Row {
     /// The path of the call without the leading slash.
     pub rpc: &'static str,
     /// Permissions by role: peer, client, admin.
-    pub grants: [Grant; 3],
+    pub(crate) grants: [Grant; 3],
 }
 
 use Grant::{Always, Never, PassedOn};
@@ -211,7 +211,7 @@ pub fn caller() -> Caller {
 }
 
 /// Refuses a node that gives another name than its certificate.
-pub fn check_name(name: &str) -> Result<(), Status> {
+pub(crate) fn check_name(name: &str) -> Result<(), Status> {
     match caller() {
         Caller::Known(them) if them.name != name => Err(impostor(&them.name, name)),
         _ => Ok(()),
@@ -231,11 +231,11 @@ const MAX_KNOWN: usize = 4_096;
 
 /// The certificate name of each node: the name in the log if there is one, otherwise the first that was used.
 #[derive(Debug, Default)]
-pub struct PeerIdentities(Mutex<BTreeMap<NodeId, String>>);
+pub(crate) struct PeerIdentities(Mutex<BTreeMap<NodeId, String>>);
 
 impl PeerIdentities {
     /// Refuses a certificate that does not belong to `node`.
-    pub fn check(&self, node: NodeId, by_log: Option<&str>) -> Result<(), Status> {
+    pub(crate) fn check(&self, node: NodeId, by_log: Option<&str>) -> Result<(), Status> {
         let Caller::Known(them) = caller() else { return Ok(()) };
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match by_log.or(known.get(&node).map(String::as_str)) {
@@ -254,7 +254,7 @@ impl PeerIdentities {
 
 /// Adds the access check to all services of a listener.
 #[derive(Clone, Debug)]
-pub struct GateLayer(pub Entrance);
+pub(crate) struct GateLayer(pub Entrance);
 
 impl<S> Layer<S> for GateLayer {
     type Service = Gatekeeper<S>;
@@ -266,7 +266,7 @@ impl<S> Layer<S> for GateLayer {
 
 /// The service that checks access before the inner service.
 #[derive(Clone, Debug)]
-pub struct Gatekeeper<S> {
+pub(crate) struct Gatekeeper<S> {
     inner: S,
     entrance: Entrance,
 }

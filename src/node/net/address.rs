@@ -4,10 +4,10 @@ use hustings_core::error::{Error, Result};
 use std::net::Ipv6Addr;
 
 /// Maximum number of addresses for one client.
-pub const MAX_ADDRESSES: usize = 1_000;
+pub(crate) const MAX_ADDRESSES: usize = 1_000;
 
 /// Checks `host:port` and returns it without surrounding whitespace.
-pub fn check(value: &str) -> Result<String> {
+pub(crate) fn check(value: &str) -> Result<String> {
     let refuse =
         |problem: &str| Error::InvalidAddress { value: value.into(), problem: problem.into() };
     let text = value.trim();
@@ -35,7 +35,7 @@ pub fn check(value: &str) -> Result<String> {
 }
 
 /// Like [`check`], but also refuses wildcard addresses such as 0.0.0.0.
-pub fn check_one(value: &str) -> Result<String> {
+pub(crate) fn check_one(value: &str) -> Result<String> {
     let checked = check(value)?;
     let ip = host(&checked).parse::<std::net::IpAddr>();
     if ip.is_ok_and(|ip| ip.is_unspecified()) {
@@ -46,7 +46,7 @@ pub fn check_one(value: &str) -> Result<String> {
 }
 
 /// The host of a checked address, without brackets.
-pub fn host(address: &str) -> &str {
+pub(crate) fn host(address: &str) -> &str {
     split(address).map_or(address, |(host, _)| host)
 }
 
@@ -72,7 +72,7 @@ fn split(text: &str) -> Result<(&str, &str), String> {
 }
 
 /// Checks a list of at least one address and removes duplicates.
-pub fn check_all(values: &[String]) -> Result<Vec<String>> {
+pub(crate) fn check_all(values: &[String]) -> Result<Vec<String>> {
     if values.is_empty() {
         return Err(Error::config("addresses", "none given; name at least one node as host:port"));
     }

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Maximum number of unanswered heartbeats. With more, the peer is frozen or the stream broken, and the stream is
 /// closed.
-pub const MAX_WAITING: usize = 16;
+pub(crate) const MAX_WAITING: usize = 16;
 /// Longest wait for an answer; as long as a connection may leave data unacknowledged.
 const ANSWER_TTL: Duration = Duration::from_secs(2);
 
@@ -31,7 +31,7 @@ type Answer = Result<pb::AppendResult, PeerError>;
 type Waiting = Arc<Mutex<Option<VecDeque<oneshot::Sender<Answer>>>>>;
 
 /// The stream to one peer. A heartbeat opens it if there is none.
-pub struct Beats {
+pub(crate) struct Beats {
     to: Target,
     line: Mutex<Option<Line>>,
 }
@@ -55,12 +55,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Beats {
-    pub fn new(to: Target) -> Self {
+    pub(crate) fn new(to: Target) -> Self {
         Beats { to, line: Mutex::default() }
     }
 
     /// Sends one heartbeat and waits for its answer, at most [`ANSWER_TTL`]. `open` is called if there is no stream.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         beat: pb::AppendEntries,
         open: impl FnOnce(BoxStream<'static, pb::AppendEntries>) -> Reply<AppendReplies>,

@@ -35,7 +35,7 @@ const WINDOW: u32 = 4 << 20;
 
 /// The node at an address, and the cluster of the caller; empty for a client.
 #[derive(Clone, Copy)]
-pub struct BlobPeer<'a> {
+pub(crate) struct BlobPeer<'a> {
     pub dialler: &'a Dialler,
     pub address: &'a str,
     pub cluster: &'a Bytes,
@@ -44,7 +44,12 @@ pub struct BlobPeer<'a> {
 impl BlobPeer<'_> {
     /// Sends a blob. It is offered first if it is very large, since the node may have it already, or if the node can
     /// read it from shared memory. Without `content` it is only offered.
-    pub async fn put(self, blob: BlobRef, content: Option<Bytes>, put: Put) -> Transfer<Receipt> {
+    pub(crate) async fn put(
+        self,
+        blob: BlobRef,
+        content: Option<Bytes>,
+        put: Put,
+    ) -> Transfer<Receipt> {
         let head = blob_wire::head_out(self.cluster.clone(), blob, put);
         let region = Region::find_open(blob.id);
         let is_shared = region.is_some() && self.dialler.is_near(self.address);
@@ -98,7 +103,7 @@ impl BlobPeer<'_> {
     }
 
     /// Fetches the content of `blob` from the node, or from its memory if that is on this machine.
-    pub async fn get(self, blob: BlobRef) -> Transfer<Bytes> {
+    pub(crate) async fn get(self, blob: BlobRef) -> Transfer<Bytes> {
         let (near, moved) = (self.dialler.is_near(self.address), AtomicU64::default());
         let cluster_id = self.cluster.clone();
         let request = pb::GetRequest { cluster_id, blob: Some(blob.to_proto()), near };
@@ -131,7 +136,7 @@ impl BlobPeer<'_> {
     }
 
     /// Tells the leader that these blobs need not be cached any more.
-    pub async fn uncache(self, blobs: &[BlobRef]) -> Transfer<()> {
+    pub(crate) async fn uncache(self, blobs: &[BlobRef]) -> Transfer<()> {
         let blobs = blobs.iter().map(|blob| blob.to_proto()).collect();
         let request = pb::UncacheRequest { blobs, cluster_id: self.cluster.clone() };
         let call =
@@ -199,9 +204,9 @@ fn patience(blob: BlobRef) -> Duration {
 
 /// Moves values between nodes over gRPC.
 #[derive(Clone)]
-pub struct GrpcValueTransport {
+pub(crate) struct GrpcValueTransport {
     pub dialler: Dialler,
-    pub injector: FaultInjector,
+    pub(crate) injector: FaultInjector,
     /// The id of the cluster, once it is known.
     pub cluster: Arc<OnceLock<Bytes>>,
 }

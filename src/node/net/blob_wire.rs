@@ -22,11 +22,11 @@ const UNLISTED: &[u8] = b"unlisted";
 const LOST: &[u8] = b"lost";
 
 /// Reads a blob reference from a message.
-pub fn blob_in(blob: &pb::Blob) -> Result<BlobRef, Status> {
+pub(crate) fn blob_in(blob: &pb::Blob) -> Result<BlobRef, Status> {
     BlobRef::from_proto(blob).map_err(Status::invalid_argument)
 }
 
-pub fn head_out(cluster_id: Bytes, blob: BlobRef, put: Put) -> pb::PutHead {
+pub(crate) fn head_out(cluster_id: Bytes, blob: BlobRef, put: Put) -> pb::PutHead {
     let head = pb::PutHead { cluster_id, blob: Some(blob.to_proto()), ..Default::default() };
     match put {
         Put::Copy(stamp) => pb::PutHead { stamp: Some(stamp.to_proto()), ..head },
@@ -42,7 +42,7 @@ pub fn head_out(cluster_id: Bytes, blob: BlobRef, put: Put) -> pb::PutHead {
     }
 }
 
-pub fn put_in(head: &pb::PutHead) -> Put {
+pub(crate) fn put_in(head: &pb::PutHead) -> Put {
     let is_client = head.cluster_id.is_empty();
     if !head.spread && !is_client {
         return Put::Copy(Stamp::from_proto(head.stamp));
@@ -60,7 +60,7 @@ pub fn put_in(head: &pb::PutHead) -> Put {
     Put::Upload(purpose, lease)
 }
 
-pub fn error_out(blob: BlobRef, error: TransferError) -> Status {
+pub(crate) fn error_out(blob: BlobRef, error: TransferError) -> Status {
     let not_found =
         |text, details| Status::with_details(Code::NotFound, text, Bytes::from_static(details));
     match error {
@@ -87,7 +87,7 @@ pub fn error_out(blob: BlobRef, error: TransferError) -> Status {
 }
 
 /// Reads the error that the node at `address` answered with.
-pub fn error_in(address: &str, status: &Status) -> TransferError {
+pub(crate) fn error_in(address: &str, status: &Status) -> TransferError {
     match (status.code(), status.details()) {
         (Code::OutOfRange, details) if details.len() == size_of::<u64>() => {
             let limit = details.try_into().map_or(0, u64::from_be_bytes);
@@ -107,13 +107,13 @@ pub fn error_in(address: &str, status: &Status) -> TransferError {
 }
 
 /// Splits `content` into pieces without copying.
-pub fn pieces(content: Bytes) -> impl Iterator<Item = Bytes> + Send {
+pub(crate) fn pieces(content: Bytes) -> impl Iterator<Item = Bytes> + Send {
     let count = content.len().div_ceil(PIECE);
     (0..count).map(move |i| content.slice(i * PIECE..((i + 1) * PIECE).min(content.len())))
 }
 
 /// Joins the pieces and checks that they are `blob`.
-pub async fn collect(
+pub(crate) async fn collect(
     blob: BlobRef,
     mut pieces: impl Stream<Item = Result<Bytes, Status>> + Unpin,
 ) -> Result<Bytes, Status> {

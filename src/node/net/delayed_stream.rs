@@ -13,12 +13,12 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 /// Maximum number of delayed messages. Beyond it, the inner stream is not read.
-pub const MAX_HELD: usize = 256;
+pub(crate) const MAX_HELD: usize = 256;
 /// A lost message is sent again after this time: TCP's minimum retransmission timeout.
-pub const RESEND: Duration = Duration::from_millis(200);
+pub(crate) const RESEND: Duration = Duration::from_millis(200);
 
 /// A stream whose messages suffer the faults of a link.
-pub struct DelayedStream<S: Stream> {
+pub(crate) struct DelayedStream<S: Stream> {
     inner: S,
     injector: FaultInjector,
     direction: Direction,
@@ -38,7 +38,7 @@ struct Held<T> {
 impl<S: Stream + Unpin> Unpin for DelayedStream<S> {}
 
 impl<S: Stream + Unpin> DelayedStream<S> {
-    pub fn new(injector: FaultInjector, direction: Direction, inner: S) -> Self {
+    pub(crate) fn new(injector: FaultInjector, direction: Direction, inner: S) -> Self {
         DelayedStream {
             inner,
             injector,

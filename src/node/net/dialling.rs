@@ -42,7 +42,7 @@ const CALLED_AGAIN: Duration = Duration::from_millis(200);
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 const PROBE_TTL: Duration = Duration::from_secs(2);
 /// Maximum size of an HTTP/2 frame in bytes. Each costs a system call at both ends, and delays what comes after it.
-pub const FRAME: u32 = 64 << 10;
+pub(crate) const FRAME: u32 = 64 << 10;
 
 /// Opens all outgoing connections of a node.
 #[derive(Clone, Debug, Default)]
@@ -86,7 +86,7 @@ impl Dialler {
     }
 
     /// For use inside a task. `door` is the name of the node's socket.
-    pub fn of_task(door: &str) -> Self {
+    pub(crate) fn of_task(door: &str) -> Self {
         Dialler { door: Some(door.into()), ..Dialler::default() }
     }
 
@@ -97,7 +97,7 @@ impl Dialler {
     }
 
     /// True if the node at `address` (`host:port`) runs on this machine, as far as its address tells.
-    pub fn is_near(&self, address: &str) -> bool {
+    pub(crate) fn is_near(&self, address: &str) -> bool {
         let parsed = address.parse::<SocketAddr>();
         self.door.is_some() || parsed.is_ok_and(|address| address.ip().is_loopback())
     }
@@ -118,12 +118,12 @@ impl Dialler {
     }
 
     /// A channel to a node that connects on first use. It is closed if its data is not acknowledged.
-    pub fn between_nodes(&self, endpoint: &Endpoint) -> Channel {
+    pub(crate) fn between_nodes(&self, endpoint: &Endpoint) -> Channel {
         endpoint.connect_with_connector_lazy(self.watchful())
     }
 
     /// Like [`Dialler::between_nodes`], but already connected.
-    pub async fn connect_nodes(
+    pub(crate) async fn connect_nodes(
         &self,
         endpoint: &Endpoint,
     ) -> Result<Channel, tonic::transport::Error> {
@@ -149,7 +149,7 @@ impl Dialler {
 
 /// Sets the window of one stream to `stream` bytes, that of the connection to twice as much, and probes idle
 /// connections.
-pub fn tune(endpoint: Endpoint, stream: u32) -> Endpoint {
+pub(crate) fn tune(endpoint: Endpoint, stream: u32) -> Endpoint {
     endpoint
         .initial_stream_window_size(stream)
         .initial_connection_window_size(2 * stream)

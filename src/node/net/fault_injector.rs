@@ -13,15 +13,15 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Time between checks whether a cut link is open again.
-pub const RECHECK: Duration = Duration::from_millis(20);
+pub(crate) const RECHECK: Duration = Duration::from_millis(20);
 /// How long an answer over a cut link is held back. The caller has given up long before.
-pub const HELD: Duration = Duration::from_secs(60);
+pub(crate) const HELD: Duration = Duration::from_secs(60);
 /// Maximum number of delayed requests whose sender no longer waits. Further ones are lost.
 const LATE: usize = 1_024;
 
 /// The faults on all links of one node.
 #[derive(Clone, Debug)]
-pub struct FaultInjector {
+pub(crate) struct FaultInjector {
     me: NodeId,
     table: Arc<FaultTable>,
     clock: Clock,
@@ -30,57 +30,57 @@ pub struct FaultInjector {
 
 /// One direction of a link, and which end this node is.
 #[derive(Clone, Copy, Debug)]
-pub struct Direction {
+pub(crate) struct Direction {
     pub from: NodeId,
     pub to: NodeId,
     /// True if this node is the sender. Only the sender applies delays and losses, so that they do not count twice; the
     /// receiver applies cuts only.
-    pub speaks: bool,
+    pub(crate) speaks: bool,
 }
 
 impl FaultInjector {
-    pub fn new(me: NodeId, table: Arc<FaultTable>) -> Self {
+    pub(crate) fn new(me: NodeId, table: Arc<FaultTable>) -> Self {
         // A separate clock: a fault of the node's clock must not change the network's delays.
         FaultInjector { me, table, clock: Clock::start(), late: Arc::new(Semaphore::new(LATE)) }
     }
 
-    pub fn table(&self) -> &FaultTable {
+    pub(crate) fn table(&self) -> &FaultTable {
         &self.table
     }
 
-    pub fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.table.is_quiet()
     }
 
     /// Decides what happens to this node's next message to `to`.
-    pub fn passage(&self, to: NodeId) -> Passage {
+    pub(crate) fn passage(&self, to: NodeId) -> Passage {
         self.table.passage(self.me, to)
     }
 
     /// The additional delay of messages from `other` to this node.
-    pub fn way_back(&self, other: NodeId) -> Duration {
+    pub(crate) fn way_back(&self, other: NodeId) -> Duration {
         self.table.fault(other, self.me).delay
     }
 
     /// True if no message of this node reaches `to`.
-    pub fn is_mute(&self, to: NodeId) -> bool {
+    pub(crate) fn is_mute(&self, to: NodeId) -> bool {
         !self.is_quiet() && self.table.fault(self.me, to).cut
     }
 
     /// True if the link to `other` is cut in at least one direction. A successful connection attempt then proves
     /// nothing.
-    pub fn is_cut(&self, other: NodeId) -> bool {
+    pub(crate) fn is_cut(&self, other: NodeId) -> bool {
         let cut = |from, to| self.table.fault(from, to).cut;
         !self.is_quiet() && (cut(self.me, other) || cut(other, self.me))
     }
 
     /// A permit for a delayed request whose sender no longer waits; `None` if there are too many.
-    pub fn late_permit(&self) -> Option<tokio::sync::OwnedSemaphorePermit> {
+    pub(crate) fn late_permit(&self) -> Option<tokio::sync::OwnedSemaphorePermit> {
         self.late.clone().try_acquire_owned().ok()
     }
 
     /// Waits for the delay of a message to `to`. Returns false if the message is lost; the sender must not learn that.
-    pub async fn speak(&self, to: NodeId) -> bool {
+    pub(crate) async fn speak(&self, to: NodeId) -> bool {
         let direction = Direction { from: self.me, to, speaks: true };
         match self.draw(direction) {
             Passage::After(delay) if delay.is_zero() => true,
@@ -93,23 +93,23 @@ impl FaultInjector {
     }
 
     /// Waits until messages from `from` arrive here. Returns false after [`HELD`].
-    pub async fn hear(&self, from: NodeId) -> bool {
+    pub(crate) async fn hear(&self, from: NodeId) -> bool {
         self.wait_while_cut(from, self.me).await
     }
 
     /// Waits until an answer can reach `to`. Returns false if the answer is lost; nobody may learn that.
-    pub async fn answer(&self, to: NodeId) -> bool {
+    pub(crate) async fn answer(&self, to: NodeId) -> bool {
         self.wait_while_cut(self.me, to).await && self.speak(to).await
     }
 
     /// A stream of messages from `from`, with the faults that the receiver applies.
-    pub fn heard<S: Stream + Unpin>(&self, from: NodeId, words: S) -> DelayedStream<S> {
+    pub(crate) fn heard<S: Stream + Unpin>(&self, from: NodeId, words: S) -> DelayedStream<S> {
         let direction = Direction { from, to: self.me, speaks: false };
         DelayedStream::new(self.clone(), direction, words)
     }
 
     /// A stream of messages to `to`, with the faults that the sender applies.
-    pub fn spoken<S: Stream + Unpin>(&self, to: NodeId, words: S) -> DelayedStream<S> {
+    pub(crate) fn spoken<S: Stream + Unpin>(&self, to: NodeId, words: S) -> DelayedStream<S> {
         let direction = Direction { from: self.me, to, speaks: true };
         DelayedStream::new(self.clone(), direction, words)
     }

@@ -22,13 +22,13 @@ use tokio::sync::oneshot;
 const OPEN: Duration = Duration::from_millis(200);
 
 /// A Raft transport with faults.
-pub struct FaultyRaftTransport<P> {
+pub(crate) struct FaultyRaftTransport<P> {
     inner: Arc<P>,
     injector: FaultInjector,
 }
 
 impl<P: RaftTransport> FaultyRaftTransport<P> {
-    pub fn new(inner: Arc<P>, injector: FaultInjector) -> Self {
+    pub(crate) fn new(inner: Arc<P>, injector: FaultInjector) -> Self {
         FaultyRaftTransport { inner, injector }
     }
 

@@ -71,7 +71,7 @@ impl GrpcRaftTransport {
     }
 
     /// Adds this node's incarnation to all envelopes.
-    pub fn set_life(&self, life: Incarnation) {
+    pub(crate) fn set_life(&self, life: Incarnation) {
         let _ = self.life.set(life);
     }
 
@@ -81,7 +81,7 @@ impl GrpcRaftTransport {
     }
 
     /// Sends calls for `target`, the node with its address in the log, to the address `there` from now on.
-    pub fn redirect(&self, target: Target, there: String) {
+    pub(crate) fn redirect(&self, target: Target, there: String) {
         let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
         // The node may have returned to an earlier address. Remove that entry, or the addresses would form a cycle.
         moved.remove(&Target { node: target.node, address: there.clone() });

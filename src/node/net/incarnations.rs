@@ -21,7 +21,7 @@ pub struct Incarnation {
 impl Incarnation {
     /// True if this process must stop because of `other`: a different process of the same node that did not start
     /// earlier.
-    pub fn is_outlived_by(self, other: Incarnation) -> bool {
+    pub(crate) fn is_outlived_by(self, other: Incarnation) -> bool {
         let known = other.number != 0 && self.incarnation != 0;
         known && other.number != self.number && other.incarnation >= self.incarnation
     }
@@ -38,7 +38,7 @@ impl Incarnations {
     }
 
     /// Stores the number of starts that the log has for `node`.
-    pub fn remember(&mut self, node: NodeId, incarnation: u64) {
+    pub(crate) fn remember(&mut self, node: NodeId, incarnation: u64) {
         if incarnation > self.of(node).incarnation {
             self.note(node, Incarnation { incarnation, number: 0 });
         }

@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 
 /// Binds `listen`. Addresses other than loopback need TLS. Wildcard addresses also need an advertised address;
 /// `advertise` is the option that the error names.
-pub async fn bind(
+pub(crate) async fn bind(
     listen: &str,
     secret: bool,
     advertised: bool,
@@ -29,7 +29,7 @@ pub async fn bind(
 }
 
 /// Resolves `host:port`.
-pub fn resolve(listen: &str) -> Result<SocketAddr> {
+pub(crate) fn resolve(listen: &str) -> Result<SocketAddr> {
     let refuse = |problem: &str| Error::InvalidAddress {
         value: listen.to_owned(),
         problem: problem.to_owned(),

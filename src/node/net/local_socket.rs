@@ -11,7 +11,7 @@ use std::os::unix::net::SocketAddr;
 /// Environment variable with the name of the socket, for runners.
 pub const SOCKET_VARIABLE: &str = "HUSTINGS_TASK_DOOR";
 /// Environment variable with the node's address, for display.
-pub const NODE_VARIABLE: &str = "HUSTINGS_TASK_NODE";
+pub(crate) const NODE_VARIABLE: &str = "HUSTINGS_TASK_NODE";
 /// First byte of a connection that reports waits.
 pub const WAITS: u8 = b'S';
 /// A task starts to wait for other tasks.

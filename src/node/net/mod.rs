@@ -3,25 +3,25 @@
 
 pub mod acceptor;
 pub mod access;
-pub mod address;
+pub(crate) mod address;
 mod beats;
-pub mod blob_calls;
+pub(crate) mod blob_calls;
 pub mod blob_connection;
-pub mod blob_wire;
-pub mod delayed_stream;
+pub(crate) mod blob_wire;
+pub(crate) mod delayed_stream;
 pub mod dialling;
 pub mod enrolling;
-pub mod fault_injector;
+pub(crate) mod fault_injector;
 pub mod faults;
-pub mod faulty_raft_transport;
+pub(crate) mod faulty_raft_transport;
 pub mod grpc_raft_transport;
-pub mod incarnations;
-pub mod listen;
+pub(crate) mod incarnations;
+pub(crate) mod listen;
 pub mod local_socket;
 pub mod raft_transport;
-pub mod socket;
+pub(crate) mod socket;
 mod spare_channels;
-pub mod succession;
+pub(crate) mod succession;
 pub mod value_transport;
 pub mod wire;
 pub mod wire_raft;
@@ -33,7 +33,7 @@ use hustings_core::config::Limits;
 const MIN_PEER_MESSAGE: usize = 8 << 20;
 
 /// The maximum size of a message between nodes.
-pub fn peer_message_bytes(limits: &Limits) -> usize {
+pub(crate) fn peer_message_bytes(limits: &Limits) -> usize {
     (limits.message_bytes as usize).max(MIN_PEER_MESSAGE)
 }
 

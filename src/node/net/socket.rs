@@ -16,7 +16,7 @@ use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
 /// Prefix of all errors about a connection that one end did not trust.
-pub const DISTRUSTED: &str = "TLS: ";
+pub(crate) const DISTRUSTED: &str = "TLS: ";
 /// Length in bytes of the HTTP/2 preface, which every client sends first.
 const PREFACE: usize = 24;
 /// The first byte of a TLS alert and of a TLS handshake.
@@ -24,12 +24,12 @@ const TLS_ALERT: u8 = 0x15;
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The error for a connection that one end did not trust.
-pub fn distrusted(why: &str) -> io::Error {
+pub(crate) fn distrusted(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, format!("{DISTRUSTED}{why}"))
 }
 
 /// Finds the reason in the text of such an error. tonic keeps only the text of an error, not its kind.
-pub fn distrust_in(text: &str) -> Option<&str> {
+pub(crate) fn distrust_in(text: &str) -> Option<&str> {
     text.split_once(DISTRUSTED).map(|(_, why)| why)
 }
 
@@ -99,7 +99,7 @@ impl Socket {
 
     /// Waits for the server's first data; an HTTP/2 server sends it at once. With TLS 1.3, a refused client learns of
     /// the refusal only now. If it came later, tonic would lose the reason.
-    pub async fn await_word(&mut self) -> io::Result<()> {
+    pub(crate) async fn await_word(&mut self) -> io::Result<()> {
         let mut bytes = [0; 16];
         let read = self.read(&mut bytes).await?;
         if read == 0 {

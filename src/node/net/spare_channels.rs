@@ -13,7 +13,7 @@ const IDLE: Duration = Duration::from_secs(2);
 
 /// Idle connections, the last used one at the end.
 #[derive(Debug, Default)]
-pub struct SpareChannels(Mutex<Spares>);
+pub(crate) struct SpareChannels(Mutex<Spares>);
 
 #[derive(Debug, Default)]
 struct Spares {
@@ -36,7 +36,7 @@ impl SpareChannels {
     }
 
     /// Takes an idle connection to `address`.
-    pub fn take(&self, address: &str) -> Option<BlobConnection> {
+    pub(crate) fn take(&self, address: &str) -> Option<BlobConnection> {
         let idle = &mut self.lock().idle;
         let at = idle.iter().rposition(|spare| spare.address == address)?;
         let spare = idle.remove(at);
@@ -44,7 +44,7 @@ impl SpareChannels {
     }
 
     /// Keeps a connection that is not used any more.
-    pub fn keep(self: &Arc<Self>, address: &str, connection: BlobConnection) {
+    pub(crate) fn keep(self: &Arc<Self>, address: &str, connection: BlobConnection) {
         let mut spares = self.lock();
         if spares.idle.len() >= MAX_IDLE {
             spares.idle.remove(0);

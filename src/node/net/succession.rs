@@ -23,7 +23,7 @@ pub struct LeaderHint {
 
 /// The status that ends a client's streams when this node loses leadership. `to` is the probable next leader, if this
 /// node voted for it.
-pub fn moved(to: Option<&LeaderHint>) -> Status {
+pub(crate) fn moved(to: Option<&LeaderHint>) -> Status {
     let mut status = Status::unavailable("leadership moved; reconnect");
     let Some(LeaderHint { term, node, address }) = to else { return status };
     let Ok(address) = MetadataValue::try_from(address) else { return status };
@@ -36,7 +36,7 @@ pub fn moved(to: Option<&LeaderHint>) -> Status {
 }
 
 /// The next leader that the end of a stream names.
-pub fn named_in(status: &Status) -> Option<LeaderHint> {
+pub(crate) fn named_in(status: &Status) -> Option<LeaderHint> {
     let metadata = status.metadata();
     let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
     let node = u64::from_str_radix(text(NODE)?, 16).ok().map(NodeId)?;
@@ -45,7 +45,7 @@ pub fn named_in(status: &Status) -> Option<LeaderHint> {
 }
 
 /// Adds the term in which the client expects the called node to lead.
-pub fn expect<T>(mut request: Request<T>, term: Option<Term>) -> Request<T> {
+pub(crate) fn expect<T>(mut request: Request<T>, term: Option<Term>) -> Request<T> {
     if let Some(term) = term {
         request.metadata_mut().insert(TERM, MetadataValue::from(term));
     }
@@ -53,7 +53,7 @@ pub fn expect<T>(mut request: Request<T>, term: Option<Term>) -> Request<T> {
 }
 
 /// The term in which the caller expects this node to lead.
-pub fn expected_in(metadata: &MetadataMap) -> Option<Term> {
+pub(crate) fn expected_in(metadata: &MetadataMap) -> Option<Term> {
     metadata.get(TERM)?.to_str().ok()?.parse().ok()
 }
 

@@ -9,7 +9,7 @@ use hustings_core::messages::{NodeStatus, Progress, Refusal};
 use hustings_core::registry::{OwnOptions, Registry};
 use hustings_core::state::command::Member;
 use hustings_core::state::needs;
-pub use hustings_core::state::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
+pub(crate) use hustings_core::state::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
 use hustings_core::state::schedules::Schedule;
 use hustings_core::task;
 pub use hustings_core::task::id_bytes;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tonic::Status;
 
 /// Maximum length of a progress note in bytes.
-pub const MAX_NOTE: usize = 1_024;
+pub(crate) const MAX_NOTE: usize = 1_024;
 
 pub fn task_id(bytes: &[u8]) -> Result<TaskId, Status> {
     task::task_id(bytes).map_err(Status::invalid_argument)
@@ -44,7 +44,7 @@ pub fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
     }
 }
 
-pub fn registry_out(registry: &Registry) -> pb::Registry {
+pub(crate) fn registry_out(registry: &Registry) -> pb::Registry {
     let functions = (registry.functions().iter()).map(|(name, hash)| {
         registry.own_options(name).to_proto(name.clone(), id_bytes(hash.to_bytes()))
     });
@@ -57,7 +57,7 @@ pub fn registry_out(registry: &Registry) -> pb::Registry {
     }
 }
 
-pub fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
+pub(crate) fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
     let options = registry.functions.iter().map(|function| {
         let own = OwnOptions::from_proto(function.clone()).map_err(Status::invalid_argument)?;
         Ok((function.name.clone(), own))
@@ -165,13 +165,13 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
 }
 
 /// A member for clients: its address is the one that clients can use.
-pub fn member_for_clients(member: &Member) -> pb::Member {
+pub(crate) fn member_for_clients(member: &Member) -> pb::Member {
     let address = member.address_for_clients().to_owned();
     pb::Member { address, client_address: String::new(), ..member.to_proto() }
 }
 
 /// Reads a member from a message and checks it.
-pub fn member_in(member: pb::Member) -> Result<Member, Status> {
+pub(crate) fn member_in(member: pb::Member) -> Result<Member, Status> {
     let member = Member::from_proto(member);
     let check = || {
         check_name("member.name", &member.name)?;
@@ -191,7 +191,7 @@ pub fn member_in(member: pb::Member) -> Result<Member, Status> {
     Ok(member)
 }
 
-pub fn load_out(load: &Load) -> pb::Load {
+pub(crate) fn load_out(load: &Load) -> pb::Load {
     pb::Load {
         cpu_available: load.cpu_available,
         memory_available: load.memory_available,
@@ -201,7 +201,7 @@ pub fn load_out(load: &Load) -> pb::Load {
 }
 
 /// Reads a load; invalid ratios become 0.
-pub fn load_in(load: Option<pb::Load>) -> Load {
+pub(crate) fn load_in(load: Option<pb::Load>) -> Load {
     let load = load.unwrap_or_default();
     let ratio = |x: f64| if x.is_finite() { x.clamp(0.0, 1.0) } else { 0.0 };
     Load {
@@ -213,7 +213,7 @@ pub fn load_in(load: Option<pb::Load>) -> Load {
     }
 }
 
-pub fn status_out(status: &NodeStatus) -> pb::NodeStatus {
+pub(crate) fn status_out(status: &NodeStatus) -> pb::NodeStatus {
     pb::NodeStatus {
         score: status.score,
         load: Some(load_out(&status.load)),
@@ -227,7 +227,7 @@ pub fn status_out(status: &NodeStatus) -> pb::NodeStatus {
     }
 }
 
-pub fn status_in(status: pb::NodeStatus) -> Result<NodeStatus, Status> {
+pub(crate) fn status_in(status: pb::NodeStatus) -> Result<NodeStatus, Status> {
     Ok(NodeStatus {
         score: if status.score.is_finite() { status.score } else { 0.0 },
         load: load_in(status.load),
@@ -249,7 +249,7 @@ fn progress_out((task, token, progress): &(TaskId, FencingToken, Progress)) -> p
 }
 
 /// Reads the progress of an attempt. Invalid numbers become 0, and a long note is cut.
-pub fn progress_in(told: pb::Progress) -> Result<(TaskId, FencingToken, Progress), Status> {
+pub(crate) fn progress_in(told: pb::Progress) -> Result<(TaskId, FencingToken, Progress), Status> {
     let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
     let mut note = told.note;
     note.truncate((0..=MAX_NOTE).rev().find(|at| note.is_char_boundary(*at)).unwrap_or(0));

@@ -17,7 +17,10 @@ pub fn envelope(cluster: Option<ClusterId>, from: NodeId, to: NodeId) -> proto::
     proto::Envelope { cluster_id, from_node: from.0, to_node: to.0, ..Default::default() }
 }
 
-pub fn poll_request(envelope: proto::Envelope, question: &PreVoteRequest) -> proto::PollRequest {
+pub(crate) fn poll_request(
+    envelope: proto::Envelope,
+    question: &PreVoteRequest,
+) -> proto::PollRequest {
     proto::PollRequest {
         envelope: Some(envelope),
         suspect_node: question.suspect.0,
@@ -63,7 +66,7 @@ pub fn poll_response(term: Term, answer: PreVoteResponse) -> proto::PollResponse
 }
 
 /// Reads the term and the answer of a poll. An unknown refusal counts as "the leader is alive".
-pub fn poll_answer(response: &proto::PollResponse) -> (Term, PreVoteResponse) {
+pub(crate) fn poll_answer(response: &proto::PollResponse) -> (Term, PreVoteResponse) {
     use proto::PollRefusal as Wire;
     if response.agrees {
         return (response.term, PreVoteResponse::Agree);
@@ -126,7 +129,7 @@ pub fn heartbeat_response(reply: &HeartbeatReply) -> proto::HeartbeatResponse {
     }
 }
 
-pub fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatReply {
+pub(crate) fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatReply {
     let load = response.load.unwrap_or_default();
     HeartbeatReply {
         term: response.term,

@@ -24,7 +24,7 @@ const WINDOW: u32 = 2 << 20;
 const ASK: Duration = Duration::from_secs(1);
 
 pub type LeaderMessage = pb::AssignTaskRequest;
-pub type WorkerMessage = pb::AssignTaskResponse;
+pub(crate) type WorkerMessage = pb::AssignTaskResponse;
 pub type LeaderMessages = tokio_stream::wrappers::UnboundedReceiverStream<LeaderMessage>;
 /// A node's answers; the last item is the reason for the stream's end.
 pub type Answers = BoxStream<'static, Result<WorkerMessage, End>>;
@@ -60,7 +60,7 @@ pub struct WorkAsked {
     pub thief: NodeId,
     pub leader: NodeId,
     pub cluster_id: Bytes,
-    pub free_slots: u32,
+    pub(crate) free_slots: u32,
     /// Available CPU of the idle node, from 0 to 1.
     pub cpu_available: f64,
 }
@@ -83,7 +83,7 @@ pub trait LeaderTransport: Send + Sync {
 }
 
 /// Opens the streams over gRPC.
-pub struct GrpcWorkerTransport {
+pub(crate) struct GrpcWorkerTransport {
     injector: FaultInjector,
     message_bytes: usize,
     dialler: Dialler,
@@ -91,7 +91,7 @@ pub struct GrpcWorkerTransport {
 
 impl GrpcWorkerTransport {
     /// `message_bytes` is the maximum size of a message.
-    pub fn new(injector: FaultInjector, message_bytes: usize, dialler: Dialler) -> Self {
+    pub(crate) fn new(injector: FaultInjector, message_bytes: usize, dialler: Dialler) -> Self {
         GrpcWorkerTransport { injector, message_bytes, dialler }
     }
 }
@@ -123,9 +123,9 @@ impl WorkerTransport for GrpcWorkerTransport {
 }
 
 /// Sends requests to the leader over gRPC.
-pub struct GrpcLeaderTransport {
+pub(crate) struct GrpcLeaderTransport {
     pub channel: Channel,
-    pub injector: FaultInjector,
+    pub(crate) injector: FaultInjector,
 }
 
 impl LeaderTransport for GrpcLeaderTransport {

@@ -55,7 +55,7 @@ unsafe impl GlobalAlloc for Allocator {
 }
 
 /// Returns freed memory to the system. Blocks for as long as that takes.
-pub fn trim() {
+pub(crate) fn trim() {
     mimalloc::collect(true);
     // SAFETY: malloc_trim(3) may be called at any time from any thread.
     #[cfg(target_env = "gnu")]

@@ -3,7 +3,7 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Runs long `work` without blocking other async tasks of this thread, such as heartbeats.
-pub fn aside<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
@@ -12,7 +12,7 @@ pub fn aside<T>(work: impl FnOnce() -> T) -> T {
 
 /// Drops a large value in the background. Freeing all commands of a log takes a tenth of a second, during which
 /// openraft could do nothing else.
-pub fn let_go<T: Send + 'static>(large: T) {
+pub(crate) fn let_go<T: Send + 'static>(large: T) {
     match Handle::try_current() {
         Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => {
             runtime.spawn_blocking(move || drop(large));
@@ -22,12 +22,12 @@ pub fn let_go<T: Send + 'static>(large: T) {
 }
 
 /// True if freed memory can be returned to the system: not in a simulation.
-pub fn can_give_back() -> bool {
+pub(crate) fn can_give_back() -> bool {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     matches!(flavor, Ok(RuntimeFlavor::MultiThread))
 }
 
 /// Returns freed memory to the system. The allocator would otherwise keep several hundred MiB after a log was purged.
-pub fn give_back() {
+pub(crate) fn give_back() {
     tokio::task::spawn_blocking(crate::platform::allocator::trim);
 }

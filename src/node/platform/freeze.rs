@@ -8,14 +8,14 @@ use tokio::runtime::Handle;
 const HALT: Duration = Duration::from_secs(5);
 
 /// Blocks all threads of a runtime until it is dropped. Sockets stay open but unread; expired timers wait.
-pub struct Freeze {
+pub(crate) struct Freeze {
     _held: Vec<Sender<()>>,
 }
 
 impl Freeze {
     /// Blocks the `threads` of the runtime behind `handle`. Returns `None` if one of them did not stop in time. Blocks
     /// the caller meanwhile.
-    pub fn begin(handle: &Handle, threads: usize) -> Option<Self> {
+    pub(crate) fn begin(handle: &Handle, threads: usize) -> Option<Self> {
         let (halted, halts) = channel();
         let mut held = Vec::with_capacity(threads);
         for _ in 0..threads {

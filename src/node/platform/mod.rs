@@ -1,11 +1,11 @@
 //! The process that a node runs in: memory, threads, locks and random numbers.
 
-pub mod allocator;
-pub mod async_runtime;
-pub mod background;
-pub mod freeze;
+pub(crate) mod allocator;
+pub(crate) mod async_runtime;
+pub(crate) mod background;
+pub(crate) mod freeze;
 pub mod random;
-pub mod watch;
+pub(crate) mod watch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

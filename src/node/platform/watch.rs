@@ -41,7 +41,7 @@ pub struct Receiver<T> {
     seen: u64,
 }
 
-pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
+pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let channel = Arc::new(Channel {
         value: RwLock::new(value),
         version: AtomicU64::new(0),
@@ -54,7 +54,7 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 
 impl<T> Sender<T> {
     /// Changes the value in place. Receivers are woken if `change` returns true.
-    pub fn modify(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
+    pub(crate) fn modify(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         let changed = change(&mut self.0.write());
         if changed {
             self.0.bump();

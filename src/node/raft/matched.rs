@@ -21,7 +21,7 @@ const MAX_VOTERS: usize = 64;
 
 /// The last log entry of each voter when it voted for this node.
 #[derive(Debug, Default)]
-pub struct Matched(Mutex<Told>);
+pub(crate) struct Matched(Mutex<Told>);
 
 #[derive(Debug, Default)]
 struct Told {
@@ -32,7 +32,7 @@ struct Told {
 
 impl Matched {
     /// Stores the last log entry from a voter's answer, if it granted its vote.
-    pub fn on_vote(&self, voter: NodeId, response: &VoteResponse<TypeConfig>) {
+    pub(crate) fn on_vote(&self, voter: NodeId, response: &VoteResponse<TypeConfig>) {
         let Some(held) = response.last_log_id.filter(|_| response.vote_granted) else { return };
         let mut told = self.lock();
         if told.held.len() >= MAX_VOTERS {
@@ -42,13 +42,13 @@ impl Matched {
     }
 
     /// Ends the answers from memory for `term`. Called before a quorum confirms anything.
-    pub fn close(&self, term: Term) {
+    pub(crate) fn close(&self, term: Term) {
         let mut told = self.lock();
         told.closed = told.closed.max(term);
     }
 
     /// The answer of `voter` to `request`, if its vote proves that it has all these entries. `log` is the leader's.
-    pub fn answer(
+    pub(crate) fn answer(
         &self,
         voter: NodeId,
         request: &AppendEntriesRequest<TypeConfig>,

@@ -3,6 +3,7 @@
 use super::{Consensus, Voter, stopped, voters_of};
 use crate::storage::raft_types::TypeConfig;
 use hustings_core::election::RaftRole;
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::election::membership::{Group, MAX_VOTERS, Plan, Refusal, VoterInfo};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
@@ -51,7 +52,7 @@ impl Consensus {
 
     /// Transfers leadership to `to`, or to the best live and caught-up voter. Returns once there is a new leader.
     /// `why` is for the history.
-    pub async fn transfer_leader(&self, to: Option<NodeId>, why: &str) -> Result<NodeId> {
+    pub async fn transfer_leader(&self, to: Option<NodeId>, why: HandoverReason) -> Result<NodeId> {
         let no = |detail: &str| Err(Error::NoQuorum { detail: detail.into() });
         if to.is_none() {
             self.wait_for_successor().await;
@@ -112,7 +113,7 @@ impl Consensus {
     }
 
     /// Changes the address of voter `moved` in the configuration. Leader only; one change at a time.
-    pub async fn move_voter(&self, moved: Member) -> Result<()> {
+    pub(crate) async fn move_voter(&self, moved: Member) -> Result<()> {
         let _guard = self.begin_change().await?;
         let voter = Voter { address: moved.address, name: moved.name };
         let change = ChangeMembers::SetNodes(BTreeMap::from([(moved.id.0, voter)]));
@@ -174,7 +175,7 @@ impl Consensus {
     }
 
     /// The plan for removing `node`, without doing it.
-    pub async fn plan_unseat(&self, node: NodeId) -> Result<Option<Plan>> {
+    pub(crate) async fn plan_unseat(&self, node: NodeId) -> Result<Option<Plan>> {
         self.plan(|group| group.plan_unseat(node)).await
     }
 
@@ -199,7 +200,7 @@ impl Consensus {
     }
 
     /// Returns an error if `new` cannot become a voter and waiting would not help.
-    pub fn check_seat(&self, new: &Member) -> Result<()> {
+    pub(crate) fn check_seat(&self, new: &Member) -> Result<()> {
         let seat = VoterInfo { name: new.name.clone(), address: new.address.clone() };
         match self.group().plan_seat(new.id, &seat) {
             Err(refusal @ Refusal::TooMany { .. }) => Err(refused(refusal)),

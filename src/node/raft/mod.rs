@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   propose ──▶ log_store ──network──▶ server.rs of the other voters ──▶ state_machine ──▶ (index, changes)
-//!   elector.rs: core::election under a mutex ──▶ polls, campaigns, transfers, rankings, tethers
+//!   elector.rs: the core's elector under a mutex ──▶ polls, campaigns, transfers, rankings, tethers
 //! ```
 //!
 //! [`Consensus::shutdown`] must be called: its background tasks keep it alive until then.
@@ -16,11 +16,11 @@ mod replica;
 mod server;
 pub mod state_machine;
 mod times;
-pub mod view;
+pub(crate) mod view;
 
-pub use crate::storage::raft_types::Voter;
+pub(crate) use crate::storage::raft_types::Voter;
 pub use replica::Replica;
-pub use state_machine::{ReplicatedState, State};
+pub use state_machine::State;
 pub use view::View;
 use view::VoterSet;
 
@@ -91,7 +91,7 @@ pub struct ConsensusOptions {
     pub applied: UnboundedSender<(LogIndex, Vec<Change>)>,
 }
 
-pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Raft on one node.
 pub struct Consensus {
@@ -164,7 +164,7 @@ impl Consensus {
     }
 
     /// Starts Raft, but without elections until [`Consensus::rouse`] is called.
-    pub async fn start_asleep(options: ConsensusOptions) -> Result<Arc<Self>> {
+    pub(crate) async fn start_asleep(options: ConsensusOptions) -> Result<Arc<Self>> {
         let settings = settings(&options.config, &options.clock)?;
         let machine = StateMachine::new(options.applied, options.stores.snapshots.clone())?;
         let (state, progress) = (machine.state(), machine.progress());
@@ -219,7 +219,7 @@ impl Consensus {
     }
 
     /// Starts to take part in elections.
-    pub fn rouse(self: &Arc<Self>) {
+    pub(crate) fn rouse(self: &Arc<Self>) {
         if self.awake.swap(true, SeqCst) {
             return;
         }
@@ -295,7 +295,7 @@ impl Consensus {
     }
 
     /// True if this node suspects that the leader has failed.
-    pub fn suspects(&self) -> bool {
+    pub(crate) fn suspects(&self) -> bool {
         let now = self.clock.now();
         self.elector().suspects(now)
     }

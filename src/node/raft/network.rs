@@ -37,7 +37,7 @@ type Reply<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Creates a [`Link`] for each member.
 #[derive(Clone)]
-pub struct Network {
+pub(crate) struct Network {
     /// Connections to the other members.
     pub peers: Arc<dyn RaftTransport>,
     pub clock: Clock,
@@ -47,9 +47,9 @@ pub struct Network {
     pub news: Arc<Notify>,
     pub log: LogStore,
     /// How far the other voters' logs match this one.
-    pub matched: Arc<Matched>,
+    pub(crate) matched: Arc<Matched>,
     /// True while this node, as a leader without a quorum, must not be heard.
-    pub is_mute: Arc<AtomicBool>,
+    pub(crate) is_mute: Arc<AtomicBool>,
 }
 
 impl Network {

@@ -19,48 +19,25 @@ use hustings_core::values::ValueChange;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::cell::Cell;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// The state that all voters agree on. Only `apply` changes it.
-pub trait ReplicatedState: Clone + Default + Send + 'static {
-    /// Applies one entry and returns the changes. The same entries in the same order give the same state on every node.
-    fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Change>;
-    /// Writes the whole state for a snapshot, piece by piece.
-    fn encode(&self, out: &mut dyn Write) -> io::Result<()>;
-    /// The inverse of `encode`.
-    fn decode(encoded: &mut dyn Read) -> Result<Self, String>;
-}
-
+/// The state that all voters agree on.
 pub type State = ClusterState;
-
-impl ReplicatedState for ClusterState {
-    fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Change> {
-        ClusterState::apply(self, index, batch)
-    }
-
-    fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
-        ClusterState::encode(self, out)
-    }
-
-    fn decode(encoded: &mut dyn Read) -> Result<Self, String> {
-        ClusterState::decode(encoded)
-    }
-}
 
 /// How far the log is applied; shared with the election loop.
 #[derive(Debug, Default)]
 pub struct Progress {
     applied: Mutex<(Term, LogIndex)>,
     /// Notified when the term of the last applied entry changes.
-    pub new_term: Notify,
+    pub(crate) new_term: Notify,
     grown_entries: AtomicU64,
     grown_bytes: AtomicU64,
     /// Notified when entries were applied: the log may be too long.
-    pub applied_more: Notify,
+    pub(crate) applied_more: Notify,
     /// Notified when a snapshot is stored: the entries that it covers may be purged.
     pub kept: Notify,
 }
@@ -136,7 +113,7 @@ impl StateMachine {
 
     /// A state machine whose changes are ignored.
     #[cfg(test)]
-    pub fn detached() -> Self {
+    pub(crate) fn detached() -> Self {
         let applied = tokio::sync::mpsc::unbounded_channel().0;
         StateMachine::new(applied, Snapshots::default()).unwrap()
     }

@@ -30,7 +30,7 @@ impl Consensus {
     }
 
     /// Records that an entry proposed at `begun` is committed.
-    pub fn note_commit(&self, begun: MonotonicTime) {
+    pub(crate) fn note_commit(&self, begun: MonotonicTime) {
         lock(&self.times.commits).observe(self.now().since(begun).as_secs_f64());
     }
 
@@ -40,7 +40,7 @@ impl Consensus {
     }
 
     /// Times from a proposal to its commit.
-    pub fn commit_times(&self) -> Histogram {
+    pub(crate) fn commit_times(&self) -> Histogram {
         lock(&self.times.commits).clone()
     }
 

@@ -27,7 +27,7 @@ pub struct View {
     /// The leader of the term, if known.
     pub leader: Option<NodeId>,
     /// The node that this node voted for in the term; itself for a candidate or a leader.
-    pub voted_for: Option<NodeId>,
+    pub(crate) voted_for: Option<NodeId>,
     /// Empty if unknown.
     pub leader_address: String,
     /// This node leads, has applied its own first entry, and has its quorum's lease: it may dispatch.
@@ -41,7 +41,7 @@ pub struct View {
 
 impl View {
     /// The node that this follower voted for: it may be the next leader.
-    pub fn successor(&self) -> Option<LeaderHint> {
+    pub(crate) fn successor(&self) -> Option<LeaderHint> {
         let node = self.voted_for.filter(|_| self.role == RaftRole::Follower)?;
         let address = self.voters.get(&node)?.address.clone();
         Some(LeaderHint { term: self.term, node, address })
@@ -74,7 +74,7 @@ impl VoterSet {
 }
 
 /// Changes whenever a voter acknowledges entries.
-pub type Acks = watch::Receiver<RaftDataMetrics<TypeConfig>>;
+pub(crate) type Acks = watch::Receiver<RaftDataMetrics<TypeConfig>>;
 
 impl Consensus {
     /// The present view.
@@ -129,7 +129,7 @@ impl Consensus {
     }
 
     /// The leader that this node hears; itself only while it may dispatch.
-    pub fn heard_leader(&self) -> Option<NodeId> {
+    pub(crate) fn heard_leader(&self) -> Option<NodeId> {
         let now = self.clock.now();
         self.elector().heard_leader(now)
     }
@@ -156,13 +156,13 @@ impl Consensus {
     }
 
     /// For example `2 of 5 voters reachable, need 3`.
-    pub fn quorum_text(&self) -> String {
+    pub(crate) fn quorum_text(&self) -> String {
         let (voters, reachable) = (self.voters().len(), self.reachable_voters());
         format!("{reachable} of {voters} voters reachable, need {}", voters / 2 + 1)
     }
 
     /// Number of reachable voters, this node included.
-    pub fn reachable_voters(&self) -> usize {
+    pub(crate) fn reachable_voters(&self) -> usize {
         let now = self.clock.now();
         self.elector().live_voters(now)
     }
@@ -208,7 +208,7 @@ impl Consensus {
     }
 
     /// Notifies of voters' acknowledgements. Each of them may renew the quorum's lease.
-    pub fn acks(&self) -> Acks {
+    pub(crate) fn acks(&self) -> Acks {
         self.raft.data_metrics()
     }
 

@@ -27,14 +27,14 @@ use std::io;
 pub const PROTOCOL: u16 = 13;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
-pub const CACHED_FUNCTIONS: usize = 1024;
+pub(crate) const CACHED_FUNCTIONS: usize = 1024;
 const CACHED_BYTES: usize = 256 << 20;
 /// Maximum size of a frame without its payload: fixed fields, names, an exception's message and traceback.
 pub const SLACK: usize = 128 << 10;
 /// The longest payload in a frame from a runner: the highest `limits.stream_bytes`.
 const MAX_ITEM: usize = 16 << 20;
 /// Maximum size of a pickled function in the log.
-pub const MAX_FUNCTION: usize = 2 << 20;
+pub(crate) const MAX_FUNCTION: usize = 2 << 20;
 
 const READY: u8 = 1;
 const LOAD: u8 = 2;

@@ -3,7 +3,7 @@
 use hustings_core::state::needs::THOUSANDTHS;
 
 /// The resource whose units are numbered.
-pub const RESOURCE: &str = "gpu";
+pub(crate) const RESOURCE: &str = "gpu";
 
 /// Maximum number of GPUs.
 const MOST: u64 = 4_096;

@@ -21,10 +21,10 @@ mod output;
 mod pool_state;
 pub mod programs;
 mod reader;
-mod runner;
 mod slot;
 pub mod stream;
 pub mod streams;
+mod subprocess;
 pub mod thread_slot;
 mod turns;
 mod values;
@@ -37,7 +37,6 @@ use hustings_core::messages::{Assignment, Ended, Event, Progress};
 use hustings_core::state::command::Function;
 use pool_state::{PoolState, Resume, RunnerId};
 pub use reader::report;
-use runner::{Runner, STACK};
 use slot::Host;
 use std::ffi::OsString;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,6 +44,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 use streams::{StreamLimits, Streams};
+use subprocess::{Runner, STACK};
 use thread_slot::{Interrupt, ThreadSlot, Threads, Work};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
@@ -191,7 +191,7 @@ impl Pool {
     }
 
     /// Replaces all runners, each after its present attempt. Returns how many there were.
-    pub fn renew(&self) -> usize {
+    pub(crate) fn renew(&self) -> usize {
         self.inner.update(|roster, now, acts| roster.renew(now, acts))
     }
 
@@ -207,7 +207,7 @@ impl Pool {
     }
 
     /// Kills all attempts, which end as [`hustings_core::task::Report::Stopped`], and accepts no more.
-    pub fn hand_back(&self) {
+    pub(crate) fn hand_back(&self) {
         self.inner.update(|roster, now, acts| roster.hand_back(now, acts));
     }
 
@@ -244,7 +244,7 @@ impl Pool {
     }
 
     /// Progress that attempts reported since the last call.
-    pub fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
+    pub(crate) fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
         self.inner.lock().take_progress()
     }
 

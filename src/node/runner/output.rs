@@ -18,13 +18,13 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 /// Maximum length of a line in bytes. A longer one is split.
-pub const MAX_LINE: usize = 8 << 10;
+pub(crate) const MAX_LINE: usize = 8 << 10;
 /// Starts a line that `hustings._runner` writes.
-pub const MARK: char = '\u{1e}';
+pub(crate) const MARK: char = '\u{1e}';
 /// Ends a field of such a line.
-pub const FIELD: char = '\u{1f}';
+pub(crate) const FIELD: char = '\u{1f}';
 /// A line break within a field.
-pub const BREAK: char = '\u{1d}';
+pub(crate) const BREAK: char = '\u{1d}';
 /// Maximum number of bytes to read at once.
 const PIECE: usize = 16 << 10;
 /// Maximum number of bytes to read from one pipe before the socket is checked again. A pipe holds less.

@@ -111,7 +111,7 @@ fn parse(pid: i32, line: &str) -> Option<Row> {
 }
 
 /// The private memory of a process in bytes, without files and shared memory.
-pub fn own_memory(pid: u32) -> Option<u64> {
+pub(crate) fn own_memory(pid: u32) -> Option<u64> {
     let line = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     let mut pages = line.split_ascii_whitespace().skip(1).map(|field| field.parse::<u64>());
     let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);

@@ -5,7 +5,7 @@ use super::Act;
 use super::batch::NodeEnd;
 use super::frame::{self, Frame, Kept, Load, Run};
 use super::gpus::{self, Given};
-use super::runner::Runner;
+use super::subprocess::Runner;
 use super::thread_slot::ThreadSlot;
 use super::turns::Turn;
 use bytes::Bytes;

@@ -10,7 +10,7 @@
 //! how far the reader is.
 
 use super::frame::{self, Frame};
-use super::runner::Runner;
+use super::subprocess::Runner;
 use bytes::Bytes;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::Codec;
@@ -36,7 +36,7 @@ pub struct StreamLimits {
 
 impl StreamLimits {
     /// The limits as text for a runner's environment.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(self) -> String {
         format!("{},{},{}", self.items, self.bytes, self.idle.as_millis())
     }
 

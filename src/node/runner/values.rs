@@ -2,7 +2,7 @@
 //! used. A value is open in both processes only while it is handed over, so a task may have any number of them.
 
 use super::frame::Frame;
-use super::runner::Runner;
+use super::subprocess::Runner;
 use crate::content::collector::{Collector, PIECE};
 use crate::content::region::{LEAST, OpenRegion, Region};
 use hustings_core::ids::BlobRef;

@@ -24,6 +24,7 @@ use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
 use futures::Stream;
 use hustings_core::config::Config;
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Position;
 use std::pin::Pin;
@@ -55,13 +56,13 @@ pub struct Client {
     pub leader: Arc<LeaderTracker>,
     pub values: Arc<Values>,
     pub history: Arc<History>,
-    pub injector: FaultInjector,
+    pub(crate) injector: FaultInjector,
     /// Weak, so that dropping the node ends its runners.
     pub runners: Weak<Pool>,
     /// Items that generators on this node yield.
     pub items: Arc<Streams>,
     pub streams: Arc<ClientStreams>,
-    pub forwarder: Forwarder,
+    pub(crate) forwarder: Forwarder,
     pub status: Arc<StatusService>,
     pub faults: Arc<FaultService>,
     pub shutdown: Arc<Shutdown>,
@@ -327,7 +328,8 @@ impl ClientService for Client {
             return Err(Status::failed_precondition("this node is a worker, it cannot lead"));
         };
         let to = NodeId(request.into_inner().to_node);
-        let to = consensus.transfer_leader((to.0 != 0).then_some(to), "asked for").await;
+        let to =
+            consensus.transfer_leader((to.0 != 0).then_some(to), HandoverReason::Requested).await;
         let to = to.map_err(|e| Status::failed_precondition(e.to_string()))?;
         self.answer(from, pb::HandoverResponse { to_node: to.0 }).await
     }

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming};
 const INTAKE_KIB: usize = 64 << 10;
 
 /// Counts a client's open stream until it is dropped.
-pub type StreamPermit = OwnedSemaphorePermit;
+pub(crate) type StreamPermit = OwnedSemaphorePermit;
 
 /// The streams of all clients of this node.
 pub struct ClientStreams {

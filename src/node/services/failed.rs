@@ -66,7 +66,7 @@ fn key_of(spec: &TaskSpec) -> &str {
 }
 
 /// Returns one page of failed tasks, the latest first.
-pub async fn list(
+pub(crate) async fn list(
     state: &Replica,
     driver: &DriverHandle,
     limits: &Limits,
@@ -184,7 +184,7 @@ fn new_id() -> TaskId {
 }
 
 /// Runs failed tasks again. Tasks that were retried before are skipped unless the caller names them.
-pub async fn retry(
+pub(crate) async fn retry(
     state: &Replica,
     driver: &DriverHandle,
     request: pb::RetryRequest,

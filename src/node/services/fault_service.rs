@@ -7,6 +7,7 @@ use crate::net::faults::{LinkFault, MAX_DELAY};
 use crate::proto as pb;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
+use hustings_core::record::{Cause, Fields};
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
 use std::sync::Arc;
@@ -16,15 +17,15 @@ use tonic::Status;
 pub struct FaultService {
     pub me: Member,
     /// True if clients may set faults on this node.
-    pub is_allowed: bool,
-    pub injector: FaultInjector,
+    pub(crate) is_allowed: bool,
+    pub(crate) injector: FaultInjector,
     pub clock: Clock,
     pub history: Arc<History>,
 }
 
 impl FaultService {
     /// Applies all requested faults, or none if one is invalid.
-    pub fn inject(&self, request: pb::InjectFaultsRequest) -> Result<(), Status> {
+    pub(crate) fn inject(&self, request: pb::InjectFaultsRequest) -> Result<(), Status> {
         if !self.is_allowed {
             let error = Error::FaultInjectionDisabled { node: self.me.name.clone() };
             return Err(Status::permission_denied(error.to_string()));
@@ -53,7 +54,8 @@ impl FaultService {
             rows.clear();
         }
         if !request.note.is_empty() {
-            rows.push(Record::new(RecordKind::Fault).detail(request.note));
+            let fields = Fields::from_text(RecordKind::Fault.as_str(), &request.note);
+            rows.push(Record { fields, ..Record::new(RecordKind::Fault).detail(request.note) });
         }
         for row in rows {
             self.history.push(row);
@@ -62,7 +64,7 @@ impl FaultService {
     }
 
     /// All faults on links of this node.
-    pub fn links_out(&self) -> Vec<pb::LinkFault> {
+    pub(crate) fn links_out(&self) -> Vec<pb::LinkFault> {
         let out = |(from, to, fault): (NodeId, NodeId, LinkFault)| pb::LinkFault {
             from_node: from.0,
             to_node: to.0,
@@ -79,7 +81,7 @@ impl FaultService {
             return None;
         }
         self.clock.set_rate(rate);
-        Some(Record::new(RecordKind::Fault).subject(self.me.id).value(rate).detail("clock"))
+        Some(Record::fault(Cause::CLOCK).subject(self.me.id).value(rate))
     }
 }
 
@@ -118,18 +120,16 @@ fn check_rate(rate: f64) -> Result<f64> {
 
 /// The history records for a changed fault on the link to `to`.
 fn changes(before: LinkFault, after: LinkFault, to: NodeId) -> Vec<Record> {
-    let row = |detail: &str, value: f64| {
-        Record::new(RecordKind::Fault).subject(to).value(value).detail(detail)
-    };
+    let row = |cause, value| Record::fault(cause).subject(to).value(value);
     let mut rows = Vec::new();
     if before.cut != after.cut {
-        rows.push(row(if after.cut { "cut" } else { "healed" }, 0.0));
+        rows.push(row(if after.cut { Cause::CUT } else { Cause::HEALED }, 0.0));
     }
     if (before.delay, before.jitter) != (after.delay, after.jitter) {
-        rows.push(row("delayed", after.delay.as_secs_f64()));
+        rows.push(row(Cause::DELAYED, after.delay.as_secs_f64()));
     }
     if before.drop_ratio != after.drop_ratio {
-        rows.push(row("lossy", after.drop_ratio));
+        rows.push(row(Cause::LOSSY, after.drop_ratio));
     }
     rows
 }

@@ -30,40 +30,40 @@ const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
 const CONNECT: Duration = Duration::from_millis(500);
 
 /// The node that serves a call.
-pub enum Route {
+pub(crate) enum Route {
     /// This node, which leads.
     Here,
     Leader(Way),
 }
 
 /// A connection to the leader.
-pub struct Way {
+pub(crate) struct Way {
     node: NodeId,
     term: u64,
     channel: Channel,
 }
 
 /// The node that forwarded a call; 0 if the call came from the client itself. Node 0 has no faults.
-pub fn origin(metadata: &MetadataMap) -> NodeId {
+pub(crate) fn origin(metadata: &MetadataMap) -> NodeId {
     let text = metadata.get(FORWARDED).and_then(|value| value.to_str().ok());
     NodeId(text.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0))
 }
 
-pub struct Forwarder {
+pub(crate) struct Forwarder {
     pub me: Member,
     /// Maximum size of a client's message.
-    pub message_bytes: usize,
+    pub(crate) message_bytes: usize,
     /// The replicated state; empty on non-voters.
     pub state: Replica,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
     pub dialler: Dialler,
-    pub injector: FaultInjector,
+    pub(crate) injector: FaultInjector,
 }
 
 impl Forwarder {
     /// Decides which node serves a call. Waits for a leader if there is none.
-    pub async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
         self.injector.hear(origin(metadata)).await;
         if let Some(term) = succession::expected_in(metadata) {
             self.leader.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
@@ -90,7 +90,7 @@ impl Forwarder {
     }
 
     /// Connects to the member with this client address. `None` if it is this node or no known member.
-    pub async fn way_to(&self, address: &str) -> Option<Way> {
+    pub(crate) async fn way_to(&self, address: &str) -> Option<Way> {
         if address.is_empty() || address == self.me.address_for_clients() {
             return None;
         }
@@ -127,7 +127,7 @@ impl Forwarder {
     }
 
     /// Forwards one request.
-    pub async fn ask<M, T, F>(
+    pub(crate) async fn ask<M, T, F>(
         &self,
         way: Way,
         message: M,
@@ -143,7 +143,7 @@ impl Forwarder {
     }
 
     /// Forwards a Submit stream in both directions until one end closes.
-    pub async fn submit(
+    pub(crate) async fn submit(
         &self,
         way: Way,
         requests: Streaming<pb::SubmitRequest>,
@@ -159,7 +159,7 @@ impl Forwarder {
     }
 
     /// Forwards an Outcomes stream in both directions until one end closes.
-    pub async fn outcomes(
+    pub(crate) async fn outcomes(
         &self,
         way: Way,
         requests: Streaming<pb::OutcomesRequest>,
@@ -174,8 +174,8 @@ impl Forwarder {
         Ok(Response::new(self.hold(term, answers, permit)))
     }
 
-    /// Counts the client's stream until it is dropped. Errors of the leader become `Unavailable`, so that the client tries
-    /// again.
+    /// Counts the client's stream until it is dropped. Errors of the leader become `Unavailable`, so that the client
+    /// tries again.
     fn hold<T: Send + 'static>(
         &self,
         term: u64,

@@ -1,15 +1,15 @@
 //! The gRPC services of a node: for clients, for other nodes, for large values, and for enrolment.
 
-pub mod blob;
+pub(crate) mod blob;
 pub mod client;
-pub mod client_streams;
+pub(crate) mod client_streams;
 pub mod decoders;
 pub mod enrolment;
-pub mod failed;
-pub mod fault_service;
-pub mod forward;
-pub mod peer;
-pub mod runner_socket;
+pub(crate) mod failed;
+pub(crate) mod fault_service;
+pub(crate) mod forward;
+pub(crate) mod peer;
+pub(crate) mod runner_socket;
 pub mod schedules;
 pub mod server;
 pub mod status;

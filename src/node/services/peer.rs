@@ -40,12 +40,12 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub struct Peer {
     pub config: Arc<Config>,
     pub view: Arc<ClusterView>,
-    pub envelopes: EnvelopeCheck,
+    pub(crate) envelopes: EnvelopeCheck,
     pub admission: Arc<AdmissionCalls>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
     pub dialler: Dialler,
-    pub injector: FaultInjector,
+    pub(crate) injector: FaultInjector,
 }
 
 impl Peer {

@@ -20,14 +20,14 @@ use tokio_stream::wrappers::ReceiverStream;
 /// Maximum number of accepted connections that wait to be served.
 const WAITING: usize = 64;
 
-pub struct RunnerSocket {
+pub(crate) struct RunnerSocket {
     name: String,
     listener: UnixListener,
 }
 
 impl RunnerSocket {
     /// Listens under a random name.
-    pub fn open() -> Result<Self> {
+    pub(crate) fn open() -> Result<Self> {
         let name = format!("hustings-tasks-{:016x}{:016x}", random_u64(), random_u64());
         let listen = || {
             let listener = std::os::unix::net::UnixListener::bind_addr(&address(&name)?)?;
@@ -41,12 +41,12 @@ impl RunnerSocket {
     }
 
     /// The name for [`crate::net::local_socket::SOCKET_VARIABLE`].
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
     /// Serves the tasks of `pool` until the node ends.
-    pub fn serve(self, node: &str, services: server::Services, pool: Arc<Pool>) {
+    pub(crate) fn serve(self, node: &str, services: server::Services, pool: Arc<Pool>) {
         let (sender, sockets) = mpsc::channel(WAITING);
         let sockets = ReceiverStream::new(sockets);
         tokio::spawn(server::serve_all(services, sockets, Entrance::Common));

@@ -52,7 +52,7 @@ pub async fn serve(
 }
 
 /// Serves incoming connections until the future is dropped.
-pub async fn serve_all(
+pub(crate) async fn serve_all(
     services: Services,
     incoming: ReceiverStream<io::Result<Socket>>,
     entrance: Entrance,

@@ -31,7 +31,7 @@ pub struct StatusService {
     pub view: Arc<ClusterView>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
-    pub lifecycle: Arc<Lifecycle>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub functions: Arc<OwnFunctions>,
     pub faults: Arc<FaultService>,
     pub refusals: Arc<Refusals>,
@@ -126,8 +126,8 @@ impl StatusService {
         Ok(response)
     }
 
-    /// Voters that are not members at present. A node that disconnects for long is no longer a member, but stays a voter
-    /// until it returns, is replaced or is removed. Before there are any members, the result is empty.
+    /// Voters that are not members at present. A node that disconnects for long is no longer a member, but stays a
+    /// voter until it returns, is replaced or is removed. Before there are any members, the result is empty.
     fn gone_voters(
         &self,
         voters: &BTreeMap<NodeId, Voter>,
@@ -176,7 +176,7 @@ fn role_out(role: RaftRole, leads: bool) -> pb::Role {
 }
 
 /// Converts the error of a membership change. The status code tells the client whether waiting helps.
-pub fn of_change(error: Error) -> Status {
+pub(crate) fn of_change(error: Error) -> Status {
     let text = error.to_string();
     match error {
         Error::UnsafeMembershipChange { .. } => Status::failed_precondition(text),
@@ -219,7 +219,7 @@ pub fn explanation_out(explanation: Explanation) -> pb::ExplainResponse {
     }
 }
 
-pub fn record_out(row: &Stamped) -> pb::Record {
+pub(crate) fn record_out(row: &Stamped) -> pb::Record {
     let record = &row.record;
     pb::Record {
         seq: row.seq,
@@ -235,5 +235,6 @@ pub fn record_out(row: &Stamped) -> pb::Record {
         attempt: record.attempt,
         value: record.value,
         detail: record.detail.clone(),
+        fields: Some(record.fields.to_proto()),
     }
 }

@@ -14,7 +14,7 @@ use tonic::Status;
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Returns the available items; waits for the first one if there is none.
-pub async fn pull(
+pub(crate) async fn pull(
     streams: &Arc<Streams>,
     limits: &Limits,
     request: pb::PullRequest,

@@ -21,12 +21,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum number of unfinished traced tasks to follow. Further ones have no spans.
-pub const MAX_OPEN: usize = 65_536;
+pub(crate) const MAX_OPEN: usize = 65_536;
 /// Maximum length of a function's or an error's name in a span, in characters.
 const MAX_WORDS: usize = 256;
 
 /// The leader's data about traced tasks.
-pub struct Collector {
+pub(crate) struct Collector {
     queue: Arc<SpanQueue>,
     open: BTreeMap<TaskId, Open>,
 }
@@ -74,7 +74,7 @@ impl Observer for Collector {
 
 impl Collector {
     /// A collector that puts its spans into `queue`.
-    pub fn new(queue: Arc<SpanQueue>) -> Self {
+    pub(crate) fn new(queue: Arc<SpanQueue>) -> Self {
         Collector { queue, open: BTreeMap::new() }
     }
 

@@ -14,7 +14,7 @@
 //! The id of a span is computed from its task and attempt. So a new leader continues the same tree, and if two leaders
 //! report one attempt, it is still one span.
 
-pub mod collector;
+pub(crate) mod collector;
 #[cfg(feature = "otel")]
 mod otlp;
 
@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Maximum number of spans that wait for the collector. Further ones are dropped.
-pub const MAX_QUEUED: usize = 2_048;
+pub(crate) const MAX_QUEUED: usize = 2_048;
 
 /// The part of a task's life that a span covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,9 +65,9 @@ pub struct Span {
     /// The id of the parent span.
     pub parent: u64,
     /// Microseconds since 1970.
-    pub start_us: u64,
+    pub(crate) start_us: u64,
     /// Microseconds since 1970.
-    pub end_us: u64,
+    pub(crate) end_us: u64,
     pub attributes: Vec<(&'static str, Value)>,
     /// The error, if there was one.
     pub error: Option<String>,
@@ -99,9 +99,9 @@ impl From<u64> for Value {
     }
 }
 
-/// The trace context for the span of `kind` that belongs to `task`. `token` identifies the attempt; `FencingToken(0)` if the
-/// span belongs to none.
-pub fn place_of(
+/// The trace context for the span of `kind` that belongs to `task`. `token` identifies the attempt; `FencingToken(0)`
+/// if the span belongs to none.
+pub(crate) fn place_of(
     trace: &TraceContext,
     task: TaskId,
     kind: SpanKind,
@@ -117,7 +117,7 @@ pub fn place_of(
 
 /// Changes the trace context of an attempt on a node that exports spans. Spans that the task itself creates then become
 /// children of the attempt's span.
-pub fn within_run(assignment: Assignment) -> Assignment {
+pub(crate) fn within_run(assignment: Assignment) -> Assignment {
     let Assignment { spec, token, .. } = &assignment;
     let Some(trace) = spec.trace.as_deref().filter(|trace| trace.is_sampled()) else {
         return assignment;
@@ -207,7 +207,7 @@ pub fn open(otlp: Option<&str>, node: &str) -> Result<Option<Arc<SpanQueue>>> {
 /// This build has no exporter, so a given collector is an error. The environment variables are ignored, since they may
 /// be meant for other programs.
 #[cfg(not(feature = "otel"))]
-pub fn open(otlp: Option<&str>, _node: &str) -> Result<Option<Arc<SpanQueue>>> {
+pub(crate) fn open(otlp: Option<&str>, _node: &str) -> Result<Option<Arc<SpanQueue>>> {
     let Some(endpoint) = otlp else { return Ok(None) };
     let problem = format!(
         "\"{}\" cannot be served: this build lacks the cargo feature otel; build it with `maturin build --release \

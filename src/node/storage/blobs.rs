@@ -12,14 +12,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 /// Prefix of the blobs' file names.
-pub const BLOB: &str = "blob-";
+pub(crate) const BLOB: &str = "blob-";
 
 /// Bytes that are written between two syncs. A sync of gigabytes would hold up those of the log.
 const SYNCED: usize = 16 << 20;
 
 /// The result of reading a blob's file.
 #[derive(Debug)]
-pub enum BlobRead {
+pub(crate) enum BlobRead {
     Intact(Bytes),
     Damaged { path: String, problem: String },
 }
@@ -98,7 +98,7 @@ impl Storage {
     }
 
     /// Reads and checks a blob. The content is empty unless it is `wanted`.
-    pub async fn read_blob(&self, blob: BlobRef, wanted: bool) -> Result<BlobRead> {
+    pub(crate) async fn read_blob(&self, blob: BlobRef, wanted: bool) -> Result<BlobRead> {
         let read = self.on_disk(move |owner| read(owner.disk.as_ref(), blob, wanted)).await?;
         let path = format!("{}{}", self.path, file_of(blob.id));
         match self.judge(&file_of(blob.id), read)? {
@@ -109,7 +109,7 @@ impl Storage {
     }
 
     /// Removes blobs. If one reappears after a crash, it is found and removed again.
-    pub async fn remove_blobs(&self, ids: Vec<BlobId>) {
+    pub(crate) async fn remove_blobs(&self, ids: Vec<BlobId>) {
         if ids.is_empty() {
             return;
         }

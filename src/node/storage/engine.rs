@@ -26,7 +26,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-pub const LOG: &str = "raft.redb";
+pub(crate) const LOG: &str = "raft.redb";
 /// Size of redb's cache in bytes. Entries are read from memory, so the cache only helps writes.
 const CACHE_BYTES: usize = 8 << 20;
 /// Maximum number of purged rows that one transaction removes, so that a purge does not delay appends for long.
@@ -38,7 +38,7 @@ const STATE: TableDefinition<'static, (), &[u8]> = TableDefinition::new("state")
 
 /// A change of the stored log.
 #[derive(Debug)]
-pub enum Change {
+pub(crate) enum Change {
     /// New entries at the end.
     Append(Vec<Entry>),
     /// Removes all entries from this index on.
@@ -52,7 +52,7 @@ pub enum Change {
 
 /// The content of a database.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub(crate) struct Recovered {
     /// All entries after the purge point, without gaps.
     pub entries: Vec<Entry>,
     pub vote: Option<Vote>,
@@ -63,7 +63,7 @@ pub struct Recovered {
 }
 
 #[derive(Debug)]
-pub struct Engine {
+pub(crate) struct Engine {
     database: Database,
     path: String,
     seal: Seal,
@@ -75,7 +75,7 @@ pub struct Engine {
 impl Engine {
     /// Creates a database for `store` with the given content. If a crash leaves an incomplete file, the next call
     /// overwrites it.
-    pub fn create(disk: &dyn Disk, store: u128, content: &Recovered) -> Result<()> {
+    pub(crate) fn create(disk: &dyn Disk, store: u128, content: &Recovered) -> Result<()> {
         let unfinished = format!("{LOG}{UNFINISHED}");
         let made = || -> Result<(), Failure> {
             let file = disk.open(&unfinished, Open::Fresh)?;
@@ -99,7 +99,7 @@ impl Engine {
     }
 
     /// Opens the database of `store` and checks all of it.
-    pub fn open(
+    pub(crate) fn open(
         disk: &dyn Disk,
         store: u128,
         health: &Arc<Health>,
@@ -115,7 +115,7 @@ impl Engine {
     }
 
     /// True if no transaction was ever confirmed in the database. False if it cannot be read.
-    pub fn is_blank(disk: &dyn Disk) -> bool {
+    pub(crate) fn is_blank(disk: &dyn Disk) -> bool {
         let blank = || -> Result<bool, Failure> {
             let file = disk.open(LOG, Open::Existing)?;
             let backend = Backend::new(file, disk.path(LOG), Arc::default());
@@ -166,7 +166,10 @@ impl Engine {
     }
 
     /// Makes all of `changes` durable in their order, or none of them.
-    pub fn commit<'c>(&mut self, changes: impl IntoIterator<Item = &'c Change>) -> Result<()> {
+    pub(crate) fn commit<'c>(
+        &mut self,
+        changes: impl IntoIterator<Item = &'c Change>,
+    ) -> Result<()> {
         self.write(changes).map_err(|failure| failure.explain(&self.path))
     }
 

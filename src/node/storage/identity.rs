@@ -16,11 +16,11 @@ use hustings_core::ids::{ClusterId, NodeId};
 use std::fmt::Write;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub const IDENTITY: &str = "identity";
+pub(crate) const IDENTITY: &str = "identity";
 /// The format of data directories that this version writes.
-pub const FORMAT: u32 = 6;
+pub(crate) const FORMAT: u32 = 6;
 /// The previous format; it is converted when a directory is opened.
-pub const CONVERTED: u32 = super::format5::FORMAT;
+pub(crate) const CONVERTED: u32 = super::format5::FORMAT;
 /// Maximum size of the file in bytes.
 const LIMIT: u64 = 4_096;
 const TITLE: &str = "hustings data directory, format ";

@@ -40,7 +40,7 @@ enum Job {
 
 /// The queue; clones use the same writer. The limit of entries in flight bounds it.
 #[derive(Clone, Debug)]
-pub struct Journal {
+pub(crate) struct Journal {
     queue: UnboundedSender<Job>,
     health: Arc<Health>,
     halted: Arc<AtomicBool>,
@@ -77,7 +77,11 @@ impl Journal {
     }
 
     /// Appends `entries`. `flushed` is notified when they are durable.
-    pub fn append(&self, entries: Vec<Entry>, flushed: IOFlushed<TypeConfig>) -> io::Result<()> {
+    pub(crate) fn append(
+        &self,
+        entries: Vec<Entry>,
+        flushed: IOFlushed<TypeConfig>,
+    ) -> io::Result<()> {
         self.health.check()?;
         if let Err(refused) = self.queue.send(Job::Append(Change::Append(entries), flushed))
             && let Job::Append(_, flushed) = refused.0
@@ -88,29 +92,29 @@ impl Journal {
     }
 
     /// Saves a vote; it is durable when this returns.
-    pub async fn save_vote(&self, vote: Vote) -> io::Result<()> {
+    pub(crate) async fn save_vote(&self, vote: Vote) -> io::Result<()> {
         self.change(Change::Vote(vote)).await
     }
 
     /// Removes the entries from `first_gone` on; durable when this returns.
-    pub async fn truncate(&self, first_gone: u64) -> io::Result<()> {
+    pub(crate) async fn truncate(&self, first_gone: u64) -> io::Result<()> {
         self.change(Change::Truncate(first_gone)).await
     }
 
     /// Removes the entries up to `last` at some time. If a crash comes first, only entries that a snapshot covers
     /// reappear.
-    pub fn purge(&self, last: LogId) -> io::Result<()> {
+    pub(crate) fn purge(&self, last: LogId) -> io::Result<()> {
         self.note(Change::Purge(last))
     }
 
     /// Stores the last committed entry with the next transaction. An outdated value is safe; it only makes a restart
     /// slower.
-    pub fn save_committed(&self, last: LogId) -> io::Result<()> {
+    pub(crate) fn save_committed(&self, last: LogId) -> io::Result<()> {
         self.note(Change::Committed(last))
     }
 
     /// Writes all waiting changes and closes the database. Later changes are refused.
-    pub async fn close(&self) -> io::Result<()> {
+    pub(crate) async fn close(&self) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         if self.queue.send(Job::Close(answer)).is_err() {
             return self.health.check();
@@ -119,7 +123,7 @@ impl Journal {
     }
 
     /// Stops like a crash: waiting changes are lost. Returns once nothing is written any more.
-    pub fn halt(&self) {
+    pub(crate) fn halt(&self) {
         self.halted.store(true, Ordering::Release);
         let _ = self.queue.send(Job::Wake);
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();

@@ -13,7 +13,7 @@ use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum bytes of entries in one append, unless a single entry is larger.
-pub const MAX_APPEND_BYTES: u64 = 1 << 20;
+pub(crate) const MAX_APPEND_BYTES: u64 = 1 << 20;
 
 /// Assumed overhead of an entry in bytes, in addition to its batch.
 const ENTRY_ROOM: u64 = 64;
@@ -40,7 +40,7 @@ impl Inner {
 }
 
 /// Approximate size of an entry in memory and in messages.
-pub fn size_of_entry(entry: &Entry) -> u64 {
+pub(crate) fn size_of_entry(entry: &Entry) -> u64 {
     match &entry.payload {
         EntryPayload::Normal(batch) => batch.bytes.len() as u64 + ENTRY_ROOM,
         EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_ROOM,
@@ -48,7 +48,7 @@ pub fn size_of_entry(entry: &Entry) -> u64 {
 }
 
 /// Moves the bytes of an entry out of memory if the log has `log_bytes` already.
-pub fn spill_entry(mut entry: Entry, log_bytes: u64, spill: &Spill) -> Entry {
+pub(crate) fn spill_entry(mut entry: Entry, log_bytes: u64, spill: &Spill) -> Entry {
     if log_bytes > LOG_IN_MEMORY
         && let EntryPayload::Normal(batch) = &mut entry.payload
         && let Some(bytes) = spill.write(&batch.bytes)
@@ -78,7 +78,7 @@ pub struct LogStore {
 
 impl LogStore {
     /// A log with the entries found on disk; new ones also go to `journal`.
-    pub fn recovered(found: Recovered, journal: Journal, spill: Spill) -> Self {
+    pub(crate) fn recovered(found: Recovered, journal: Journal, spill: Spill) -> Self {
         let Recovered { entries, vote, committed, purged } = found;
         let mut inner = Inner { vote, committed, purged, ..Inner::default() };
         entries.into_iter().for_each(|entry| inner.insert(entry));
@@ -91,7 +91,7 @@ impl LogStore {
     }
 
     /// The last entry to purge so that at most `kept` bytes remain; `None` if the log is small enough.
-    pub fn purge_point(&self, kept: u64) -> Option<u64> {
+    pub(crate) fn purge_point(&self, kept: u64) -> Option<u64> {
         let inner = self.lock();
         let mut bytes = inner.bytes;
         let mut point = None;

@@ -28,20 +28,21 @@ mod health;
 mod identity;
 mod journal;
 pub mod log_store;
-pub mod raft_messages;
+pub(crate) mod raft_messages;
 pub mod raft_types;
 mod record;
 mod seal;
 mod snapshot_store;
 pub mod snapshots;
-pub mod spill;
+pub(crate) mod spill;
 
-pub use blobs::BlobRead;
-pub use engine::Recovered;
-pub use health::Health;
+pub(crate) use blobs::BlobRead;
+pub(crate) use engine::Recovered;
+pub(crate) use health::Health;
 pub use identity::Identity;
-pub use journal::Journal;
-pub use snapshot_store::{Draft, PIECE, SnapshotFile, SnapshotStore};
+pub(crate) use journal::Journal;
+pub use snapshot_store::PIECE;
+pub(crate) use snapshot_store::{Draft, SnapshotFile, SnapshotStore};
 
 use crate::platform::random::random_u64;
 use crate::storage::log_store::LogStore;
@@ -149,7 +150,7 @@ impl Storage {
         self.capacity
     }
 
-    pub fn spill(&self) -> &Spill {
+    pub(crate) fn spill(&self) -> &Spill {
         &self.spill
     }
 
@@ -177,7 +178,7 @@ impl Storage {
 
     /// Does not count this start, because the cluster refused it. Otherwise an old copy could be started until its
     /// number is high enough to pass as the latest incarnation.
-    pub fn take_back_start(&self) {
+    pub(crate) fn take_back_start(&self) {
         let mut identity = self.lock_identity();
         let owner = self.owner.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (None, Some(owner)) = (self.health.failure(), owner) else { return };

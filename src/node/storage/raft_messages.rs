@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A message lacks a required field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed raft message: {0}")]
-pub struct Malformed(String);
+pub(crate) struct Malformed(String);
 
 impl From<Malformed> for Error {
     fn from(malformed: Malformed) -> Self {
@@ -28,14 +28,14 @@ impl From<Malformed> for Error {
 }
 
 /// A type of openraft that has a message.
-pub trait ToProto {
+pub(crate) trait ToProto {
     type Message;
 
     fn to_proto(&self) -> Self::Message;
 }
 
 /// A type of openraft whose message may be malformed.
-pub trait FromProto: ToProto + Sized {
+pub(crate) trait FromProto: ToProto + Sized {
     fn from_proto(message: Self::Message) -> Result<Self, Malformed>;
 }
 
@@ -51,7 +51,7 @@ impl ToProto for LogId {
     }
 }
 
-pub fn log_id_in(id: pb::LogId) -> LogId {
+pub(crate) fn log_id_in(id: pb::LogId) -> LogId {
     LogId::new_term_index(id.term, id.index)
 }
 
@@ -64,7 +64,7 @@ impl ToProto for Vote {
     }
 }
 
-pub fn vote_in(vote: pb::Vote) -> Vote {
+pub(crate) fn vote_in(vote: pb::Vote) -> Vote {
     match vote.granted {
         true => Vote::new_committed(vote.term, vote.node),
         false => Vote::new(vote.term, vote.node),
@@ -119,7 +119,7 @@ impl ToProto for Entry {
 
 /// Converts a message to a log entry. An entry of unknown kind becomes a batch with a feature level that no store
 /// accepts. If the entry were dropped, the leader would only send it again.
-pub fn entry(message: pb::LogEntry) -> Result<Entry, Malformed> {
+pub(crate) fn entry(message: pb::LogEntry) -> Result<Entry, Malformed> {
     use pb::log_entry::Payload as P;
     let beyond = |level| EntryPayload::Normal(EncodedBatch { level, bytes: Bytes::new() });
     let payload = match message.payload {
@@ -227,7 +227,10 @@ impl FromProto for AppendEntriesRequest<TypeConfig> {
 }
 
 /// Converts openraft's answer to one append. `has_news` is true if this voter has a new score.
-pub fn append_result(result: StreamAppendResult<TypeConfig>, has_news: bool) -> pb::AppendResult {
+pub(crate) fn append_result(
+    result: StreamAppendResult<TypeConfig>,
+    has_news: bool,
+) -> pb::AppendResult {
     let told = pb::AppendResult { has_news, ..pb::AppendResult::default() };
     match result {
         Ok(matching) => pb::AppendResult { matching: matching.map(|id| id.to_proto()), ..told },
@@ -241,7 +244,7 @@ pub fn append_result(result: StreamAppendResult<TypeConfig>, has_news: bool) -> 
 }
 
 /// Converts an append's result back to openraft's type.
-pub fn append_answer(result: &pb::AppendResult) -> StreamAppendResult<TypeConfig> {
+pub(crate) fn append_answer(result: &pb::AppendResult) -> StreamAppendResult<TypeConfig> {
     match (result.higher_vote, result.conflict) {
         (Some(vote), _) => Err(StreamAppendError::HigherVote(vote_in(vote))),
         (None, Some(id)) => Err(StreamAppendError::Conflict(log_id_in(id))),
@@ -269,7 +272,9 @@ impl FromProto for TransferLeaderRequest<TypeConfig> {
 }
 
 /// Converts the answer of a transfer's target.
-pub fn transfer_result(result: TransferLeaderResponse<TypeConfig>) -> pb::LeaderTransferResult {
+pub(crate) fn transfer_result(
+    result: TransferLeaderResponse<TypeConfig>,
+) -> pb::LeaderTransferResult {
     let agreed = pb::LeaderTransferResult::default();
     match result {
         Ok(()) => agreed,
@@ -284,7 +289,7 @@ pub fn transfer_result(result: TransferLeaderResponse<TypeConfig>) -> pb::Leader
 }
 
 /// Converts a transfer's result back to openraft's answer to `request`.
-pub fn transfer_answer(
+pub(crate) fn transfer_answer(
     request: &TransferLeaderRequest<TypeConfig>,
     result: pb::LeaderTransferResult,
 ) -> TransferLeaderResponse<TypeConfig> {

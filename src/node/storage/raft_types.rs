@@ -26,7 +26,7 @@ impl From<&Batch> for EncodedBatch {
 
 impl EncodedBatch {
     /// Returns an error if this version cannot apply the batch.
-    pub fn check_level(&self) -> Result<(), String> {
+    pub(crate) fn check_level(&self) -> Result<(), String> {
         if self.level <= LEVEL {
             return Ok(());
         }
@@ -50,7 +50,7 @@ impl fmt::Display for EncodedBatch {
 }
 
 /// The level of an entry of unknown kind; higher than every real level.
-pub const UNKNOWN_KIND: u32 = u32::MAX;
+pub(crate) const UNKNOWN_KIND: u32 = u32::MAX;
 
 /// A member of the Raft group as stored in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,11 +83,11 @@ pub type Vote = alias::VoteOf<TypeConfig>;
 /// Term and index of an entry.
 pub type LogId = alias::LogIdOf<TypeConfig>;
 /// A configuration of the Raft group and the id of its entry.
-pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 /// What a snapshot covers: the last entry and the configuration.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// A snapshot: metadata and the encoded state.
-pub type Snapshot = alias::SnapshotOf<TypeConfig, super::snapshots::SnapshotData>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, super::snapshots::SnapshotData>;
 
 /// (term, index) of `id`, (0, 0) before the first entry.
 pub fn position(id: Option<&LogId>) -> (Term, LogIndex) {

@@ -10,7 +10,7 @@ const CHECKSUM: usize = 8;
 
 /// What is wrong with a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub(crate) enum Flaw {
     #[error("its length is wrong")]
     Length,
     #[error("its checksum is wrong")]
@@ -24,7 +24,7 @@ pub enum Flaw {
 }
 
 /// Writes `message` into `row`, with its checksum.
-pub fn seal(message: &impl Message, row: &mut Vec<u8>) {
+pub(crate) fn seal(message: &impl Message, row: &mut Vec<u8>) {
     row.clear();
     row.reserve(CHECKSUM + message.encoded_len());
     row.extend_from_slice(&[0; CHECKSUM]);
@@ -34,7 +34,7 @@ pub fn seal(message: &impl Message, row: &mut Vec<u8>) {
 }
 
 /// Checks the checksum of `row` and returns the content.
-pub fn unseal(row: &[u8]) -> Result<&[u8], Flaw> {
+pub(crate) fn unseal(row: &[u8]) -> Result<&[u8], Flaw> {
     let (checksum, content) = row.split_first_chunk::<CHECKSUM>().ok_or(Flaw::Length)?;
     match u64::from_le_bytes(*checksum) == xxh3_64(content) {
         true => Ok(content),
@@ -43,12 +43,12 @@ pub fn unseal(row: &[u8]) -> Result<&[u8], Flaw> {
 }
 
 /// Reads the message in `row`.
-pub fn open<T: Message + Default>(row: &[u8]) -> Result<T, Flaw> {
+pub(crate) fn open<T: Message + Default>(row: &[u8]) -> Result<T, Flaw> {
     T::decode(unseal(row)?).map_err(|_| Flaw::Content)
 }
 
 /// Reads the entry in `row`, which must have this index.
-pub fn open_entry(index: u64, row: &[u8]) -> Result<Entry, Flaw> {
+pub(crate) fn open_entry(index: u64, row: &[u8]) -> Result<Entry, Flaw> {
     let message: pb::LogEntry = open(row)?;
     if message.index != index {
         return Err(Flaw::Place);

@@ -9,11 +9,11 @@ use std::io;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub const SEAL: &str = "raft.seal";
+pub(crate) const SEAL: &str = "raft.seal";
 const BYTES: usize = 16;
 
 #[derive(Debug)]
-pub struct Seal {
+pub(crate) struct Seal {
     file: Arc<dyn DiskFile>,
     store: u64,
     confirmed: Option<u64>,
@@ -21,7 +21,7 @@ pub struct Seal {
 
 impl Seal {
     /// Opens the file `name` of `store`. An invalid content is ignored.
-    pub fn open(disk: &dyn Disk, name: &str, store: u128) -> io::Result<Self> {
+    pub(crate) fn open(disk: &dyn Disk, name: &str, store: u128) -> io::Result<Self> {
         let file = disk.open(name, Open::Either)?;
         let store = (store ^ (store >> 64)) as u64;
         let mut note = [0; BYTES];
@@ -35,12 +35,12 @@ impl Seal {
     }
 
     /// The last transaction that is known to be confirmed.
-    pub fn confirmed(&self) -> Option<u64> {
+    pub(crate) fn confirmed(&self) -> Option<u64> {
         self.confirmed
     }
 
     /// Stores that transaction `number` is durable.
-    pub fn confirm(&mut self, number: u64) -> io::Result<()> {
+    pub(crate) fn confirm(&mut self, number: u64) -> io::Result<()> {
         self.confirmed = Some(number);
         self.file.write(0, &encode(number, self.store))
     }

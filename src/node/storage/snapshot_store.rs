@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// Prefix of the snapshots' file names.
-pub const SNAPSHOT: &str = "state-";
+pub(crate) const SNAPSHOT: &str = "state-";
 /// Size in bytes of the pieces in which snapshots are read and written.
 pub const PIECE: usize = 256 << 10;
 /// Maximum size of the footer in bytes; a configuration of seven voters is far smaller.
@@ -199,7 +199,7 @@ impl SnapshotStore {
     }
 
     /// Marks the storage as failed because a snapshot could not be read.
-    pub fn distrust(&self, error: &io::Error) {
+    pub(crate) fn distrust(&self, error: &io::Error) {
         let path = self.owner.upgrade().map_or_else(String::new, |owner| owner.disk.path(SNAPSHOT));
         fail(&self.health, &path, error);
     }

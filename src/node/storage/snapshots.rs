@@ -139,7 +139,7 @@ pub struct Snapshots {
     last: Arc<Mutex<Option<(SnapshotMeta, SnapshotData)>>>,
     shelf: Option<SnapshotStore>,
     /// Where the state keeps payloads that do not stay in memory.
-    pub spill: Spill,
+    pub(crate) spill: Spill,
 }
 
 impl Snapshots {

@@ -15,8 +15,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex};
 
 /// Bytes of payloads that the state, and the log, keep in memory before further ones go to the file.
-pub const STATE_IN_MEMORY: u64 = 32 << 20;
-pub const LOG_IN_MEMORY: u64 = 64 << 20;
+pub(crate) const STATE_IN_MEMORY: u64 = 32 << 20;
+pub(crate) const LOG_IN_MEMORY: u64 = 64 << 20;
 /// A smaller payload takes little more memory than its reference would.
 const MIN_BYTES: usize = 256;
 const SEGMENT: usize = 16 << 20;
@@ -90,13 +90,13 @@ impl Spill {
     }
 
     /// Wraps a writer that gets all payloads, so that they do not all become resident.
-    pub fn trimming<W: Write>(&self, out: W) -> Trimming<W> {
+    pub(crate) fn trimming<W: Write>(&self, out: W) -> Trimming<W> {
         Trimming { out, spill: self.clone(), untrimmed: 0 }
     }
 }
 
 /// See [`Spill::trimming`].
-pub struct Trimming<W> {
+pub(crate) struct Trimming<W> {
     pub out: W,
     spill: Spill,
     untrimmed: usize,

@@ -19,8 +19,6 @@ use std::time::Duration;
 
 /// Validity of an authority in days.
 const AUTHORITY_DAYS: u64 = 3_650;
-/// Default and maximum validity of a certificate in days.
-pub const DEFAULT_DAYS: u64 = 365;
 const MAX_DAYS: u64 = 3_650;
 /// Certificates are valid from this much before now, for machines whose clocks are slow.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
@@ -28,7 +26,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// Maximum number of hosts in one certificate.
 const MAX_HOSTS: usize = 32;
 /// Size of an encoded public key in bytes: one byte for the format, then a point of the curve P-256.
-pub const PUBLIC_KEY: usize = 65;
+pub(crate) const PUBLIC_KEY: usize = 65;
 
 /// An authority with its key.
 pub struct Authority {
@@ -141,7 +139,7 @@ impl Authority {
     }
 
     /// The authority's certificate.
-    pub fn pem(&self) -> &str {
+    pub(crate) fn pem(&self) -> &str {
         &self.certificate_pem
     }
 
@@ -223,7 +221,7 @@ fn cluster_of(authority: &CertificateDer<'_>) -> Option<String> {
 }
 
 /// Checks that the key is an uncompressed point.
-pub fn check_public_key(public_key: &[u8]) -> Result<()> {
+pub(crate) fn check_public_key(public_key: &[u8]) -> Result<()> {
     if public_key.len() == PUBLIC_KEY && public_key[0] == 4 {
         return Ok(());
     }
@@ -289,7 +287,7 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 /// Decodes hexadecimal digits.
-pub fn unhex(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
     let digits = text.as_bytes();
     let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let plain = digits.len().is_multiple_of(2) && digits.iter().all(u8::is_ascii_hexdigit);

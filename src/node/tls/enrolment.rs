@@ -18,26 +18,26 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// A new node's private key, which never leaves this machine.
-pub struct Applicant {
+pub(crate) struct Applicant {
     key: KeyPair,
 }
 
 impl Applicant {
     /// Creates a new key.
-    pub fn new() -> Result<Applicant> {
+    pub(crate) fn new() -> Result<Applicant> {
         let key = KeyPair::generate();
         let key = key.map_err(|e| Error::TlsConfig { problem: format!("no key: {e}") })?;
         Ok(Applicant { key })
     }
 
     /// The public key for the authority.
-    pub fn public_key(&self) -> Vec<u8> {
+    pub(crate) fn public_key(&self) -> Vec<u8> {
         self.key.der_bytes().to_vec()
     }
 
     /// Checks that the authority is the one in the token and that the certificate fits this key. Then writes all files
     /// to `out`.
-    pub fn accept(
+    pub(crate) fn accept(
         &self,
         token: &Token,
         certificate: &str,

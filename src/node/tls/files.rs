@@ -12,7 +12,7 @@ use std::path::Path;
 /// The authority's certificate.
 pub const CA: &str = "ca.pem";
 /// The authority's key; only needed to issue certificates.
-pub const CA_KEY: &str = "ca.key";
+pub(crate) const CA_KEY: &str = "ca.key";
 /// The certificate of this node or client.
 pub const CERT: &str = "cert.pem";
 /// The key of this node or client.
@@ -93,7 +93,7 @@ pub fn read_key(path: &Path, remedy: &str) -> Result<PrivateKeyDer<'static>> {
 
 /// Creates a folder that only its owner can enter. An existing folder keeps its permissions, since its files are
 /// protected individually.
-pub fn make_folder(path: &Path) -> Result<()> {
+pub(crate) fn make_folder(path: &Path) -> Result<()> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(FOLDER_MODE).create(path).map_err(|e| problem(path, e))
 }

@@ -5,9 +5,9 @@ use std::fmt;
 
 const SCHEME: &str = "hustings://";
 /// Maximum length of a name in a certificate.
-pub const MAX_NAME: usize = 64;
+pub(crate) const MAX_NAME: usize = 64;
 
-/// The role of a certificate; `rpc/access.rs` defines the permissions.
+/// The role of a certificate; `net/access.rs` defines the permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// A node: elections, the log, assignments.
@@ -77,12 +77,12 @@ impl fmt::Display for Identity {
 }
 
 /// True for 32 lowercase hexadecimal digits.
-pub fn is_cluster(text: &str) -> bool {
+pub(crate) fn is_cluster(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
 }
 
 /// Checks that a name can be part of a URI and a path. The error describes the problem.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     let fits = (1..=MAX_NAME).contains(&name.len());
     if fits && name.bytes().all(allowed) && !name.starts_with('.') {

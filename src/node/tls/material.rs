@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Shortest time between checks for changed files.
-pub const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// HTTP/2, the only protocol inside TLS.
 const ALPN: &[u8] = b"h2";
 /// How to create the files, for error messages.
@@ -66,7 +66,7 @@ impl Tls {
     }
 
     /// Like [`Tls::open`], for a node: the certificate must belong to a node with this name.
-    pub fn open_for_node(folder: &Path, name: &str) -> Result<Arc<Tls>> {
+    pub(crate) fn open_for_node(folder: &Path, name: &str) -> Result<Arc<Tls>> {
         let tls = Tls::open(folder)?;
         let me = tls.current().me.clone();
         if me.role != Role::Peer {
@@ -86,7 +86,7 @@ impl Tls {
     }
 
     /// Refuses a host for which the certificate is not valid, since no caller would trust it.
-    pub fn check_host(&self, host: &str) -> Result<()> {
+    pub(crate) fn check_host(&self, host: &str) -> Result<()> {
         let shown = self.current().shown.clone();
         let trusted = ServerName::try_from(host).is_ok_and(|name| {
             webpki::EndEntityCert::try_from(&shown)

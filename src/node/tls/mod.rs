@@ -1,5 +1,5 @@
 //! Authentication: identities in certificates, the authority that issues them, and TLS from files that are read again
-//! when they change. This module does not know gRPC; `rpc/` uses it.
+//! when they change. This module does not know gRPC; `net/` uses it.
 //!
 //! ```text
 //!   authority ──issues──▶ ca.pem cert.pem key.pem ──material──▶ a TLS 1.3 configuration for each end
@@ -10,10 +10,10 @@
 pub mod authority;
 pub mod enrolment;
 pub mod files;
-pub mod identity;
-pub mod material;
+pub(crate) mod identity;
+pub(crate) mod material;
 pub mod tokens;
-pub mod verify;
+pub(crate) mod verify;
 
 pub use identity::{Identity, Role};
 pub use material::Tls;

@@ -102,7 +102,12 @@ pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Resul
 
 /// Uses up a token. The error is the same for every invalid token. A valid token for another node than `name` is not
 /// used up. An empty `name` allows any node.
-pub fn redeem(authority: &Authority, id: &[u8], secret: &[u8], name: &str) -> Result<Subject> {
+pub(crate) fn redeem(
+    authority: &Authority,
+    id: &[u8],
+    secret: &[u8],
+    name: &str,
+) -> Result<Subject> {
     let refused = || Error::Auth { problem: REFUSED.to_owned() };
     if id.len() != ID {
         return Err(refused());
@@ -162,7 +167,7 @@ impl Record {
 }
 
 /// True if `bytes` are a valid record of a token.
-pub fn is_stored(bytes: &[u8]) -> bool {
+pub(crate) fn is_stored(bytes: &[u8]) -> bool {
     Record::parse(bytes).is_some()
 }
 

@@ -18,7 +18,7 @@ fn refuse() -> Error {
 
 /// Checks the certificates of callers.
 #[derive(Debug)]
-pub struct Callers {
+pub(crate) struct Callers {
     pub(super) signed: Arc<dyn ClientCertVerifier>,
     pub(super) cluster: String,
 }
@@ -71,7 +71,7 @@ pub(super) fn below_tls13() -> Error {
 
 /// Checks the certificate of the called node. Without a cluster, accepts any cluster of the authority.
 #[derive(Debug)]
-pub struct Nodes {
+pub(crate) struct Nodes {
     pub(super) signed: Arc<WebPkiServerVerifier>,
     pub(super) cluster: Option<String>,
 }
@@ -124,7 +124,7 @@ impl ServerCertVerifier for Nodes {
 
 /// The end of a connection that an error message is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub(crate) enum End {
     /// The end that called.
     Caller,
     /// The end that was called.
@@ -132,7 +132,7 @@ pub enum End {
 }
 
 /// Explains a failed TLS handshake and what to do.
-pub fn explain(error: &Error, end: End) -> String {
+pub(crate) fn explain(error: &Error, end: End) -> String {
     let (they, them) = match end {
         End::Caller => ("the node", "the node's certificate"),
         End::Called => ("the caller", "the caller's certificate"),
@@ -189,7 +189,7 @@ pub fn explain(error: &Error, end: End) -> String {
 }
 
 /// Formats a time in UTC.
-pub fn date(at: UnixTime) -> String {
+pub(crate) fn date(at: UnixTime) -> String {
     let (days, second) = (at.as_secs() / 86_400, at.as_secs() % 86_400);
     // Count days from 1 March of the year 0 in periods of 400 years, so that leap days are the last day of a year.
     let since = days + 719_468;

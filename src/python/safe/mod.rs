@@ -34,22 +34,22 @@ const MAX_DEPTH: usize = 64;
 const ALIGNMENT: usize = 16;
 
 mod kind {
-    pub const TUPLE: i8 = 1;
-    pub const SET: i8 = 2;
-    pub const FROZENSET: i8 = 3;
-    pub const INT: i8 = 4;
-    pub const DATETIME: i8 = 5;
-    pub const DATE: i8 = 6;
-    pub const TIME: i8 = 7;
-    pub const TIMEDELTA: i8 = 8;
-    pub const COMPLEX: i8 = 9;
-    pub const UUID: i8 = 10;
-    pub const DECIMAL: i8 = 11;
-    pub const BYTEARRAY: i8 = 12;
-    pub const NDARRAY: i8 = 13;
-    pub const NUMPY_SCALAR: i8 = 14;
-    pub const ARROW_TABLE: i8 = 15;
-    pub const ARROW_BATCH: i8 = 16;
+    pub(crate) const TUPLE: i8 = 1;
+    pub(crate) const SET: i8 = 2;
+    pub(crate) const FROZENSET: i8 = 3;
+    pub(crate) const INT: i8 = 4;
+    pub(crate) const DATETIME: i8 = 5;
+    pub(crate) const DATE: i8 = 6;
+    pub(crate) const TIME: i8 = 7;
+    pub(crate) const TIMEDELTA: i8 = 8;
+    pub(crate) const COMPLEX: i8 = 9;
+    pub(crate) const UUID: i8 = 10;
+    pub(crate) const DECIMAL: i8 = 11;
+    pub(crate) const BYTEARRAY: i8 = 12;
+    pub(crate) const NDARRAY: i8 = 13;
+    pub(crate) const NUMPY_SCALAR: i8 = 14;
+    pub(crate) const ARROW_TABLE: i8 = 15;
+    pub(crate) const ARROW_BATCH: i8 = 16;
 }
 
 /// Encodes `value` in at most `limit` bytes. Errors call it `name`.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// Something that reaches the process of a machine. While the process is frozen, it waits.
 #[derive(Debug)]
-pub enum Input {
+pub(crate) enum Input {
     /// This many messages arrive.
     Deliver(Delivery, usize),
     /// A majority holds this many of the entries in flight.
@@ -34,7 +34,7 @@ pub enum Input {
 }
 
 #[derive(Debug)]
-pub enum Action {
+pub(crate) enum Action {
     /// `life` counts the starts of the process; a later one gets nothing of this.
     To {
         machine: usize,
@@ -66,19 +66,19 @@ pub enum Action {
 }
 
 #[derive(Debug, Default)]
-pub struct Agenda {
+pub(crate) struct Agenda {
     items: BTreeMap<(MonotonicTime, u64), Action>,
     number: u64,
 }
 
 impl Agenda {
-    pub fn add(&mut self, at: MonotonicTime, what: Action) {
+    pub(crate) fn add(&mut self, at: MonotonicTime, what: Action) {
         self.number += 1;
         self.items.insert((at, self.number), what);
     }
 
     /// Takes the next event, if it is not after `end`.
-    pub fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, Action)> {
+    pub(crate) fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, Action)> {
         let first = self.items.first_entry().filter(|item| item.key().0 <= end)?;
         let ((at, _), what) = first.remove_entry();
         Some((at, what))

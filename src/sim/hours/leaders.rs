@@ -116,8 +116,8 @@ impl HoursSim {
     pub(super) fn answer(&mut self, at: usize, event: Event) {
         let (scheduler, state) =
             (self.node(at).engine.scheduler(), self.cluster.state_of(id_of(at)));
-        if !matches!(&event, Event::JoinAsked { member } if scheduler.refuse_newcomer(state, member).is_some())
-        {
+        let is_refused = |member| scheduler.refuse_newcomer(state, member).is_some();
+        if !matches!(&event, Event::JoinAsked { member } if is_refused(member)) {
             self.cluster.step(id_of(at), event);
         }
     }

@@ -18,7 +18,7 @@ struct Key {
 }
 
 #[derive(Default)]
-pub struct Limits {
+pub(crate) struct Limits {
     log_ms: u64,
     expected: BTreeMap<TaskId, Arc<Limit>>,
     keys: BTreeMap<Arc<str>, Key>,
@@ -26,12 +26,12 @@ pub struct Limits {
 
 impl Limits {
     /// A client is about to submit a task with this limit.
-    pub fn expect(&mut self, task: TaskId, limit: &Arc<Limit>) {
+    pub(crate) fn expect(&mut self, task: TaskId, limit: &Arc<Limit>) {
         self.expected.insert(task, limit.clone());
     }
 
     /// Reads the next entry of the log.
-    pub fn read(&mut self, entry: &LogEntry<'_>) -> Vec<String> {
+    pub(crate) fn read(&mut self, entry: &LogEntry<'_>) -> Vec<String> {
         self.log_ms = self.log_ms.max(entry.batch.at_ms);
         let mut flaws = Vec::new();
         for change in entry.changes {

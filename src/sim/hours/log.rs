@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const ENTRIES: usize = 400;
 
 #[derive(Default)]
-pub struct Log {
+pub(crate) struct Log {
     snapshot: Vec<u8>,
     entries: Vec<(LogIndex, EncodedBatch)>,
     last: LogIndex,
@@ -18,11 +18,11 @@ pub struct Log {
 }
 
 impl Log {
-    pub fn trace(&self) -> u64 {
+    pub(crate) fn trace(&self) -> u64 {
         self.trace
     }
 
-    pub fn add(&mut self, batch: &Batch) {
+    pub(crate) fn add(&mut self, batch: &Batch) {
         let encoded = EncodedBatch::from(batch);
         self.last += 1;
         self.trace = xxh3_64_with_seed(&encoded.bytes, self.trace);
@@ -30,7 +30,7 @@ impl Log {
     }
 
     /// Takes a snapshot if one is due. `state` includes all entries.
-    pub fn compact(&mut self, state: &ClusterState) {
+    pub(crate) fn compact(&mut self, state: &ClusterState) {
         if self.entries.len() >= ENTRIES {
             let mut snapshot = Vec::with_capacity(self.snapshot.len());
             if state.encode(&mut snapshot).is_ok() {
@@ -41,7 +41,7 @@ impl Log {
     }
 
     /// The state as a node makes it that starts with the snapshot and applies the entries.
-    pub fn restore(&self) -> Result<ClusterState, String> {
+    pub(crate) fn restore(&self) -> Result<ClusterState, String> {
         let mut state = match self.snapshot.is_empty() {
             true => ClusterState::default(),
             false => ClusterState::decode(&mut &self.snapshot[..])?,

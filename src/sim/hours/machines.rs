@@ -17,20 +17,20 @@ const JOIN_AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::
 const SLOTS: u32 = 4;
 
 #[derive(Default)]
-pub struct Machine {
+pub(crate) struct Machine {
     pub frozen: bool,
     /// Counts the starts of its process.
-    pub life: u64,
-    pub wakes: Option<MonotonicTime>,
+    pub(crate) life: u64,
+    pub(crate) wakes: Option<MonotonicTime>,
     /// What came while it was frozen.
     pub held: Vec<Input>,
 }
 
-pub fn id_of(machine: usize) -> NodeId {
+pub(crate) fn id_of(machine: usize) -> NodeId {
     NodeId(machine as u64 + 1)
 }
 
-pub fn machine_of(node: NodeId) -> usize {
+pub(crate) fn machine_of(node: NodeId) -> usize {
     (node.0 as usize).wrapping_sub(1)
 }
 
@@ -102,7 +102,7 @@ impl HoursSim {
             Input::Deposed { term } => self.depose(machine, term),
             Input::Asked(event) => self.answer(machine, event),
             Input::AttemptEnded(attempt, report) => {
-                drop(self.cluster.end_attempt(id, attempt, report))
+                self.cluster.end_attempt(id, attempt, report);
             }
             Input::Wake => {
                 if self.machines[machine].wakes.take_if(|wakes| *wakes <= now).is_some() {

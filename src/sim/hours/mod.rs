@@ -1,9 +1,9 @@
 //! Thousands of virtual hours of schedules and of tasks that wait for others, in minutes.
 //!
-//! It runs a [`TestCluster`] whose log is encoded and restored as nodes do it. An entry is committed while a majority of
-//! voters is together. A leader that loses them goes on for a while; a part of what it had proposed may still enter the
-//! log under the next leader, and neither knows. Time jumps from event to event, and statuses are rare, so an hour takes
-//! some milliseconds.
+//! It runs a [`TestCluster`] whose log is encoded and restored as nodes do it. An entry is committed while a majority
+//! of voters is together. A leader that loses them goes on for a while; a part of what it had proposed may still enter
+//! the log under the next leader, and neither knows. Time jumps from event to event, and statuses are rare, so an hour
+//! takes some milliseconds.
 //!
 //! ```text
 //!   workload (schedules, task graphs) ────▶ leaders ──▶ log ──▶ invariants
@@ -39,7 +39,7 @@ use std::time::Duration;
 use workload::Workload;
 
 /// Virtual hours of one run.
-pub const MAX_HOURS: f64 = 10_000.0;
+pub(crate) const MAX_HOURS: f64 = 10_000.0;
 const HOUR: Duration = Duration::from_secs(3_600);
 /// After the last hour everything is repaired, and all tasks must end within this time.
 const DRAINING: Duration = Duration::from_secs(6 * 3_600);

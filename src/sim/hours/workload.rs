@@ -42,13 +42,13 @@ const SCHEDULES: &[Wanted] = &[
 ];
 
 /// The mean time of a task, by its arguments.
-pub fn mean_of(payload: &[u8]) -> Duration {
+pub(crate) fn mean_of(payload: &[u8]) -> Duration {
     let known = SCHEDULES.iter().find(|wanted| wanted.0.as_bytes() == payload);
     known.map_or(SHORT, |wanted| Duration::from_secs(wanted.4))
 }
 
 #[derive(Default)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// Submitted, and not known to be accepted.
     open: BTreeMap<TaskId, Arc<TaskSpec>>,
     /// The last tasks, for later ones to wait for.
@@ -62,14 +62,14 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub fn on_accepted(&mut self, tasks: &[TaskId]) {
+    pub(crate) fn on_accepted(&mut self, tasks: &[TaskId]) {
         for task in tasks {
             self.open.remove(task);
         }
     }
 
     /// No more orders and schedules.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.closed = true;
     }
 }

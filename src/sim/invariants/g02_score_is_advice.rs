@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// All votes, and all groups of voters so far.
-pub struct ScoreIsAdvice {
+pub(crate) struct ScoreIsAdvice {
     groups: BTreeMap<LogIndex, Vec<BTreeSet<NodeId>>>,
     votes: BTreeMap<(Term, NodeId), BTreeSet<NodeId>>,
 }
 
 impl ScoreIsAdvice {
     /// `voters` is the first group.
-    pub fn new(voters: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(voters: BTreeSet<NodeId>) -> Self {
         ScoreIsAdvice { groups: BTreeMap::from([(0, vec![voters])]), votes: BTreeMap::new() }
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// When each voter last answered each leader.
-pub struct Lease {
+pub(crate) struct Lease {
     lease: Duration,
     groups: Vec<BTreeSet<NodeId>>,
     answered: BTreeMap<(NodeId, NodeId), Duration>,
@@ -14,7 +14,7 @@ pub struct Lease {
 
 impl Lease {
     /// `voters` is the first group.
-    pub fn new(lease: Duration, voters: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(lease: Duration, voters: BTreeSet<NodeId>) -> Self {
         Lease { lease, groups: vec![voters], answered: BTreeMap::new() }
     }
 

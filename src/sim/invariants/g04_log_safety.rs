@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The applied entries, and how far each node has come.
 #[derive(Default)]
-pub struct LogSafety {
+pub(crate) struct LogSafety {
     entries: BTreeMap<LogIndex, (Term, u64)>,
     applied: BTreeMap<(NodeId, u64), LogIndex>,
 }

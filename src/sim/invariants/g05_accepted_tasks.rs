@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Accepted tasks with the index of their entry.
 #[derive(Default)]
-pub struct AcceptedTasks {
+pub(crate) struct AcceptedTasks {
     entered: BTreeMap<TaskId, LogIndex>,
     told: BTreeSet<TaskId>,
 }

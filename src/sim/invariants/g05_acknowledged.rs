@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[derive(Default)]
-pub struct Acknowledged {
+pub(crate) struct Acknowledged {
     told: BTreeMap<LogIndex, u64>,
     applied: BTreeMap<LogIndex, u64>,
 }

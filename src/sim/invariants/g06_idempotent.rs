@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The first entry and the content of each task.
 #[derive(Default)]
-pub struct Idempotent {
+pub(crate) struct Idempotent {
     entered: BTreeMap<TaskId, (LogIndex, u64)>,
 }
 

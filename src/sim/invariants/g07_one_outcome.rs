@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The first outcome seen of each task.
 #[derive(Default)]
-pub struct OneOutcome {
+pub(crate) struct OneOutcome {
     committed: BTreeMap<TaskId, (LogIndex, Arc<str>)>,
     told: BTreeMap<TaskId, Arc<str>>,
     cancels: BTreeSet<TaskId>,

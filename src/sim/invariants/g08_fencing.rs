@@ -15,7 +15,7 @@ struct Tokens {
 
 /// The live attempts of each task after each entry.
 #[derive(Default)]
-pub struct Fencing {
+pub(crate) struct Fencing {
     live: BTreeMap<TaskId, BTreeMap<LogIndex, Tokens>>,
 }
 

@@ -12,7 +12,7 @@ const EXCUSED: Duration = Duration::from_secs(30);
 
 /// Running attempts, finished tasks and the last fault.
 #[derive(Default)]
-pub struct Starts {
+pub(crate) struct Starts {
     running: BTreeMap<TaskId, FencingToken>,
     done: BTreeSet<TaskId>,
     begun: BTreeMap<(TaskId, FencingToken), NodeId>,

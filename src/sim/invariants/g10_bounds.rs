@@ -5,12 +5,12 @@ use hustings_core::config::Limits;
 use std::time::Duration;
 
 /// The limits in the configuration of the nodes.
-pub struct Bounds {
+pub(crate) struct Bounds {
     limits: Limits,
 }
 
 impl Bounds {
-    pub fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         Bounds { limits }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Has no state, because each read reports what its client knew.
 #[derive(Default)]
-pub struct Reads;
+pub(crate) struct Reads;
 
 impl Promise for Reads {
     fn name(&self) -> &'static str {

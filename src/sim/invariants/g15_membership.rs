@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The groups by the index of their entry.
-pub struct Membership {
+pub(crate) struct Membership {
     groups: BTreeMap<LogIndex, Vec<BTreeSet<NodeId>>>,
 }
 
 impl Membership {
     /// `voters` is the first group.
-    pub fn new(voters: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(voters: BTreeSet<NodeId>) -> Self {
         Membership { groups: BTreeMap::from([(0, vec![voters])]) }
     }
 }

@@ -10,7 +10,7 @@ const SETTLED: Duration = Duration::from_secs(10);
 
 /// The time of the last event that excuses an election, and the highest term.
 #[derive(Default)]
-pub struct Calm {
+pub(crate) struct Calm {
     excused: Duration,
     highest: Term,
 }

@@ -25,7 +25,7 @@ const MINUTE: u64 = 60_000;
 
 /// How a schedule broke its promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub(crate) enum Flaw {
     /// A run was created that was not due, or no longer.
     Twice,
     /// A due run was not created.
@@ -55,7 +55,7 @@ struct Line {
 
 /// The schedules in the log.
 #[derive(Default)]
-pub struct Schedules {
+pub(crate) struct Schedules {
     read: LogIndex,
     log_ms: u64,
     wall_ms: u64,
@@ -144,7 +144,7 @@ struct News {
 
 impl Schedules {
     /// Reads the next entry of the log.
-    pub fn read(&mut self, entry: &LogEntry<'_>) -> Vec<(Flaw, String)> {
+    pub(crate) fn read(&mut self, entry: &LogEntry<'_>) -> Vec<(Flaw, String)> {
         if entry.index != self.read + 1 {
             // A snapshot hid entries. What is declared again is watched again.
             self.lines.clear();
@@ -181,7 +181,7 @@ impl Schedules {
     }
 
     /// A leader has been there for a while: nothing may be due for long.
-    pub fn be_steady(&self, log_ms: u64, wall_ms: u64) -> Option<(Flaw, String)> {
+    pub(crate) fn be_steady(&self, log_ms: u64, wall_ms: u64) -> Option<(Flaw, String)> {
         let late = |(name, line): (&String, &Line)| {
             let (now_ms, patience_ms) = match is_cron(&line.schedule) {
                 true => (wall_ms, WALL_PATIENCE_MS),

@@ -20,7 +20,7 @@ enum End {
 
 /// The tasks in the log, what they wait for, and how they ended.
 #[derive(Default)]
-pub struct Inputs {
+pub(crate) struct Inputs {
     read: LogIndex,
     waits: BTreeMap<TaskId, Vec<TaskId>>,
     followers: BTreeMap<TaskId, Vec<TaskId>>,
@@ -40,7 +40,7 @@ fn end_of(outcome: &Outcome) -> End {
 
 impl Inputs {
     /// A client is about to submit a task that waits for `inputs`.
-    pub fn expect(&mut self, task: TaskId, inputs: &[TaskId]) {
+    pub(crate) fn expect(&mut self, task: TaskId, inputs: &[TaskId]) {
         if self.waits.insert(task, inputs.to_vec()).is_none() {
             for input in inputs {
                 self.followers.entry(*input).or_default().push(task);
@@ -49,7 +49,7 @@ impl Inputs {
     }
 
     /// An attempt was assigned or begins.
-    pub fn start(&self, task: TaskId) -> Option<String> {
+    pub(crate) fn start(&self, task: TaskId) -> Option<String> {
         let early = |input: &&TaskId| !self.ended.contains_key(input) || self.is_bad(**input);
         let input = self.waits.get(&task)?.iter().find(early)?;
         let state = self.ended.get(input);
@@ -66,7 +66,7 @@ impl Inputs {
     }
 
     /// Reads the next entry of the log.
-    pub fn read(&mut self, entry: &LogEntry<'_>) -> Vec<String> {
+    pub(crate) fn read(&mut self, entry: &LogEntry<'_>) -> Vec<String> {
         if entry.index != self.read + 1 {
             // A snapshot hid how some tasks ended.
             self.waits.clear();

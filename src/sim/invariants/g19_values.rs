@@ -22,13 +22,13 @@ pub enum ValueFact {
     Unsettled { node: NodeId, missing: usize, unused: usize },
 }
 
-pub struct Values {
+pub(crate) struct Values {
     /// `limits.blobs_bytes`.
     limit: u64,
 }
 
 impl Values {
-    pub fn new(limit: u64) -> Self {
+    pub(crate) fn new(limit: u64) -> Self {
         Values { limit }
     }
 }

@@ -16,13 +16,13 @@ mod g10_bounds;
 mod g14_reads;
 mod g15_membership;
 mod g16_calm;
-pub mod g17_schedules;
-pub mod g18_inputs;
+pub(crate) mod g17_schedules;
+pub(crate) mod g18_inputs;
 mod g19_values;
 mod task_facts;
 
-pub use g19_values::ValueFact;
-pub use task_facts::TaskFact;
+pub(crate) use g19_values::ValueFact;
+pub(crate) use task_facts::TaskFact;
 
 use crate::world::NetworkModel;
 use hustings_core::config::Config;

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// A future event. Machines are numbered from 0.
 #[derive(Debug)]
-pub enum Action {
+pub(crate) enum Action {
     /// This many messages arrive.
     Deliver(Delivery, usize),
     /// The oldest entry is committed, unless its leader was replaced.
@@ -82,7 +82,7 @@ impl PartialEq for Item {
 impl Eq for Item {}
 
 #[derive(Debug, Default)]
-pub struct Agenda {
+pub(crate) struct Agenda {
     items: BinaryHeap<Item>,
     /// Items that were added in the order of their times, such as all arrivals of a run. They would make the heap deep.
     in_order: VecDeque<Item>,
@@ -90,7 +90,7 @@ pub struct Agenda {
 }
 
 impl Agenda {
-    pub fn add(&mut self, at: MonotonicTime, what: Action) {
+    pub(crate) fn add(&mut self, at: MonotonicTime, what: Action) {
         self.number += 1;
         let item = Item { at, number: self.number, what: Box::new(what) };
         match self.in_order.back().is_none_or(|last| last.at <= at) {
@@ -99,7 +99,7 @@ impl Agenda {
         }
     }
 
-    pub fn next(&mut self) -> Option<(MonotonicTime, Action)> {
+    pub(crate) fn next(&mut self) -> Option<(MonotonicTime, Action)> {
         let item = match self.in_order.front() > self.items.peek() {
             true => self.in_order.pop_front(),
             false => self.items.pop(),

@@ -4,7 +4,7 @@ use super::workload::Job;
 use std::time::Duration;
 
 /// `max(work / speed of all slots, longest task / fastest slot)`.
-pub fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration {
+pub(crate) fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration {
     let work: f64 = jobs.iter().map(|job| job.takes.as_secs_f64()).sum();
     let longest = jobs.iter().map(|job| job.takes.as_secs_f64()).fold(0.0, f64::max);
     let fastest = speeds.iter().copied().fold(0.0, f64::max);
@@ -13,7 +13,7 @@ pub fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration {
 }
 
 /// The time of each task if one queue, first in first out, feeds the fastest free slot at once.
-pub fn central_queue(jobs: &[Job], speeds: &[f64], slots: u32) -> Vec<Duration> {
+pub(crate) fn central_queue(jobs: &[Job], speeds: &[f64], slots: u32) -> Vec<Duration> {
     let mut places: Vec<(Duration, f64)> =
         speeds.iter().flat_map(|speed| (0..slots).map(|_| (Duration::ZERO, *speed))).collect();
     // Sort by speed, so that the first free slot is the fastest.

@@ -50,7 +50,7 @@ impl SchedulerSim<'_> {
     pub(super) fn start(&mut self, machine: usize, joins: MonotonicTime) {
         let (now, cpu_available) = (self.cluster.now, self.spec.cpu_available);
         let member = self.machines[machine].member.clone();
-        let process = &mut self.cluster.start(member, self.spec.seed ^ machine as u64).process;
+        let process = &mut self.cluster.start(member, self.spec.seed ^ 1).process;
         process.round_trip = self.spec.latency.0 + self.spec.latency.1;
         process.set_wall_ms(now, now.since(START).as_millis() as u64 + 1);
         let load = Load { cpu_available, memory_available: 1.0, ..Load::default() };

@@ -21,6 +21,6 @@ pub trait Meter {
     fn end(&mut self, _phase: Phase) {}
 }
 
-pub struct Unmeasured;
+pub(crate) struct Unmeasured;
 
 impl Meter for Unmeasured {}

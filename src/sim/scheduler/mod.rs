@@ -7,7 +7,7 @@
 mod agenda;
 mod client;
 mod figures;
-pub mod ideal;
+pub(crate) mod ideal;
 mod leaders;
 mod machines;
 mod meter;
@@ -16,7 +16,8 @@ mod starving;
 pub mod workload;
 
 pub use figures::{Figures, Stays};
-pub use meter::{Meter, Phase, Unmeasured};
+pub(crate) use meter::Unmeasured;
+pub use meter::{Meter, Phase};
 pub use spec::{Churn, SchedulerSpec};
 
 use crate::diary::{Diary, TaskRow};

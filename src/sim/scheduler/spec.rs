@@ -6,7 +6,7 @@ use hustings_core::error::{Error, Result};
 use hustings_core::load::Position;
 use std::time::Duration;
 
-pub const MAX_MACHINES: usize = 20_000;
+pub(crate) const MAX_MACHINES: usize = 20_000;
 /// Leaders that die in one run.
 const MAX_ELECTIONS: usize = 1_000;
 
@@ -115,11 +115,11 @@ impl SchedulerSpec {
         Ok(())
     }
 
-    pub fn speed(&self, machine: usize) -> f64 {
+    pub(crate) fn speed(&self, machine: usize) -> f64 {
         self.speeds[machine % self.speeds.len()]
     }
 
-    pub fn all_speeds(&self) -> Vec<f64> {
+    pub(crate) fn all_speeds(&self) -> Vec<f64> {
         (0..self.machines).map(|machine| self.speed(machine)).collect()
     }
 
@@ -131,7 +131,7 @@ impl SchedulerSpec {
     }
 
     /// The machine closest to the centre leads first.
-    pub fn first_leader(&self) -> usize {
+    pub(crate) fn first_leader(&self) -> usize {
         let count = self.positions.len().max(1) as f64;
         let middle = self.positions.iter().fold(Position::default(), |sum, p| Position {
             x: sum.x + p.x / count,

@@ -5,7 +5,7 @@ use hustings_core::load::Position;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
-pub struct Starving {
+pub(crate) struct Starving {
     /// The machines from which each one may steal; `None`: all.
     neighbours: Option<Vec<Vec<usize>>>,
     /// Whether tasks wait on each machine.
@@ -26,7 +26,7 @@ pub struct Starving {
 
 impl Starving {
     /// Machines at `places` that may steal within `reach`.
-    pub fn new(places: &[Position], reach: f64) -> Self {
+    pub(crate) fn new(places: &[Position], reach: f64) -> Self {
         let count = places.len();
         let near = |i: usize| {
             let within = |j: &usize| *j != i && places[i].distance(&places[*j]) <= reach;
@@ -44,7 +44,7 @@ impl Starving {
     }
 
     /// Starts the measurement. Machines that are idle now count from now.
-    pub fn begin(&mut self, now: MonotonicTime) {
+    pub(crate) fn begin(&mut self, now: MonotonicTime) {
         self.from = Some(now);
         self.spells.clear();
         for since in self.since.iter_mut().flatten() {
@@ -53,13 +53,13 @@ impl Starving {
     }
 
     /// The leader has changed, and with it the machines within its reach.
-    pub fn see_reach(&mut self, now: MonotonicTime, reached: Vec<bool>) {
+    pub(crate) fn see_reach(&mut self, now: MonotonicTime, reached: Vec<bool>) {
         self.reached = reached;
         self.look_at_all(now);
     }
 
     /// Sets whether tasks are queued at the leader.
-    pub fn see_waiting(&mut self, now: MonotonicTime, waiting: bool) {
+    pub(crate) fn see_waiting(&mut self, now: MonotonicTime, waiting: bool) {
         if self.waiting != waiting {
             self.waiting = waiting;
             self.look_at_all(now);
@@ -67,7 +67,13 @@ impl Starving {
     }
 
     /// Sets whether tasks wait on a machine, and whether it has a free slot.
-    pub fn see_machine(&mut self, now: MonotonicTime, machine: usize, rich: bool, free: bool) {
+    pub(crate) fn see_machine(
+        &mut self,
+        now: MonotonicTime,
+        machine: usize,
+        rich: bool,
+        free: bool,
+    ) {
         self.free[machine] = free;
         if self.rich[machine] != rich {
             self.rich[machine] = rich;
@@ -111,7 +117,7 @@ impl Starving {
     }
 
     /// All idle times, shortest first.
-    pub fn end(mut self, now: MonotonicTime) -> Vec<Duration> {
+    pub(crate) fn end(mut self, now: MonotonicTime) -> Vec<Duration> {
         let open = self.since.iter().flatten().map(|since| now.since(*since));
         let mut spells: Vec<Duration> =
             self.spells.drain(..).chain(open).filter(|s| !s.is_zero()).collect();

@@ -83,7 +83,7 @@ fn nobody_out_of_reach_is_given_work_and_nobody_steals_from_afar() {
     let leader = limited.first_leader() as f64;
     for row in ran.rows.iter().filter(|row| row.record.kind.as_str() == "stolen") {
         let thief = machine_of(row.record.subject) as f64;
-        let victim: f64 = row.record.detail[1..].parse::<f64>().unwrap() - 1.0;
+        let victim: f64 = row.record.fields.name[1..].parse::<f64>().unwrap() - 1.0;
         assert!((thief - victim).abs() <= 2.0, "{thief} stole from {victim}");
     }
     let far = ran.rows.iter().filter(|row| row.record.kind.as_str() == "stolen");

@@ -6,7 +6,7 @@ use hustings_core::rng::SeededRng;
 use std::time::Duration;
 
 /// Tasks in one run.
-pub const MAX_TASKS: usize = 2_000_000;
+pub(crate) const MAX_TASKS: usize = 2_000_000;
 /// Longest duration of a Pareto task, in means. Without a bound, runs would not be comparable.
 const PARETO_CAP: f64 = 30.0;
 /// Shape of the Pareto distribution.
@@ -115,7 +115,7 @@ pub struct Job {
     /// Duration on a machine of speed 1, if the attempt is not slow.
     pub takes: Duration,
     /// Arrival after the first task.
-    pub comes: Duration,
+    pub(crate) comes: Duration,
     /// Number of the function: the duration as a power of two in microseconds, or 0.
     pub class: u32,
 }
@@ -123,7 +123,7 @@ pub struct Job {
 /// Training tasks of each function before the measurement.
 const LESSONS: usize = 3;
 /// How much longer a slow attempt takes.
-pub const STRAGGLER: u32 = 10;
+pub(crate) const STRAGGLER: u32 = 10;
 
 impl Workload {
     pub fn check(&self) -> Result<()> {
@@ -155,7 +155,7 @@ impl Workload {
 
     /// Draws the tasks from `seed`, for slots with the total speed `capacity`. The training tasks come first; also
     /// returns their number.
-    pub fn draw(&self, seed: u64, capacity: f64) -> (Vec<Job>, usize) {
+    pub(crate) fn draw(&self, seed: u64, capacity: f64) -> (Vec<Job>, usize) {
         let mut chance = SeededRng::seeded(seed ^ 0x0073_697a_6573);
         let named = self.knowledge != Knowledge::Nothing;
         let job = |takes: Duration| {

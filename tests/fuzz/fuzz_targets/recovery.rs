@@ -4,12 +4,10 @@
 #![no_main]
 #![allow(dead_code, clippy::unwrap_used, reason = "the tests use all of it; a fuzzer that cannot go on has found something")]
 
-#[path = "../../rust/storage/fake_disk.rs"]
-mod fake_disk;
 #[path = "../../rust/storage/workload.rs"]
 mod workload;
 
-use fake_disk::FakeDisk;
+use hustings_sim::disk::SimulatedDisk;
 use hustings_core::error::Error;
 use hustings_node::storage::Stores;
 use libfuzzer_sys::fuzz_target;
@@ -17,23 +15,23 @@ use std::sync::OnceLock;
 use tokio::runtime::{Builder, Runtime};
 use workload::{State, Workload, open, state};
 
-static WHOLE: OnceLock<(FakeDisk, State)> = OnceLock::new();
+static WHOLE: OnceLock<(SimulatedDisk, State)> = OnceLock::new();
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().start_paused(true).build().unwrap()
 }
 
-async fn found(disk: &FakeDisk) -> Result<State, Error> {
+async fn found(disk: &SimulatedDisk) -> Result<State, Error> {
     let (storage, Stores { mut log, .. }) = open(disk)?;
     let found = state(&mut log).await;
     storage.close().await;
     Ok(found)
 }
 
-fn whole() -> &'static (FakeDisk, State) {
+fn whole() -> &'static (SimulatedDisk, State) {
     WHOLE.get_or_init(|| {
         runtime().block_on(async {
-            let disk = FakeDisk::default();
+            let disk = SimulatedDisk::default();
             let (storage, stores) = open(&disk).unwrap();
             Workload::on(stores, 2).await.run(24).await;
             storage.close().await;

@@ -205,3 +205,20 @@ def test_a_vote_stands_before_the_leader_it_elected(cluster: hs.Cluster) -> None
         return bool(wins) and {row["term"] for row in early} == set(wins)
 
     eventually(elected)
+
+
+def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
+    cut = (6.0, "partition", ["n1", "n2"], ["n3", "n4", "n5"])
+    script = [(2.0, "kill", "n1"), (4.0, "restart", "n1"), cut, (9.0, "heal")]
+    run = hs.Simulation(5, seed=1, loads=[0.9, 0.7, 0.5, 0.3, 0.1], script=script).run(seconds=12)
+    rows = list(run.events)
+    reworded = hs.EventLog({**row, "detail": "other words"} for row in rows)
+    typed = ("cause", "name", "groups")
+    released = hs.EventLog({k: v for k, v in row.items() if k not in typed} for row in rows)
+    assert {"killed", "partitioned"} <= {fault.what for fault in run.events.faults()}
+    for log in (reworded, released):
+        assert list(log.faults()) == list(run.events.faults())
+        assert list(log.failovers()) == list(run.events.failovers())
+        assert find_missing(log) == find_missing(rows)
+        assert log.replay().text == run.events.replay().text
+    assert [[row[k] for k in typed] for row in released] == [[r[k] for k in typed] for r in rows]

@@ -1,9 +1,9 @@
 //! Tests TLS between real nodes and clients: admission, roles, error messages, joining with tokens, and renewal of
 //! certificates.
 
+mod acceptor;
 mod admission;
 mod calls;
-mod doorway;
 mod entrances;
 mod joining;
 mod renewal;

@@ -2,7 +2,6 @@
 //! while it is stopped.
 
 use super::Scratch;
-use super::fake_disk::FakeDisk;
 use super::restarts::{accept, accepted_everywhere, anywhere, bind, on, start};
 use crate::cluster::{Cluster, PATIENCE, for_condition};
 use crate::places::free_place;
@@ -11,6 +10,7 @@ use hustings_core::ids::ClusterId;
 use hustings_node::storage::alone::{examine, force};
 use hustings_node::storage::disk::Disk;
 use hustings_node::{Entry, Node};
+use hustings_sim::disk::SimulatedDisk;
 use std::sync::Arc;
 
 /// Starts the node `name` on `disk` and waits until it is ready.
@@ -23,7 +23,7 @@ async fn run(disk: &Arc<dyn Disk>, name: &str, entry: Entry) -> Result<Arc<Node>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_cannot_come_back() {
-    let fakes = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let fakes = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let disks = fakes.clone().map(|disk| Arc::new(disk) as Arc<dyn Disk>);
     let cluster = start(&fakes, &anywhere()).await;
     accept(&cluster.client().await, 20).await;
@@ -64,7 +64,7 @@ async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_cannot_come_
     let theirs = for_condition("the lock", async || examine(old).ok()).await;
     assert_eq!(theirs.cluster, before.cluster);
     assert_eq!(node.status().await.unwrap().voters, 1);
-    let fresh = Arc::new(FakeDisk::default()) as Arc<dyn Disk>;
+    let fresh = Arc::new(SimulatedDisk::default()) as Arc<dyn Disk>;
     let fresh = run(&fresh, "n4", join).await.unwrap();
     cluster.nodes.push(fresh);
     accepted_everywhere(&cluster, 25).await;

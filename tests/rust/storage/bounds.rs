@@ -1,19 +1,19 @@
 //! Tests that disk and memory of a voter stay within their limits however much is written, and that a voter that was
 //! away receives the state in pieces.
 
-use super::fake_disk::FakeDisk;
 use super::restarts::{accepted_everywhere, bind, on};
 use crate::cluster::{Cluster, PATIENCE, for_condition, request};
 use crate::places::free_place;
 use hustings_core::state::command::FunctionSource;
 use hustings_node::client::{Client, Phase, TaskSpec};
 use hustings_node::{Entry, NodeOptions};
+use hustings_sim::disk::SimulatedDisk;
 use std::sync::Arc;
 
 const LOG_BYTES: u64 = 64 << 10;
 const PAYLOAD: usize = 4 << 10;
 
-fn small(disk: &FakeDisk, name: &str, listen: &str) -> NodeOptions {
+fn small(disk: &SimulatedDisk, name: &str, listen: &str) -> NodeOptions {
     let mut made = on(Arc::new(disk.clone()), name, listen);
     made.config.set("limits.log_bytes", LOG_BYTES as f64).unwrap();
     made
@@ -42,7 +42,7 @@ async fn churn(client: &Client, rounds: usize) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_is_cut_by_bytes_and_a_voter_that_was_away_gets_the_state_in_pieces() {
-    let disks = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let disks = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let mut nodes = Vec::new();
     for (i, disk) in disks.iter().enumerate() {
         nodes.push(bind(|| small(disk, &format!("n{}", i + 1), &free_place())).await);

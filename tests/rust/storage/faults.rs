@@ -1,10 +1,10 @@
 //! Tests a disk that fails once: after that nothing is confirmed or written, and the first error is kept.
 
-use super::fake_disk::{Crash, FakeDisk, Fault};
 use super::workload::{Workload, entry, open, state};
 use hustings_core::error::Error;
 use hustings_core::rng::SeededRng;
 use hustings_node::storage::raft_types::{TypeConfig, Vote};
+use hustings_sim::disk::{Crash, Fault, SimulatedDisk};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
@@ -12,7 +12,7 @@ const CHANGES: usize = 20;
 
 /// Number of disk operations for opening, and for a whole run.
 async fn operations(seed: u64) -> (u64, u64) {
-    let disk = FakeDisk::default();
+    let disk = SimulatedDisk::default();
     let (storage, stores) = open(&disk).unwrap();
     let opening = disk.operations();
     let mut workload = Workload::on(stores, seed).await;
@@ -23,14 +23,16 @@ async fn operations(seed: u64) -> (u64, u64) {
 
 async fn check(seed: u64, fault: Fault) {
     let about = format!("seed {seed}, {fault:?}");
-    let disk = FakeDisk::default();
+    let disk = SimulatedDisk::default();
     let (storage, stores) = open(&disk).unwrap();
     disk.set_fault(Some(fault));
     let mut workload = Workload::on(stores, seed).await;
     workload.run(CHANGES).await;
     assert!(!workload.confirmed_after_error, "{about}");
     match storage.health().failure() {
-        Some(Error::Storage { path, .. }) => assert!(path.starts_with("fake/"), "{about}: {path}"),
+        Some(Error::Storage { path, .. }) => {
+            assert!(path.starts_with("simulated/"), "{about}: {path}")
+        }
         other => panic!("{about}: {other:?}"),
     }
     assert_eq!(disk.written_after_failure(), 0, "{about}");
@@ -66,7 +68,7 @@ async fn after_a_failed_sync_or_write_nothing_is_confirmed_and_nothing_is_writte
 /// The last operation at which a sync can still fail.
 async fn last_sync(seed: u64, all: u64) -> u64 {
     for at in (1..=all).rev() {
-        let disk = FakeDisk::default();
+        let disk = SimulatedDisk::default();
         let (storage, stores) = open(&disk).unwrap();
         disk.set_fault(Some(Fault::FailedSync(at)));
         Workload::on(stores, seed).await.run(CHANGES).await;
@@ -81,12 +83,12 @@ async fn last_sync(seed: u64, all: u64) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_ends_confirming_and_loses_nothing() {
-    let disk = FakeDisk::default();
+    let disk = SimulatedDisk::default();
     let (storage, _) = open(&disk).unwrap();
     let room = disk.bytes();
     storage.halt();
     for extra in (0..40_000).step_by(1_111) {
-        let disk = FakeDisk::default();
+        let disk = SimulatedDisk::default();
         let (storage, stores) = open(&disk).unwrap();
         disk.set_fault(Some(Fault::Full(room + extra)));
         let mut workload = Workload::on(stores, 5).await;
@@ -94,7 +96,7 @@ async fn a_full_disk_ends_confirming_and_loses_nothing() {
         assert!(!workload.confirmed_after_error, "{extra}");
         let full = storage.health().failure().map(|error| error.to_string());
         if let Some(text) = &full {
-            assert!(text.contains("fake/"), "{text}");
+            assert!(text.contains("simulated/"), "{text}");
         }
         assert_eq!(disk.written_after_failure(), 0, "{extra}");
         storage.halt();
@@ -108,7 +110,7 @@ async fn a_full_disk_ends_confirming_and_loses_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn what_waits_shares_one_sync_and_none_is_confirmed_before_it() {
-    let disk = FakeDisk::default();
+    let disk = SimulatedDisk::default();
     let (storage, stores) = open(&disk).unwrap();
     let mut log = stores.log;
     log.save_vote(&Vote::new(1, 1)).await.unwrap();

@@ -3,7 +3,6 @@
 //! wait for a node that was away. `tests/python/node/test_data_dir.py` runs them.
 
 use super::Scratch;
-use super::fake_disk::{Crash, FakeDisk, Fault};
 use super::restarts::{accept, accepted_everywhere, start};
 use super::workload::open;
 use hustings_core::ids::{FunctionHash, TaskId};
@@ -14,6 +13,7 @@ use hustings_core::state::command::{Batch, Command};
 use hustings_node::storage::Stores;
 use hustings_node::storage::alone::examine;
 use hustings_node::storage::disk::Disk;
+use hustings_sim::disk::{Crash, Fault, SimulatedDisk};
 use openraft::{EntryPayload, RaftLogReader};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 const SAVED: [&str; 2] = ["format5-log.tgz", "format5-snapshot.tgz"];
 
 /// The disks of the three voters, and the expected result of each waiting task: three times its argument.
-fn saved(name: &str) -> ([FakeDisk; 3], BTreeMap<TaskId, u64>) {
+fn saved(name: &str) -> ([SimulatedDisk; 3], BTreeMap<TaskId, u64>) {
     let scratch = Scratch::new();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
     let unpacked = std::process::Command::new("tar")
@@ -33,7 +33,7 @@ fn saved(name: &str) -> ([FakeDisk; 3], BTreeMap<TaskId, u64>) {
         .status();
     assert!(unpacked.unwrap().success());
     let disks = ["a", "b", "c"].map(|node| {
-        let disk = FakeDisk::default();
+        let disk = SimulatedDisk::default();
         for file in std::fs::read_dir(scratch.path("data").join(node)).unwrap() {
             let file = file.unwrap();
             let name = file.file_name().into_string().unwrap();
@@ -51,13 +51,13 @@ fn saved(name: &str) -> ([FakeDisk; 3], BTreeMap<TaskId, u64>) {
 }
 
 /// The state that a node restores from `disk`.
-async fn state(disk: &FakeDisk) -> ClusterState {
+async fn state(disk: &SimulatedDisk) -> ClusterState {
     let (state, _) = read(disk).await;
     state
 }
 
 /// The restored state, and the submissions that are still in the log.
-async fn read(disk: &FakeDisk) -> (ClusterState, Vec<Command>) {
+async fn read(disk: &SimulatedDisk) -> (ClusterState, Vec<Command>) {
     let mut submissions = Vec::new();
     let (storage, Stores { mut log, snapshots }) = open(disk).unwrap();
     let snapshot = snapshots.last().map(|(_, data)| data);

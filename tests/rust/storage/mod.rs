@@ -2,7 +2,6 @@
 
 mod alone;
 mod bounds;
-mod fake_disk;
 mod faults;
 mod format5;
 mod power;

@@ -1,16 +1,16 @@
 //! Cuts the power at every single disk operation. All confirmed data must be there afterwards, and nothing that was
 //! never written.
 
-use super::fake_disk::{Crash, FakeDisk, Fault};
 use super::workload::{Workload, open, state};
 use hustings_core::rng::SeededRng;
+use hustings_sim::disk::{Crash, Fault, SimulatedDisk};
 
 const CHANGES: usize = 24;
 
 /// Runs the changes of `seed` and cuts the power at operation `at`. The workload is `None` if the disk could not be
 /// opened.
-async fn run(seed: u64, at: u64) -> (FakeDisk, Option<Workload>, bool) {
-    let disk = FakeDisk::default();
+async fn run(seed: u64, at: u64) -> (SimulatedDisk, Option<Workload>, bool) {
+    let disk = SimulatedDisk::default();
     disk.set_fault(Some(Fault::PowerCut(at)));
     let Ok((storage, stores)) = open(&disk) else { return (disk, None, true) };
     let mut workload = Workload::on(stores, seed).await;

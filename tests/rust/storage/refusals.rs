@@ -1,15 +1,15 @@
 //! Tests that invalid or foreign data directories are refused, each with its own error, at every attempt.
 
 use super::Scratch;
-use super::fake_disk::FakeDisk;
 use super::workload::{Workload, open};
 use hustings_core::error::Error;
 use hustings_node::storage::Storage;
+use hustings_sim::disk::SimulatedDisk;
 use std::os::unix::fs::PermissionsExt;
 
 /// A data directory that was used and closed.
-async fn used() -> FakeDisk {
-    let disk = FakeDisk::default();
+async fn used() -> SimulatedDisk {
+    let disk = SimulatedDisk::default();
     let (storage, stores) = open(&disk).unwrap();
     let mut workload = Workload::on(stores, 2).await;
     workload.run(24).await;
@@ -17,7 +17,7 @@ async fn used() -> FakeDisk {
     disk
 }
 
-fn refused(disk: &FakeDisk) -> Error {
+fn refused(disk: &SimulatedDisk) -> Error {
     let error = open(disk).expect_err("it must be refused");
     let again = open(disk).expect_err("it must be refused again");
     assert_eq!(error.to_string(), again.to_string());
@@ -81,18 +81,18 @@ async fn files_that_are_missing_or_belong_to_another_directory_are_named() {
     let whole = used().await;
     let snapshot = whole.file_names().into_iter().find(|n| n.starts_with("state-")).unwrap();
     let other = used().await;
-    let changed = |change: &dyn Fn(&FakeDisk)| {
+    let changed = |change: &dyn Fn(&SimulatedDisk)| {
         let disk = whole.copy();
         change(&disk);
         refused(&disk)
     };
-    check(&changed(&|d| d.remove_file("identity")), &["fake/identity", "missing", "new id"]);
-    check(&changed(&|d| d.remove_file("raft.redb")), &["fake/raft.redb", "missing", "new id"]);
+    check(&changed(&|d| d.remove_file("identity")), &["simulated/identity", "missing", "new id"]);
+    check(&changed(&|d| d.remove_file("raft.redb")), &["simulated/raft.redb", "missing", "new id"]);
     check(&changed(&|d| d.remove_file(&snapshot)), &["no snapshot covers it"]);
-    check(&changed(&|d| d.set_file("raft.redb", Vec::new())), &["fake/raft.redb", "empty"]);
+    check(&changed(&|d| d.set_file("raft.redb", Vec::new())), &["simulated/raft.redb", "empty"]);
     check(
         &changed(&|d| d.set_file("raft.redb", other.file("raft.redb"))),
-        &["fake/raft.redb", "another data directory"],
+        &["simulated/raft.redb", "another data directory"],
     );
     check(
         &changed(&|d| d.set_file(&snapshot, other.file(&snapshot))),

@@ -2,7 +2,6 @@
 //! task.
 
 use super::Scratch;
-use super::fake_disk::{FakeDisk, Fault};
 use crate::cluster::{Cluster, PATIENCE, for_condition, options, registered, request};
 use crate::places::free_place;
 use futures::FutureExt;
@@ -12,6 +11,7 @@ use hustings_node::client::{Client, Phase};
 use hustings_node::storage::Storage;
 use hustings_node::storage::disk::{Disk, UNFINISHED};
 use hustings_node::{Entry, Node, NodeOptions};
+use hustings_sim::disk::{Fault, SimulatedDisk};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub fn on(disk: Arc<dyn Disk>, name: &str, listen: &str) -> NodeOptions {
     made
 }
 
-pub async fn start(disks: &[FakeDisk], places: &[String]) -> Cluster {
+pub async fn start(disks: &[SimulatedDisk], places: &[String]) -> Cluster {
     let mut nodes = Vec::new();
     for (i, (disk, place)) in disks.iter().zip(places).enumerate() {
         nodes.push(bind(|| on(Arc::new(disk.clone()), &format!("n{}", i + 1), place)).await);
@@ -81,7 +81,7 @@ async fn cluster_id(cluster: &Cluster) -> bytes::Bytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_voters_die_at_once_and_the_cluster_goes_on_also_at_other_addresses() {
-    let disks = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let disks = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let mut cluster = start(&disks, &anywhere()).await;
     let (identities, id) = (ids(&cluster), cluster_id(&cluster).await);
     let mut accepted = 0;
@@ -121,12 +121,12 @@ async fn all_voters_die_at_once_and_the_cluster_goes_on_also_at_other_addresses(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_cluster_at_a_voters_earlier_address_keeps_nobody_out() {
-    let disks = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let disks = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let cluster = start(&disks, &anywhere()).await;
     accept(&cluster.client().await, 1).await;
     let places: Vec<String> = cluster.nodes.iter().map(|n| n.address().to_owned()).collect();
     cluster.nodes.iter().for_each(|node| node.abort());
-    let others = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let others = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let _strangers = start(&others, &places).await;
     let cluster = start(&disks, &anywhere()).await;
     accepted_everywhere(&cluster, 1).await;
@@ -134,8 +134,8 @@ async fn another_cluster_at_a_voters_earlier_address_keeps_nobody_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_and_a_node_that_joined_resume_as_well() {
-    let (first, second) = (FakeDisk::default(), FakeDisk::default());
-    let found = |disk: &FakeDisk, name: &str| on(Arc::new(disk.clone()), name, &free_place());
+    let (first, second) = (SimulatedDisk::default(), SimulatedDisk::default());
+    let found = |disk: &SimulatedDisk, name: &str| on(Arc::new(disk.clone()), name, &free_place());
     for round in 1..=3 {
         let one = bind(|| found(&first, "one")).await;
         assert_eq!(one.is_founded(), round > 1);
@@ -158,7 +158,7 @@ async fn a_single_node_and_a_node_that_joined_resume_as_well() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_a_data_directory_is_refused_while_the_node_lives_and_an_old_one_for_ever() {
-    let disks = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let disks = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let cluster = start(&disks, &anywhere()).await;
     accept(&cluster.client().await, 3).await;
     let copy = disks[0].copy();
@@ -190,13 +190,13 @@ async fn a_copy_of_a_data_directory_is_refused_while_the_node_lives_and_an_old_o
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_directory_under_an_old_name_is_a_new_node_and_another_clusters_is_refused() {
-    let disks = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+    let disks = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let cluster = start(&disks, &anywhere()).await;
     accept(&cluster.client().await, 3).await;
     let founders: Vec<String> = cluster.addresses();
     let (place, old) = (cluster.nodes[2].address().to_owned(), cluster.nodes[2].id());
     cluster.nodes[2].abort();
-    let fresh = bind(|| on(Arc::new(FakeDisk::default()), "n3", &place)).await;
+    let fresh = bind(|| on(Arc::new(SimulatedDisk::default()), "n3", &place)).await;
     fresh.enter(Entry { founders, ..Entry::default() }).unwrap();
     fresh.wait_ready(PATIENCE).await.unwrap();
     assert_ne!(fresh.id(), old);
@@ -205,7 +205,7 @@ async fn an_empty_directory_under_an_old_name_is_a_new_node_and_another_clusters
         (status.counters?.accepted == 3 && status.voters == 3).then_some(())
     })
     .await;
-    let other = FakeDisk::default();
+    let other = SimulatedDisk::default();
     let stranger = Node::bind(on(Arc::new(other.clone()), "x", &free_place())).await.unwrap();
     stranger.enter(Entry::default()).unwrap();
     stranger.wait_ready(PATIENCE).await.unwrap();
@@ -224,7 +224,7 @@ async fn an_empty_directory_under_an_old_name_is_a_new_node_and_another_clusters
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_disk_fails_ends_with_that_error_and_the_others_go_on() {
     for fault in [Fault::FailedSync(0), Fault::FailedWrite(0), Fault::Full(0)] {
-        let disks = [FakeDisk::default(), FakeDisk::default(), FakeDisk::default()];
+        let disks = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
         let mut cluster = start(&disks, &anywhere()).await;
         let client = cluster.client().await;
         accept(&client, 5).await;
@@ -235,7 +235,7 @@ async fn a_node_whose_disk_fails_ends_with_that_error_and_the_others_go_on() {
         for_condition("the node to end", async || leader.is_stopped().then_some(())).await;
         assert!(matches!(leader.failure(), Some(Error::Storage { .. })), "{:?}", leader.failure());
         let told = leader.status().await.unwrap_err().to_string();
-        assert!(told.starts_with("storage fake/"), "{told}");
+        assert!(told.starts_with("storage simulated/"), "{told}");
         assert_eq!(disks[failing].written_after_failure(), 0);
         cluster.nodes.remove(failing);
         accept(&client, 5).await;

@@ -1,12 +1,12 @@
 //! Flips every byte that is read, and truncates every file, on disks that were closed or not. The node must refuse to
 //! start or find exactly the confirmed data, and never panic.
 
-use super::fake_disk::{Crash, FakeDisk};
 use super::workload::{State, Workload, open, state};
 use futures::FutureExt;
 use hustings_core::error::Error;
 use hustings_core::rng::SeededRng;
 use hustings_node::storage::Stores;
+use hustings_sim::disk::{Crash, SimulatedDisk};
 use std::panic::AssertUnwindSafe;
 
 /// The data with which a node would continue.
@@ -18,7 +18,7 @@ struct Found {
     cluster: Option<u128>,
 }
 
-async fn found(disk: &FakeDisk) -> Result<Found, Error> {
+async fn found(disk: &SimulatedDisk) -> Result<Found, Error> {
     let (storage, Stores { mut log, snapshots }) = open(disk)?;
     let identity = storage.identity();
     let found = Found {
@@ -32,8 +32,8 @@ async fn found(disk: &FakeDisk) -> Result<Found, Error> {
 }
 
 /// A disk with all kinds of data, after its node was closed or killed.
-async fn disk(closed: bool) -> FakeDisk {
-    let disk = FakeDisk::default();
+async fn disk(closed: bool) -> SimulatedDisk {
+    let disk = SimulatedDisk::default();
     let (storage, stores) = open(&disk).unwrap();
     storage.belong(hustings_core::ids::ClusterId(77)).unwrap();
     let mut workload = Workload::on(stores, 2).await;
@@ -59,7 +59,7 @@ struct Tally {
 
 impl Tally {
     /// Opens `disk`, which has the damage `about`, and checks the result.
-    async fn judge(&mut self, disk: FakeDisk, whole: &Found, about: impl FnOnce() -> String) {
+    async fn judge(&mut self, disk: SimulatedDisk, whole: &Found, about: impl FnOnce() -> String) {
         self.tried += 1;
         let opened = AssertUnwindSafe(found(&disk)).catch_unwind().await;
         match opened {
@@ -80,6 +80,7 @@ async fn flip_all(closed: bool) {
     for name in original.file_names() {
         let mut tally = Tally { tried: 0, refused: 0, panics: 0 };
         let read = original.copy();
+        read.record_reads();
         found(&read).await.unwrap();
         let content = original.file(&name);
         let mut bytes = vec![false; content.len()];

@@ -1,6 +1,5 @@
 //! Makes random changes to a log, with a model of the expected states and of what was confirmed.
 
-use super::fake_disk::FakeDisk;
 use hustings_core::error::Result;
 use hustings_core::ids::TaskId;
 use hustings_core::rng::SeededRng;
@@ -11,6 +10,7 @@ use hustings_node::storage::Stores;
 use hustings_node::storage::log_store::LogStore;
 use hustings_node::storage::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 use hustings_node::storage::snapshots::Snapshots;
+use hustings_sim::disk::SimulatedDisk;
 use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -26,7 +26,7 @@ pub struct State {
 }
 
 /// Opens the disk as a node does.
-pub fn open(disk: &FakeDisk) -> Result<(Arc<Storage>, Stores)> {
+pub fn open(disk: &SimulatedDisk) -> Result<(Arc<Storage>, Stores)> {
     Storage::open(Arc::new(disk.clone()))
 }
 

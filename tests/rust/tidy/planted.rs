@@ -55,6 +55,18 @@ fn siblings_in_core_are_strangers() {
 }
 
 #[test]
+fn modules_of_the_node_import_in_one_direction() {
+    refused("src/node/storage/mod.rs", "use crate::raft::Consensus;", "not below");
+    refused("src/node/storage/mod.rs", "use crate::{clock, net};", "not below");
+    refused("src/node/driver/mod.rs", "use super::services::peer;", "not below");
+    refused("src/node/driver/views/tasks.rs", "use super::super::super::metrics;", "not below");
+    refused("src/node/net/wire.rs", "use crate::Node;", "not below");
+    refused("src/node/new/mod.rs", "", "in no row");
+    accepted("src/node/raft/mod.rs", "use crate::storage::Stores;\nuse crate::raft::view;");
+    accepted("src/node/services/server.rs", "use super::client::Client;");
+}
+
+#[test]
 fn simulations_have_no_threads_and_bindings_make_no_calls() {
     refused("src/sim/network.rs", "use std::thread;", "simulated");
     refused("src/python/node.rs", "use hustings_node::proto;", "converts");
@@ -84,10 +96,17 @@ fn every_select_is_biased() {
 
 #[test]
 fn watch_of_tokio_is_refused_however_it_is_imported() {
-    refused("src/node/a.rs", "use tokio::sync::watch;", "wakes waiters");
-    refused("src/node/a.rs", "use tokio::sync::{mpsc, watch};", "wakes waiters");
-    refused("src/node/a.rs", "fn f() { let x = tokio::sync::watch::channel(1); }", "wakes waiters");
-    accepted("src/node/a.rs", "use crate::platform::watch;\nuse tokio::sync::{mpsc, oneshot};");
+    refused("src/node/raft/a.rs", "use tokio::sync::watch;", "wakes waiters");
+    refused("src/node/raft/a.rs", "use tokio::sync::{mpsc, watch};", "wakes waiters");
+    refused(
+        "src/node/raft/a.rs",
+        "fn f() { let x = tokio::sync::watch::channel(1); }",
+        "wakes waiters",
+    );
+    accepted(
+        "src/node/raft/a.rs",
+        "use crate::platform::watch;\nuse tokio::sync::{mpsc, oneshot};",
+    );
 }
 
 #[test]
@@ -111,10 +130,10 @@ fn lines_have_a_bound() {
 
 #[test]
 fn empty_names_are_refused() {
-    for path in ["src/node/utils.rs", "src/helpers/a.rs", "python/hustings/_common.py"] {
+    for path in ["src/sim/utils.rs", "src/helpers/a.rs", "python/hustings/_common.py"] {
         refused(path, "", "says nothing");
     }
-    accepted("src/node/commander.rs", "");
+    accepted("src/sim/commander.rs", "");
 }
 
 #[test]

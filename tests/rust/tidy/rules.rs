@@ -119,6 +119,23 @@ const WALLS: &[Wall] = &[
     },
 ];
 
+/// The modules of the node crate. Each imports only modules of earlier rows, so there is no cycle.
+const NODE_LAYERS: &[&[&str]] = &[
+    &["proto", "clock", "platform", "histogram", "outcome_kinds"],
+    &["content", "load", "log", "registry", "tls"],
+    &["net", "storage", "runner"],
+    &["client", "raft"],
+    &["blobs"],
+    &["driver"],
+    &["membership", "spans"],
+    &["metrics", "shutdown", "upkeep"],
+    &["services", "dashboard"],
+    &["options"],
+    &["listeners"],
+    &["startup"],
+    &["node"],
+];
+
 /// File names that say nothing.
 const EMPTY_NAMES: &[&str] = &["utils", "util", "helpers", "helper", "manager", "common", "misc"];
 /// Unfinished work belongs in an issue.
@@ -133,6 +150,7 @@ pub fn inspect(path: &str, text: &str) -> Vec<Breach> {
     if path.ends_with(".rs") && path.starts_with("src/") {
         let code = Code::of(text);
         found.extend(walls(path, &code));
+        found.extend(layers(path, &code));
         found.extend(channels(path, &code));
         found.extend(opening(path, text, "//!"));
         found.extend(columns(path, text));
@@ -180,6 +198,33 @@ fn walls(path: &str, code: &Code) -> Vec<Breach> {
                 let problem = format!("`{name}` in {}: {}", wall.room, wall.reason);
                 found.push(breach(path, line, problem));
             }
+        }
+    }
+    found
+}
+
+fn layers(path: &str, code: &Code) -> Vec<Breach> {
+    let Some(inside) = path.strip_prefix("src/node/") else { return Vec::new() };
+    let module = inside.split(['/', '.']).next().unwrap_or_default();
+    let Some(layer) = NODE_LAYERS.iter().position(|row| row.contains(&module)) else {
+        let is_root = ["lib", "build"].contains(&module);
+        let unlisted = breach(path, 0, format!("`{module}` is in no row of NODE_LAYERS"));
+        return (!is_root).then_some(unlisted).into_iter().collect();
+    };
+    // From a file of the module itself, this many `super` lead to the crate.
+    let depth = inside.trim_end_matches("/mod.rs").split('/').count();
+    let roots = ["crate".to_owned(), vec!["super"; depth].join("::")];
+    let exported = ["Node", "NodeOptions", "Entry", "Enrolment", "ClientListener"];
+    let later = NODE_LAYERS[layer..].iter().flat_map(|row| *row).chain(&exported);
+    let mut found = Vec::new();
+    for other in later.filter(|other| **other != module) {
+        for at in roots.iter().flat_map(|root| mentions(&code.text, &format!("{root}::{other}"))) {
+            let line = code.text[..at].matches('\n').count() + 1;
+            found.push(breach(
+                path,
+                line,
+                format!("`{other}` is not below `{module}` in NODE_LAYERS"),
+            ));
         }
     }
     found

@@ -39,11 +39,11 @@ impl Bench {
 
     /// The hint in the refusal of a task with an unknown function.
     fn unknown(&self, wanted: u128) -> Option<&str> {
-        self.effects.iter().find_map(|effect| match effect {
-            Effect::ToClient { message: ToClient::Rejected { task, refusal: Refusal::UnknownFunction { hint, .. } }, .. } => {
-                (*task == TaskId(wanted)).then_some(hint.as_str())
-            }
-            _ => None,
+        self.effects.iter().find_map(|effect| {
+            let Effect::ToClient { message, .. } = effect else { return None };
+            let ToClient::Rejected { task, refusal } = message else { return None };
+            let Refusal::UnknownFunction { hint, .. } = refusal else { return None };
+            (*task == TaskId(wanted)).then_some(hint.as_str())
         })
     }
 }

@@ -192,10 +192,10 @@ function ending(faults, reign, next) {
   const who = quote(reign.name);
   if (lost.how === "began to hand over") return say`${who} handed over: ${quote(lost.mark.detail)}`;
   const deeds = faults.filter((mark) => mark.at_us >= reign.from_us && mark.at_us <= next.from_us);
-  const own = deeds.findLast((mark) => mark.subject === reign.node && ["killed", "frozen"].includes(mark.detail));
-  if (own) return say`${who} was ${own.detail}`;
-  const parted = deeds.findLast((mark) => mark.detail.startsWith("partitioned:"));
-  const sides = parted ? sidesIn(parted) : [];
+  const own = deeds.findLast((mark) => mark.subject === reign.node && ["killed", "frozen"].includes(mark.cause));
+  if (own) return say`${who} was ${own.cause}`;
+  const parted = deeds.findLast((mark) => mark.cause === "partitioned");
+  const sides = parted?.groups ?? [];
   const sideOf = (name) => sides.findIndex((side) => side.includes(name));
   if (sideOf(reign.name) >= 0 && sideOf(reign.name) !== sideOf(next.name)) return say`${who} was cut off`;
   if (lost.how === "stepped down") return say`${who} stepped down`;
@@ -207,10 +207,7 @@ const isMost = (side, sides) => side.length > MOST_NAMES && sides.every((other) 
 const sideText = (side, sides) => (isMost(side, sides) ? [`the other ${side.length} nodes`] : join(side.map(quote)));
 
 const sidesText = (sides) => sides.flatMap((side, index) => [...(index > 0 ? [" | "] : []), ...sideText(side, sides)]);
-const parted = (row) => ["cut: ", ...sidesText(sidesIn(row))];
-
-const sidesIn = (mark) => mark.detail.slice(mark.detail.indexOf(":") + 1).split("|")
-  .map((side) => side.split(/\s+/).filter(Boolean)).filter((side) => side.length > 0);
+const parted = (row) => ["cut: ", ...sidesText(row.groups)];
 
 /** For each name in `cuts`, which are lists of sides, the number of its side in each cut; -1 if the cut spares it. */
 function placesIn(cuts) {

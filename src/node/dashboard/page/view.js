@@ -124,7 +124,7 @@ function duration(seconds) {
 }
 
 /** True if no process is behind the port of the node that is missed. */
-const refuses = (row) => row.detail === "connection refused" || row.detail.endsWith("port answers no more");
+const refuses = (row) => row.cause === "refused";
 
 /** Describes a record in a sentence, as parts; `name` converts an id to a name. */
 function sentence(row, name, change) {
@@ -157,7 +157,7 @@ function sentence(row, name, change) {
     reassigned: () => say`${plural(count, "task")} taken from ${about}: ${detail}`,
     task_failed: () => say`${plural(count, "task")} failed: ${detail}`,
     late_completion: () => say`${plural(count, "late result")} of ${about} refused`,
-    fault: () => row.detail.startsWith("partitioned:") ? parted(row) : say`${by}: ${detail} ${row.subject && row.subject !== row.node ? about : ""}`,
+    fault: () => row.cause === "partitioned" ? parted(row) : say`${by}: ${detail} ${row.subject && row.subject !== row.node ? about : ""}`,
   };
   return (words[row.kind] ?? (() => say`${by}: ${row.kind} ${detail}`))();
 }
@@ -295,7 +295,7 @@ export class Model {
     const late = row.at_us / 1000 - Date.now();
     this.skew_ms = this.skew_ms === null ? Math.max(0, late) : Math.max(this.skew_ms, late, 0);
     if (!this.known.has(row.node)) this.known.set(row.node, { name: row.node_name });
-    const told = { member_joined: row.detail, member_lost: row.detail.split(": ").slice(0, -1).join(": ") }[row.kind];
+    const told = ["member_joined", "member_lost"].includes(row.kind) ? row.name : "";
     if (told && !this.known.has(row.subject)) this.known.set(row.subject, { name: told });
     if (MARKS.has(row.kind)) this.marks.push(row);
     if (row.kind === "campaigned") this.ranks.set(`${row.node} ${row.term}`, row.rank);
@@ -349,7 +349,6 @@ export class Model {
 
   /** All partitions so far: from when on the nodes were divided into which sides, as names; no sides without any. */
   findPartitions() {
-    const word = (mark) => mark.detail.split(/[\s:]/)[0];
     const whole = (mark) => !mark.subject || mark.subject === mark.node;
     const found = [];
     let cuts = [];
@@ -359,8 +358,8 @@ export class Model {
     };
     for (const mark of this.marks) {
       if (mark.kind !== "fault") continue;
-      const cut = word(mark) === "partitioned" ? sidesIn(mark) : null;
-      if (!cut && !(word(mark) === "healed" && whole(mark))) continue;
+      const cut = mark.cause === "partitioned" ? mark.groups : null;
+      if (!cut && !(mark.cause === "healed" && whole(mark))) continue;
       // When one of several nodes is connected again, the record tells the cuts that are left.
       cuts = !cut ? [] : separates(cuts, cut) ? [cut] : [...cuts, cut];
       add(mark.at_us);
@@ -396,7 +395,7 @@ export class Model {
     this.findMissing();
     const partitions = this.findPartitions();
     this.sides = partitions.at(-1)?.sides ?? [];
-    const downs = this.marks.filter((mark) => mark.kind === "fault" && DOWN.has(mark.detail));
+    const downs = this.marks.filter((mark) => mark.kind === "fault" && DOWN.has(mark.cause));
     this.changes.clear();
     this.reigns = led.map((row, index) => {
       const next = led[index + 1];
@@ -420,7 +419,7 @@ export class Model {
     const voters = [...this.members.values()].filter((member) => member.voter && member.id !== reign.node);
     const steps = [];
     const step = (at_us, node, why, away) => steps.push({ at_us: Math.max(at_us, reign.at_us), node, why, away });
-    for (const mark of downs) step(mark.at_us, mark.subject, "down", DOWN.get(mark.detail));
+    for (const mark of downs) step(mark.at_us, mark.subject, "down", DOWN.get(mark.cause));
     for (let place = firstSince(this.marks, reign.at_us); place < this.marks.length; place += 1) {
       const mark = this.marks[place];
       if (until_us !== null && mark.at_us >= until_us) break;
@@ -825,7 +824,7 @@ function map() {
       for (const row of rows) {
         if (model.now_us() - row.at_us > OLD_NEWS_US) continue;
         const by = figures.get(row.node);
-        if (row.kind === "stolen") arrow("steal", model.byName(row.detail)?.id, row.subject, row.count ?? 1);
+        if (row.kind === "stolen") arrow("steal", model.byName(row.name)?.id, row.subject, row.count ?? 1);
         if (row.kind === "voted") arrow("vote", row.node, row.subject);
         if (row.kind === "handover_started") arrow("hand", row.node, row.subject);
         if (row.kind === "suspected") by?.flash("doubts");
@@ -1097,7 +1096,7 @@ export class Pages {
     if (first) this.known.clear();
     for (const row of rows ?? []) {
       // Only an address in figures: no name of a node leads to another site.
-      const place = /^page at ([0-9.]+|\[[0-9a-f:]+\]):([0-9]+)$/.exec(row.kind === "node_started" ? row.detail : "");
+      const place = /^([0-9.]+|\[[0-9a-f:]+\]):([0-9]+)$/.exec(row.kind === "node_started" ? row.name : "");
       if (place) this.known.set(row.node, { host: place[1], port: place[2] });
     }
     if (status?.members) this.members = status.members;

@@ -19,28 +19,28 @@ pub struct Figures {
     pub running: usize,
     pub waiting: usize,
     /// Large values of which this node has no copy, and results that wait here for room.
-    pub missing_copies: u64,
-    pub waiting_results: usize,
+    pub(crate) missing_copies: u64,
+    pub(crate) waiting_results: usize,
     /// Only on the leader.
-    pub leader_metrics: Option<LeaderMetrics>,
+    pub(crate) leader_metrics: Option<LeaderMetrics>,
 }
 
 /// The values that only a leader knows.
-pub struct LeaderMetrics {
+pub(crate) struct LeaderMetrics {
     /// The members.
     pub known: BTreeSet<NodeId>,
-    pub alive: usize,
+    pub(crate) alive: usize,
     /// Number of members that do not answer, and of voters that are no longer members.
     pub gone: usize,
-    pub draining: usize,
+    pub(crate) draining: usize,
     /// Number of unassigned tasks by priority, from 0 to 9.
-    pub depths: [usize; 10],
+    pub(crate) depths: [usize; 10],
     /// Age of the oldest unassigned task in seconds.
-    pub oldest_s: f64,
+    pub(crate) oldest_s: f64,
     /// Keys of limits whose tasks wait: for a node, and for a place or a turn of their limit.
-    pub limited_keys: [usize; 2],
+    pub(crate) limited_keys: [usize; 2],
     /// Tasks with a limit: given to nodes, and waiting.
-    pub limited_tasks: [usize; 2],
+    pub(crate) limited_tasks: [usize; 2],
     pub granted: u64,
     pub refused: Vec<(&'static str, u64)>,
     /// Number of tasks that wait for others.
@@ -50,7 +50,7 @@ pub struct LeaderMetrics {
     pub schedules: Vec<ScheduleRow>,
 }
 
-pub fn figures(task_loop: &TaskLoop) -> Figures {
+pub(crate) fn figures(task_loop: &TaskLoop) -> Figures {
     let NodeStatus { load, score, values, .. } = task_loop.engine.status(&task_loop.host);
     Figures {
         missing_copies: values.missing,

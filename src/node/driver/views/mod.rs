@@ -4,9 +4,10 @@ mod figures;
 mod status;
 mod tasks;
 
+pub(crate) use figures::Figures;
+pub(crate) use figures::LeaderMetrics;
 pub(super) use figures::figures;
-pub use figures::{Figures, LeaderMetrics};
-pub use status::{LoopStatus, WorkerView};
+pub(crate) use status::{LoopStatus, WorkerView};
 pub(super) use status::{status, worker};
-pub use tasks::TaskQuery;
+pub(crate) use tasks::TaskQuery;
 pub(super) use tasks::tasks;

@@ -28,7 +28,7 @@ pub struct WorkerView {
     pub leader: Option<LeaderHint>,
 }
 
-pub fn worker(task_loop: &TaskLoop) -> WorkerView {
+pub(crate) fn worker(task_loop: &TaskLoop) -> WorkerView {
     let worker = task_loop.engine.worker();
     WorkerView {
         queued: worker.queued(),
@@ -47,13 +47,13 @@ fn heard_leader(task_loop: &TaskLoop) -> Option<LeaderHint> {
 
 /// The part of a node's status that the task loop knows.
 pub struct LoopStatus {
-    pub response: pb::StatusResponse,
+    pub(crate) response: pb::StatusResponse,
     /// The leader that is connected, if it was heard of lately.
     pub leader: Option<LeaderHint>,
-    pub draining: bool,
+    pub(crate) draining: bool,
 }
 
-pub fn status(task_loop: &TaskLoop) -> LoopStatus {
+pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
     let NodeStatus { load, score, .. } = task_loop.engine.status(&task_loop.host);
     let state = task_loop.host.state.lock();
     let known: Vec<Member> = if state.members().is_empty() {
@@ -102,7 +102,7 @@ pub fn status(task_loop: &TaskLoop) -> LoopStatus {
     }
 }
 
-pub fn store_status(state: &ClusterState) -> pb::StoreStatus {
+pub(crate) fn store_status(state: &ClusterState) -> pb::StoreStatus {
     let (table, limit) = (state.blobs(), state.rules().map_or(0, |rules| rules.blobs_bytes));
     pb::StoreStatus { values: table.len() as u64, bytes: table.bytes(), limit, lost: table.lost() }
 }

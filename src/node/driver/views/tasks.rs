@@ -20,7 +20,7 @@ pub struct TaskQuery {
     pub limit: usize,
 }
 
-pub fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResponse {
+pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResponse {
     let TaskQuery { filter, wanted, after, limit } = query;
     let state = task_loop.host.state.lock();
     let (live, done) = (state.live(), state.retention().done());

@@ -414,7 +414,7 @@ fn aged(tasks: impl IntoIterator<Item = (u64, old::TaskId)>) -> impl Iterator<It
 }
 
 /// The records of a snapshot.
-pub fn records(state: old::ClusterState) -> impl Iterator<Item = pb::SnapshotRecord> {
+pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::SnapshotRecord> {
     let old::ClusterState { retention, blobs, newest, .. } = state;
     let head = pb::StateHead {
         level: 1,

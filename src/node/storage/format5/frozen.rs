@@ -4,9 +4,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub type NodeId = u64;
-pub type TaskId = u128;
-pub type Token = u64;
+pub(crate) type NodeId = u64;
+pub(crate) type TaskId = u128;
+pub(crate) type Token = u64;
 
 // The log.
 
@@ -19,7 +19,7 @@ pub struct LogId {
 #[derive(Deserialize)]
 pub struct LeaderId {
     pub term: u64,
-    pub voted_for: Option<NodeId>,
+    pub(crate) voted_for: Option<NodeId>,
 }
 
 #[derive(Deserialize)]
@@ -43,7 +43,7 @@ pub enum EntryPayload {
 
 #[derive(Deserialize)]
 pub struct Membership {
-    pub configs: Vec<BTreeSet<NodeId>>,
+    pub(crate) configs: Vec<BTreeSet<NodeId>>,
     pub nodes: BTreeMap<NodeId, Voter>,
 }
 
@@ -98,10 +98,10 @@ pub enum ExpireCause {
 pub struct Rules {
     pub crash_budget: u32,
     pub outcomes: u64,
-    pub outcome_bytes: u64,
+    pub(crate) outcome_bytes: u64,
     pub outcome_ttl_ms: u64,
-    pub id_memory_ms: u64,
-    pub remembered_ids: u64,
+    pub(crate) id_memory_ms: u64,
+    pub(crate) remembered_ids: u64,
 }
 
 // Tasks.
@@ -119,7 +119,7 @@ pub struct TaskSpec {
     pub priority: u8,
     pub backoff_ms: u64,
     pub terms: Terms,
-    pub claim: Option<Claim>,
+    pub(crate) claim: Option<Claim>,
     pub needs: Option<Needs>,
     pub idempotent: bool,
     pub in_thread: bool,
@@ -128,19 +128,19 @@ pub struct TaskSpec {
 
 #[derive(Deserialize)]
 pub struct Terms {
-    pub delay_ms: u64,
-    pub queue_timeout_ms: u64,
-    pub deadline_ms: u64,
+    pub(crate) delay_ms: u64,
+    pub(crate) queue_timeout_ms: u64,
+    pub(crate) deadline_ms: u64,
 }
 
 #[derive(Deserialize)]
-pub struct Claim {
+pub(crate) struct Claim {
     pub key: String,
-    pub on_duplicate: OnDuplicate,
+    pub(crate) on_duplicate: OnDuplicate,
 }
 
 #[derive(Deserialize)]
-pub enum OnDuplicate {
+pub(crate) enum OnDuplicate {
     Join,
     Reject,
     Replace,
@@ -250,7 +250,7 @@ pub struct Position {
 // Snapshots.
 
 #[derive(Deserialize)]
-pub struct Footer {
+pub(crate) struct Footer {
     pub store: u128,
     pub meta: SnapshotMeta,
     pub size: u64,
@@ -260,26 +260,26 @@ pub struct Footer {
 #[derive(Deserialize)]
 pub struct SnapshotMeta {
     pub last: Option<LogId>,
-    pub membership_set: Option<LogId>,
+    pub(crate) membership_set: Option<LogId>,
     pub membership: Membership,
-    pub _snapshot_id: String,
+    pub(crate) _snapshot_id: String,
 }
 
 #[derive(Deserialize)]
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     pub applied: u64,
     pub clock_ms: u64,
     pub live: BTreeMap<TaskId, Live>,
-    pub _live_bytes: u64,
-    pub _keys: BTreeMap<String, TaskId>,
+    pub(crate) _live_bytes: u64,
+    pub(crate) _keys: BTreeMap<String, TaskId>,
     pub retention: Retention,
     pub blobs: Blobs,
     pub functions: BTreeMap<u128, Function>,
-    pub newest: BTreeMap<String, u128>,
+    pub(crate) newest: BTreeMap<String, u128>,
     pub members: BTreeMap<NodeId, Member>,
     pub counters: Counters,
     pub rules: Option<Rules>,
-    pub expelled: VecDeque<NodeId>,
+    pub(crate) expelled: VecDeque<NodeId>,
 }
 
 #[derive(Deserialize)]
@@ -290,12 +290,12 @@ pub struct Live {
     pub attempt: u32,
     pub steals: u32,
     pub story: Story,
-    pub ready_ms: u64,
+    pub(crate) ready_ms: u64,
     pub deaths: Vec<String>,
     pub joined: Vec<TaskId>,
     pub failures: u32,
-    pub crashes: u32,
-    pub reported: Token,
+    pub(crate) crashes: u32,
+    pub(crate) reported: Token,
     pub output: Bytes,
     pub fingerprint: u64,
 }
@@ -336,17 +336,17 @@ pub enum StepKind {
 }
 
 #[derive(Deserialize)]
-pub struct Retention {
+pub(crate) struct Retention {
     pub done: BTreeMap<TaskId, Done>,
-    pub _bytes: u64,
-    pub _by_age: VecDeque<(u64, TaskId)>,
+    pub(crate) _bytes: u64,
+    pub(crate) _by_age: VecDeque<(u64, TaskId)>,
     pub acknowledged: VecDeque<TaskId>,
     /// Blocks of ids (16 bytes) and fingerprints (8 bytes), both little-endian; `undated` too.
-    pub dated: Vec<Bytes>,
-    pub undated: Vec<Bytes>,
-    pub undated_by_age: VecDeque<(u64, TaskId)>,
-    pub forgotten_ms: u64,
-    pub aliases: BTreeMap<TaskId, Alias>,
+    pub(crate) dated: Vec<Bytes>,
+    pub(crate) undated: Vec<Bytes>,
+    pub(crate) undated_by_age: VecDeque<(u64, TaskId)>,
+    pub(crate) forgotten_ms: u64,
+    pub(crate) aliases: BTreeMap<TaskId, Alias>,
 }
 
 #[derive(Deserialize)]
@@ -356,7 +356,7 @@ pub struct Done {
     pub session: u128,
     pub token: Token,
     pub attempt: u32,
-    pub reported: Token,
+    pub(crate) reported: Token,
     pub finished_ms: u64,
     pub story: Story,
     pub joined: Vec<TaskId>,
@@ -374,36 +374,36 @@ pub struct Finished {
 }
 
 #[derive(Deserialize)]
-pub struct Alias {
+pub(crate) struct Alias {
     pub of: TaskId,
     pub fingerprint: u64,
 }
 
 #[derive(Deserialize)]
-pub struct Blobs {
+pub(crate) struct Blobs {
     pub held: BTreeMap<[u8; 32], Held>,
-    pub freed: VecDeque<(u64, [u8; 32])>,
+    pub(crate) freed: VecDeque<(u64, [u8; 32])>,
 }
 
 #[derive(Deserialize)]
-pub struct Held {
+pub(crate) struct Held {
     pub size: u64,
     pub count: u64,
 }
 
 #[derive(Deserialize)]
-pub struct Counters {
+pub(crate) struct Counters {
     pub accepted: u64,
     pub succeeded: u64,
     pub failed: u64,
     pub cancelled: u64,
-    pub expired: u64,
+    pub(crate) expired: u64,
     pub lost: u64,
     pub retries: u64,
-    pub reassigned: u64,
+    pub(crate) reassigned: u64,
     pub steals: u64,
     pub copies: u64,
-    pub copies_first: u64,
-    pub late_completions: u64,
+    pub(crate) copies_first: u64,
+    pub(crate) late_completions: u64,
     pub duplicates: u64,
 }

@@ -29,7 +29,7 @@ use serde::de::DeserializeOwned;
 use std::io::{self, BufReader, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub const FORMAT: u32 = 5;
+pub(crate) const FORMAT: u32 = 5;
 
 const OLD_LOG: &str = "log.redb";
 const OLD_SEAL: &str = "seal";
@@ -42,12 +42,12 @@ const ENTRY_HEAD: usize = 8 + 8 + 4;
 const LONGEST_ITEM: usize = 64 << 20;
 
 /// True for files that only format 5 has.
-pub fn is_old(name: &str) -> bool {
+pub(crate) fn is_old(name: &str) -> bool {
     name == OLD_LOG || name == OLD_SEAL || name.starts_with(OLD_SNAPSHOT)
 }
 
 /// Removes the files that `useless` selects: the new ones before a conversion, the old ones after it.
-pub fn clear(disk: &dyn Disk, useless: impl Fn(&str) -> bool) -> Result<()> {
+pub(crate) fn clear(disk: &dyn Disk, useless: impl Fn(&str) -> bool) -> Result<()> {
     let names = disk.names().map_err(|error| failed(disk, "", &error))?;
     for name in names.iter().filter(|name| useless(name)) {
         disk.remove(name).map_err(|error| failed(disk, name, &error))?;
@@ -56,7 +56,7 @@ pub fn clear(disk: &dyn Disk, useless: impl Fn(&str) -> bool) -> Result<()> {
 }
 
 /// Writes the content of `identity`'s directory in format 6, beside the old files.
-pub fn convert(disk: &dyn Disk, identity: &Identity) -> Result<()> {
+pub(crate) fn convert(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     clear(disk, |name| name == LOG || name == SEAL || name.starts_with(SNAPSHOT))?;
     let (log, snapshot) = read(disk, identity.store)?;
     if let Some((meta, name, old)) = snapshot {
@@ -73,7 +73,7 @@ pub fn convert(disk: &dyn Disk, identity: &Identity) -> Result<()> {
 type Found = (SnapshotMeta, String, SnapshotFile);
 
 /// Reads the log of `store` and its newest snapshot.
-pub fn read(disk: &dyn Disk, store: u128) -> Result<(Recovered, Option<Found>)> {
+pub(crate) fn read(disk: &dyn Disk, store: u128) -> Result<(Recovered, Option<Found>)> {
     // redb may panic on damaged pages; see `Engine::open`.
     let log = catch_unwind(AssertUnwindSafe(|| read_log(disk, store)));
     let log = log.unwrap_or_else(|_| Err(Failure::corrupt("its pages", "they make no sense")));

@@ -2,7 +2,11 @@
 //! fill up, fail a sync, and can be slow. All this depends only on a seed and on what was written where, never on the
 //! order of flushes.
 
-use crate::unsynced::{Content, Pending};
+mod inspection;
+mod unsynced;
+
+pub use inspection::{Crash, Fault};
+
 use crate::world::STRETCH;
 use hustings_core::error::{Error, Result};
 use hustings_core::rng::SeededRng;
@@ -13,6 +17,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use unsynced::{Content, Pending};
 
 /// Time of a durable write on a healthy disk.
 const QUICK: Duration = Duration::from_micros(300);
@@ -21,7 +26,7 @@ const EIO: i32 = 5;
 
 /// What happens to unsynced data when a node goes down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Down {
+pub(crate) enum Down {
     /// Only the process ends. The operating system still writes everything.
     Process,
     /// Power is lost: unsynced data may be there, missing or partly written, as drawn from this seed.
@@ -30,7 +35,8 @@ pub enum Down {
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    files: BTreeMap<u64, Content>,
+    /// Copies of a disk share what neither of them has changed.
+    files: BTreeMap<u64, Arc<Content>>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     next: u64,
@@ -39,24 +45,35 @@ struct Inner {
     slow: Option<Duration>,
     /// Planted bug: syncs are reported but do not happen.
     forgets: bool,
+    operations: u64,
+    syncs: u64,
+    fault: Option<Fault>,
+    failed: bool,
+    /// Number of writes after the first failure.
+    written_after_failure: u64,
+    /// Ranges that were read, if they are recorded: file, offset and length.
+    reads: Option<BTreeSet<(u64, u64, u64)>>,
 }
 
 /// The disk of one node. Clones share its contents.
 #[derive(Clone, Debug, Default)]
-pub struct ImaginedDisk {
+pub struct SimulatedDisk {
     inner: Arc<Mutex<Inner>>,
     locked: Arc<AtomicBool>,
 }
 
-impl ImaginedDisk {
+impl SimulatedDisk {
     /// An empty disk. `forgets`: syncs are reported but do not happen.
     pub fn new(forgets: bool) -> Self {
-        let inner = Inner { forgets, ..Inner::default() };
-        ImaginedDisk { inner: Arc::new(Mutex::new(inner)), locked: Arc::default() }
+        SimulatedDisk::of(Inner { forgets, ..Inner::default() })
+    }
+
+    fn of(inner: Inner) -> Self {
+        SimulatedDisk { inner: Arc::new(Mutex::new(inner)), locked: Arc::default() }
     }
 
     /// The disk as the node finds it at its next start.
-    pub fn reopened(&self, down: Down) -> ImaginedDisk {
+    pub(crate) fn reopened(&self, down: Down) -> SimulatedDisk {
         let mut left = self.lock_inner().clone();
         if let Down::Power(seed) = down {
             left.lose_power(seed);
@@ -64,7 +81,7 @@ impl ImaginedDisk {
         let named: BTreeSet<u64> =
             left.names.values().chain(left.durable_names.values()).copied().collect();
         left.files.retain(|file, _| named.contains(file));
-        ImaginedDisk { inner: Arc::new(Mutex::new(left)), locked: Arc::default() }
+        SimulatedDisk::of(left)
     }
 
     /// Flips one bit in one file.
@@ -73,7 +90,7 @@ impl ImaginedDisk {
         let mut inner = self.lock_inner();
         let files: Vec<u64> = inner.names.values().copied().collect();
         let Some(file) = files.get(chance.below(files.len())) else { return };
-        let Some(content) = inner.files.get_mut(file) else { return };
+        let Some(content) = inner.files.get_mut(file).map(Arc::make_mut) else { return };
         let (at, bit) = (chance.below(content.live.len()), 1 << chance.below(8));
         for bytes in [&mut content.live, &mut content.durable] {
             if let Some(byte) = bytes.get_mut(at) {
@@ -83,26 +100,26 @@ impl ImaginedDisk {
     }
 
     /// Sets whether the disk is full.
-    pub fn set_full(&self, full: bool) {
+    pub(crate) fn set_full(&self, full: bool) {
         self.lock_inner().full = full;
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.lock_inner().full
     }
 
     /// The next sync fails. Later ones report success.
-    pub fn fail_sync(&self) {
+    pub(crate) fn fail_sync(&self) {
         self.lock_inner().sync_fails = true;
     }
 
     /// Sets the time of a durable write; `None`: the normal time.
-    pub fn set_slow(&self, slow: Option<Duration>) {
+    pub(crate) fn set_slow(&self, slow: Option<Duration>) {
         self.lock_inner().slow = slow;
     }
 
     /// Ends all faults that can be repaired.
-    pub fn mend(&self) {
+    pub(crate) fn mend(&self) {
         let mut inner = self.lock_inner();
         (inner.full, inner.sync_fails, inner.slow) = (false, false, None);
     }
@@ -125,6 +142,7 @@ impl Inner {
         }
         (self.names, self.durable_names) = (names.clone(), names);
         for (id, content) in &mut self.files {
+            let content = Arc::make_mut(content);
             for pending in std::mem::take(&mut content.pending) {
                 let drawn = seed ^ id.rotate_left(40) ^ pending.mark();
                 let torn = pending.torn(&mut SeededRng::seeded(drawn));
@@ -151,8 +169,11 @@ impl Inner {
         if std::mem::take(&mut self.sync_fails) {
             return Err(io::Error::from_raw_os_error(EIO));
         }
-        if let Some(content) = self.files.get_mut(&file).filter(|_| !self.forgets) {
-            content.sync();
+        self.operate(true, Inner::total)?;
+        self.syncs += 1;
+        let content = self.files.get_mut(&file).filter(|content| !content.pending.is_empty());
+        if let Some(content) = content.filter(|_| !self.forgets) {
+            Arc::make_mut(content).sync();
         }
         Ok(())
     }
@@ -167,9 +188,9 @@ impl Drop for Locked {
     }
 }
 
-impl Disk for ImaginedDisk {
+impl Disk for SimulatedDisk {
     fn path(&self, name: &str) -> String {
-        format!("imagined/{name}")
+        format!("simulated/{name}")
     }
 
     fn prepare(&self) -> Result<()> {
@@ -195,14 +216,14 @@ impl Disk for ImaginedDisk {
         let file = inner.named(name);
         let content = inner.files.entry(file).or_default();
         if how == Open::Fresh {
-            content.live.clear();
-            content.pending.push(Pending::Length(0));
+            Arc::make_mut(content).change(Pending::Length(0));
         }
-        Ok(Arc::new(ImaginedFile { disk: self.clone(), file }))
+        Ok(Arc::new(SimulatedFile { disk: self.clone(), file }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut inner = self.lock_inner();
+        inner.operate(true, Inner::total)?;
         let file = inner.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         inner.names.insert(to.to_owned(), file);
         if !inner.forgets {
@@ -212,8 +233,9 @@ impl Disk for ImaginedDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let removed = self.lock_inner().names.remove(name);
-        removed.map(|_| ()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        let mut inner = self.lock_inner();
+        inner.operate(false, Inner::total)?;
+        inner.names.remove(name).map(|_| ()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn pace(&self) -> Pace {
@@ -222,28 +244,39 @@ impl Disk for ImaginedDisk {
 }
 
 #[derive(Debug)]
-struct ImaginedFile {
-    disk: ImaginedDisk,
+struct SimulatedFile {
+    disk: SimulatedDisk,
     file: u64,
 }
 
-impl ImaginedFile {
+impl SimulatedFile {
     fn change(&self, pending: Pending) -> io::Result<()> {
         let mut inner = self.disk.lock_inner();
         inner.check_room()?;
-        inner.files.entry(self.file).or_default().change(pending);
+        inner.operate(false, |inner| {
+            let before = inner.files.get(&self.file).map_or(0, |content| content.live.len() as u64);
+            let after = match &pending {
+                Pending::Write(offset, data) => offset + data.len() as u64,
+                Pending::Length(length) => *length,
+            };
+            inner.total() + after.saturating_sub(before)
+        })?;
+        Arc::make_mut(inner.files.entry(self.file).or_default()).change(pending);
         Ok(())
     }
 }
 
-impl DiskFile for ImaginedFile {
+impl DiskFile for SimulatedFile {
     fn len(&self) -> io::Result<u64> {
         let inner = self.disk.lock_inner();
         Ok(inner.files.get(&self.file).map_or(0, |content| content.live.len() as u64))
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let inner = self.disk.lock_inner();
+        let mut inner = self.disk.lock_inner();
+        if let Some(reads) = &mut inner.reads {
+            reads.insert((self.file, offset, out.len() as u64));
+        }
         let range = offset as usize..offset as usize + out.len();
         let content = inner.files.get(&self.file).ok_or(io::ErrorKind::NotFound)?;
         out.copy_from_slice(content.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -267,7 +300,7 @@ impl DiskFile for ImaginedFile {
 mod tests {
     use super::*;
 
-    fn written(disk: &ImaginedDisk, data: &[u8]) -> Arc<dyn DiskFile> {
+    fn written(disk: &SimulatedDisk, data: &[u8]) -> Arc<dyn DiskFile> {
         let file = disk.open("a.new", Open::Fresh).unwrap();
         file.write(0, data).unwrap();
         file.sync().unwrap();
@@ -275,13 +308,13 @@ mod tests {
         file
     }
 
-    fn content(disk: &ImaginedDisk) -> Vec<u8> {
+    fn content(disk: &SimulatedDisk) -> Vec<u8> {
         hustings_node::storage::disk::read_all(disk, "a", 1 << 20).unwrap().unwrap()
     }
 
     #[test]
     fn what_was_synced_stays_and_what_was_not_may_go_unless_only_the_process_ended() {
-        let disk = ImaginedDisk::new(false);
+        let disk = SimulatedDisk::new(false);
         let file = written(&disk, &[1; 1_000]);
         file.write(500, &[2; 2_000]).unwrap();
         assert_eq!(content(&disk.reopened(Down::Process)).len(), 2_500);
@@ -297,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_forgets_has_nothing_after_a_power_cut_that_it_claimed_to_have() {
-        let disk = ImaginedDisk::new(true);
+        let disk = SimulatedDisk::new(true);
         written(&disk, &[1; 10]);
         let left: Vec<_> = (0..20).map(|seed| disk.reopened(Down::Power(seed)).names()).collect();
         assert!(left.into_iter().any(|names| names.unwrap().is_empty()));
@@ -305,7 +338,7 @@ mod tests {
 
     #[test]
     fn it_fills_up_fails_one_sync_slows_down_and_rots() {
-        let disk = ImaginedDisk::new(false);
+        let disk = SimulatedDisk::new(false);
         let file = written(&disk, &[0; 100]);
         disk.set_full(true);
         assert_eq!(file.write(0, &[1]).unwrap_err().kind(), io::ErrorKind::StorageFull);

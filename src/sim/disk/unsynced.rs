@@ -7,9 +7,9 @@ const SECTOR: usize = 512;
 
 /// The content of one file.
 #[derive(Clone, Debug, Default)]
-pub struct Content {
+pub(crate) struct Content {
     /// The content after a power cut, if no unsynced change survives.
-    pub durable: Vec<u8>,
+    pub(crate) durable: Vec<u8>,
     /// The content as it is read now.
     pub live: Vec<u8>,
     /// Changes since the last sync, in order.
@@ -18,7 +18,7 @@ pub struct Content {
 
 /// A change that was not synced.
 #[derive(Clone, Debug)]
-pub enum Pending {
+pub(crate) enum Pending {
     /// Offset and data.
     Write(u64, Vec<u8>),
     /// Truncates the file, or extends it with zeros.
@@ -27,18 +27,18 @@ pub enum Pending {
 
 impl Content {
     /// A file that is completely synced.
-    pub fn of(bytes: Vec<u8>) -> Self {
+    pub(crate) fn of(bytes: Vec<u8>) -> Self {
         Content { durable: bytes.clone(), live: bytes, pending: Vec::new() }
     }
 
     /// Makes a change that is not synced.
-    pub fn change(&mut self, pending: Pending) {
+    pub(crate) fn change(&mut self, pending: Pending) {
         pending.apply(&mut self.live);
         self.pending.push(pending);
     }
 
     /// Makes all changes durable.
-    pub fn sync(&mut self) {
+    pub(crate) fn sync(&mut self) {
         for pending in self.pending.drain(..) {
             pending.apply(&mut self.durable);
         }
@@ -46,7 +46,7 @@ impl Content {
 }
 
 impl Pending {
-    pub fn apply(&self, to: &mut Vec<u8>) {
+    pub(crate) fn apply(&self, to: &mut Vec<u8>) {
         match self {
             Pending::Length(len) => to.resize(*len as usize, 0),
             Pending::Write(offset, data) => {
@@ -60,7 +60,7 @@ impl Pending {
     }
 
     /// The part of the change that survives a power cut: nothing, the start, some sectors, or all.
-    pub fn torn(&self, chance: &mut SeededRng) -> Vec<Pending> {
+    pub(crate) fn torn(&self, chance: &mut SeededRng) -> Vec<Pending> {
         match (self, chance.below(4)) {
             (_, 0) => Vec::new(),
             (Pending::Write(offset, data), 1) => {
@@ -78,7 +78,7 @@ impl Pending {
     }
 
     /// A number that identifies the change, independent of the order of changes.
-    pub fn mark(&self) -> u64 {
+    pub(crate) fn mark(&self) -> u64 {
         match self {
             Pending::Write(offset, data) => offset.rotate_left(20) ^ data.len() as u64,
             Pending::Length(len) => u64::MAX ^ *len,

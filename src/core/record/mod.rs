@@ -1,21 +1,24 @@
 //! The rows of the history, which notebooks can plot: one flat row for each event.
 
+mod fields;
+
+pub use fields::{Cause, Fields};
+
 use crate::ids::{NodeId, TaskId, Term};
 
 /// The kind of a [`Record`]. Its text is the `kind` column. The comments name the columns that are set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordKind {
-    /// `detail`: `page at` and the address of this node's page, if it serves one. Pages of other nodes lead there.
+    /// `name`: the address of this node's page, if it serves one. Pages of other nodes lead there.
     NodeStarted,
     NodeStopped,
-    /// This node no longer hears the leader (`subject`). `value`: seconds of silence; `detail`: `silence` or
-    /// `connection refused`.
+    /// This node no longer hears the leader (`subject`). `value`: seconds of silence. It has a `cause`.
     Suspected,
     /// The suspected leader (`subject`) was heard again. `value`: seconds of silence.
     FalseSuspicion,
     /// This node asked the voters whether they also suspect the leader (`rank`, `score`).
     Polled,
-    /// The poll did not find a majority; `detail` says why.
+    /// The poll did not find a majority; `cause` or `detail` says why.
     PollLost,
     /// This node campaigns in `term` with `rank` and `score`.
     Campaigned,
@@ -26,7 +29,7 @@ pub enum RecordKind {
     SteppedDown,
     /// This node follows `subject` in `term`.
     Followed,
-    /// The leader hands over to `subject`; `detail` says why.
+    /// The leader hands over to `subject`; `cause` says why.
     HandoverStarted,
     /// The leader's table, about four times a second for each node, and sooner if the order changed: `subject`,
     /// `score`, `rank`.
@@ -38,21 +41,21 @@ pub enum RecordKind {
     Loaded,
     /// The storage of this node failed (`detail`), and the node stops.
     StorageFailed,
-    /// `subject` became a member.
+    /// `subject`, called `name`, became a member.
     MemberJoined,
-    /// `subject` was lost or removed. `value`: seconds since it was last heard.
+    /// `subject`, called `name`, was lost or removed (`cause`). `value`: seconds since it was last heard.
     MemberLost,
     /// `subject` has a new position: `detail`.
     MemberMoved,
-    /// `subject` stole `task` from node `detail`.
+    /// `subject` stole `task` from node `name`.
     Stolen,
-    /// `task` takes too long on node `detail`, and `subject` runs a copy.
+    /// `task` takes too long on node `name`, and `subject` runs a copy.
     Copied,
     /// `task` failed on `subject` and runs again; `detail` says how it failed.
     Retried,
     /// `task` was taken from `subject` and runs elsewhere; `detail` says why.
     Reassigned,
-    /// `task` failed finally. `subject`: its last node; `detail`: function, key, node and error.
+    /// `task` failed finally. `subject`: its last node; `name`: its function; `detail`: function, key, node and error.
     TaskFailed,
     /// A task changed the limit of its key. `value`: how often that happened to this key, recorded for the first,
     /// second, fourth time and so on; `detail`: the key, the new limit and the old one.
@@ -63,9 +66,7 @@ pub enum RecordKind {
     ScheduleChanged,
     /// A schedule left out runs. `value`: how many; `detail`: its name.
     ScheduleSkipped,
-    /// A fault was injected or ended. `detail`: `killed`, `frozen`, `resumed` or `restarted` for `subject`;
-    /// `partitioned: a b | c d`; `healed`; `cut`, `delayed` or `lossy` for the link from the writer to `subject`;
-    /// `clock`.
+    /// A fault of `subject`, or of the link from the writer to `subject`, was injected or ended: `cause`, `groups`.
     Fault,
 }
 
@@ -121,8 +122,9 @@ pub struct Record {
     pub attempt: u32,
     /// Its meaning depends on the kind.
     pub value: f64,
-    /// Text for people.
+    /// Text for people. Programs read `fields` instead.
     pub detail: String,
+    pub fields: Fields,
 }
 
 impl Record {
@@ -138,7 +140,31 @@ impl Record {
             attempt: 0,
             value: 0.0,
             detail: String::new(),
+            fields: Fields::default(),
         }
+    }
+
+    /// A row about an injected fault.
+    pub fn fault(cause: Cause) -> Self {
+        Record::new(RecordKind::Fault).detail(cause.as_str().replace('_', " ")).cause(cause)
+    }
+
+    /// A row about a partition into these groups of node names.
+    pub fn partition(groups: Vec<Vec<String>>) -> Self {
+        let sides: Vec<String> = groups.iter().map(|group| group.join(" ")).collect();
+        let mut record = Record::fault(Cause::PARTITIONED);
+        record.fields.groups = groups;
+        record.detail(format!("partitioned: {}", sides.join(" | ")))
+    }
+
+    pub fn cause(mut self, cause: Cause) -> Self {
+        self.fields.cause = cause;
+        self
+    }
+
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.fields.name = name.into();
+        self
     }
 
     pub fn term(mut self, term: Term) -> Self {

@@ -1,5 +1,4 @@
-//! Converts a cluster's answers to JSON for the dashboard. The format is the same as in `src/python/records.rs`; a test
-//! compares the two.
+//! Converts a cluster's answers to JSON, for the dashboard and for Python.
 
 use crate::client::messages::{
     Counters, ExplainResponse, LimitStatus, LinkFault, Load, Member, MemberStatus, RankedVoter,
@@ -8,6 +7,7 @@ use crate::client::messages::{
 use crate::client::words::{node_text, number, role_text, state_text, task_text};
 use hustings_core::ids::ClusterId;
 use hustings_core::proto::StoreStatus;
+use hustings_core::record::Fields;
 use hustings_core::state::needs::THOUSANDTHS;
 use serde_json::{Map, Value, json};
 
@@ -17,6 +17,7 @@ fn text(value: &str) -> Option<&str> {
 
 /// A history record that stands for `count` similar ones.
 pub fn record(row: &Record, count: u64) -> Value {
+    let Fields { cause, name, groups } = Fields::of(row);
     json!({
         "seq": row.seq,
         "at_us": row.at_us,
@@ -31,6 +32,9 @@ pub fn record(row: &Record, count: u64) -> Value {
         "attempt": row.attempt,
         "value": number(row.value),
         "detail": row.detail,
+        "cause": cause.as_str(),
+        "name": name,
+        "groups": groups,
         "count": count,
     })
 }
@@ -137,9 +141,9 @@ fn counters(c: &Counters) -> Value {
         "late_completions": c.late_completions,
         "duplicates": c.duplicates,
         "pending": c.pending,
+        "assigned": c.assigned,
         "delayed": c.delayed,
         "blocked": c.blocked,
-        "assigned": c.assigned,
     })
 }
 
