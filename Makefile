@@ -15,7 +15,7 @@ BEFORE ?=
 FUZZ ?= 1800
 VERSIONS ?= 3.10 3.11 3.12 3.13
 # An earlier commit whose nodes speak today's protocol.
-FROM ?= 4bb5fea
+FROM ?= fe7b21c
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -49,7 +49,13 @@ WITH_TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(
 NAME_UNFINISHED = { print; fflush() } / has been running for / { slow[$$2] } $$3 == "..." { delete slow[$$2] } \
 	END { for (name in slow) print "test " name " ... FAILED: no end within RUST_TESTS_S=$(RUST_TESTS_S) seconds" }
 
-.PHONY: help demo test wheels test-versions test-upgrade test-exits test-values test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours sim-values notebooks soak netns fuzz clean
+# The Rust tests use the optimised libraries that the extension was built from. Most test programs are compiled without
+# optimisation, which takes a fifth of the time. Those of the core and the count of instructions need it.
+unoptimised = --config profile.quick.package.$(1).opt-level=0 --package $(1)
+RUST_SUITES = "--package hustings --package hustings-core --lib --test instructions" \
+	"$(call unoptimised,hustings) --test integration" "$(call unoptimised,hustings-node)" "$(call unoptimised,hustings-sim)"
+
+.PHONY: help demo test test-core wheels test-versions test-upgrade test-exits test-values test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -58,21 +64,25 @@ help:  ## this list
 demo: $(VENV)/.demo  ## five nodes elect, work on real files, lose their leader, finish
 	$(BIN)/hustings demo
 
-test: $(VENV)/.installed  ## all tests: the Rust core, the order of the house, the Python face
+test: $(VENV)/.installed  ## all tests, of Rust and of Python
 	@# All parts run, so that one run tells all that is wrong. The Python tests and the notebooks wait a lot for nodes:
 	@# meanwhile the compiler works on the Rust tests, at the lowest priority. Some of those wait too, so they get a thread
 	@# more than cores.
 	failed=0; \
-	nice -n 19 $(CARGO) test --profile quick --locked --no-run & compiler=$$!; \
+	(for suite in $(RUST_SUITES); do nice -n 19 $(CARGO) test --profile quick --locked --no-run $$suite || exit; done) & \
+	compiler=$$!; \
 	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder || failed=1; \
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile $(ALL_LARGE_SAMPLE) || failed=1; \
 	$(RUN_NOTEBOOKS) || failed=1; \
 	wait $$compiler || failed=1; \
-	$(CARGO) test --profile quick --locked --no-fail-fast $(WITH_TIME_LIMIT) -- \
-	--test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) | awk '$(NAME_UNFINISHED)' || failed=1; \
+	for suite in $(RUST_SUITES); do $(CARGO) test --profile quick --locked --no-fail-fast $$suite $(WITH_TIME_LIMIT) -- \
+	--test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) | awk '$(NAME_UNFINISHED)' || failed=1; done; \
 	$(CARGO) test --locked --quiet --manifest-path patches/base2histogram/Cargo.toml \
 	--target-dir target || failed=1; \
 	exit $$failed
+
+test-core:  ## the tests of the core, without the exhaustive search: the quick check after an edit there
+	$(CARGO) test --locked --package hustings-core -- --skip every_order
 
 wheels: $(VENV)/.zig $(PROFILE)  ## wheels for machines without Rust, old ones too: target/versions/wheels
 	$(IN_RELEASE) $(BIN)/python tests/versions.py --only-build $(VERSIONS)
@@ -91,14 +101,13 @@ test-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes a
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile --no-loadscope-reorder \
 	$(patsubst %,--ignore tests/python/%.py,client/test_bad_tasks node/test_grpc)
 
-test-otel:  ## spans of real nodes reach a collector: the build with the cargo feature otel
-	$(CARGO) test --locked --features otel --lib spans
+test-otel:  ## the build with the cargo feature otel: lints, and spans of real nodes reach a collector
+	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings
+	$(CARGO) test --locked --features otel --package hustings --package hustings-node spans
 
 verify: $(VENV)/.installed  ## format, lints, types, stubs, licences, advisories; writes nothing
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --locked --all-targets -- -D warnings
-	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --all-targets --features python -- -D warnings
-	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --all-targets --features python,otel -- -D warnings
+	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --profile quick --locked --all-targets --features python -- -D warnings
 	$(BIN)/ruff check --no-cache $(CHECKED)
 	$(BIN)/ruff format --no-cache --check $(CHECKED)
 	$(BIN)/mypy --cache-dir=/dev/null
@@ -109,7 +118,7 @@ verify: $(VENV)/.installed  ## format, lints, types, stubs, licences, advisories
 	if $(CARGO) deny --locked fetch db >/dev/null 2>&1; then $(CARGO) deny --locked check --disable-fetch advisories; \
 	else echo "SKIPPED advisories: their database cannot be fetched from here"; fi; fi
 
-fix: $(VENV)/.installed  ## format and apply what the linters can mend
+fix: $(VENV)/.installed  ## format and apply what the linters can fix
 	$(CARGO) fmt --all
 	$(CARGO) clippy --locked --all-targets --fix --allow-dirty --allow-staged
 	$(BIN)/ruff check --fix $(CHECKED)
@@ -124,7 +133,7 @@ bench-election: $(VENV)/.fast  ## the same at length, with pictures; wants a qui
 notebooks: $(VENV)/.installed  ## run the notebooks and keep what they show
 	$(RUN_NOTEBOOKS) --overwrite
 
-sim: $(VENV)/.installed  ## imagine a cluster in which everything fails now and then; SEED=7 SECONDS=120
+sim: $(VENV)/.installed  ## simulate a cluster in which everything fails now and then; SEED=7 SECONDS=120
 	$(BIN)/hustings sim --seed $(SEED) --seconds $(SECONDS) --mtbf 15 --mttr 3 \
 	--kinds kill,freeze,partition,one_way,loss,delay,clock,handover
 
@@ -134,11 +143,11 @@ sim-hours: $(VENV)/.fast  ## schedules and waiting tasks for HOURS=10000 virtual
 sim-values:  ## large values in a small store for VALUE_HOURS=1000 virtual hours of faults and rolling restarts; SEED=7
 	$(CARGO) bench --locked --bench value_hours -- $(SEED) $(VALUE_HOURS)
 
-bench-sim: $(VENV)/.fast  ## ten thousand imagined elections, a virtual day of noise, and how fast time passes
+bench-sim: $(VENV)/.fast  ## ten thousand simulated elections, a virtual day of noise, and how fast time passes
 	for section in chaos winners calm speed places; do \
 	$(BIN)/python benches/simulated_elections.py $$section --out $(OUT); done
 
-bench-makespan: $(VENV)/.fast  ## how near assignment and stealing come to the optimum, imagined and real; and the leader's time
+bench-makespan: $(VENV)/.fast  ## how near assignment and stealing come to the optimum, simulated and real; and the leader's time
 	for section in simulated online real; do $(BIN)/python benches/makespan.py $$section --out $(OUT); done
 	$(CARGO) bench --bench leader
 
