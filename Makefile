@@ -55,7 +55,7 @@ unoptimised = --config profile.quick.package.$(1).opt-level=0 --package $(1)
 RUST_SUITES = "--package hustings --package hustings-core --lib --test instructions" \
 	"$(call unoptimised,hustings) --test integration" "$(call unoptimised,hustings-node)" "$(call unoptimised,hustings-sim)"
 
-.PHONY: help demo test test-core wheels test-versions test-upgrade test-exits test-values test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours sim-values notebooks soak netns fuzz clean
+.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -64,22 +64,25 @@ help:  ## this list
 demo: $(VENV)/.demo  ## five nodes elect, work on real files, lose their leader, finish
 	$(BIN)/hustings demo
 
-test: $(VENV)/.installed  ## all tests, of Rust and of Python
-	@# All parts run, so that one run tells all that is wrong. The Python tests and the notebooks wait a lot for nodes:
-	@# meanwhile the compiler works on the Rust tests, at the lowest priority. Some of those wait too, so they get a thread
-	@# more than cores.
+test: $(VENV)/.installed  ## the tests of Rust and of Python, except those of test-slow
+	@# All parts run, so that one run tells all that is wrong. The Python tests wait a lot for nodes: meanwhile the
+	@# compiler works on the Rust tests, at the lowest priority. Some of those wait too, so they get a thread more than cores.
 	failed=0; \
 	(for suite in $(RUST_SUITES); do nice -n 19 $(CARGO) test --profile quick --locked --no-run $$suite || exit; done) & \
 	compiler=$$!; \
-	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder || failed=1; \
+	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder -m "not slow" || failed=1; \
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile $(ALL_LARGE_SAMPLE) || failed=1; \
-	$(RUN_NOTEBOOKS) || failed=1; \
 	wait $$compiler || failed=1; \
 	for suite in $(RUST_SUITES); do $(CARGO) test --profile quick --locked --no-fail-fast $$suite $(WITH_TIME_LIMIT) -- \
 	--test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) | awk '$(NAME_UNFINISHED)' || failed=1; done; \
 	$(CARGO) test --locked --quiet --manifest-path patches/base2histogram/Cargo.toml \
 	--target-dir target || failed=1; \
 	exit $$failed
+
+test-slow: $(VENV)/.installed  ## the suites of Dask and joblib, the notebooks, long simulations of scores
+	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 -m slow
+	$(RUN_NOTEBOOKS)
+	$(CARGO) test --profile quick --locked $(call unoptimised,hustings) --test integration -- --ignored simulated_faults
 
 test-core:  ## the tests of the core, without the exhaustive search: the quick check after an edit there
 	$(CARGO) test --locked --package hustings-core -- --skip every_order

@@ -326,7 +326,7 @@ fn loads_from(load: &Bound<'_, PyMapping>) -> PyResult<Loads> {
             let seed = load.get_item("seed")?.extract()?;
             Loads::wandering(number("level")?, number("deviation")?, pull, spikes, seed)
         }
-        "claims" => Ok(Loads::ScoreSanitizer(number("score")?)),
+        "claims" => Ok(Loads::Claims(number("score")?)),
         _ => return load_source(load).map(Loads::Given),
     };
     loads.map_err(|e| errors::raise(py, e))

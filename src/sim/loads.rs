@@ -25,7 +25,7 @@ pub enum Loads {
     /// A mean-reverting random walk (Ornstein-Uhlenbeck) with random bursts of work.
     Wandering(Wandering),
     /// The node reports this score whatever it measures, like a liar or a broken sensor.
-    ScoreSanitizer(f64),
+    Claims(f64),
 }
 
 /// Independent normal values around a mean.
@@ -99,7 +99,7 @@ impl Loads {
     fn sample(&mut self, now: Duration) -> Load {
         let cpu = match self {
             Loads::Given(source) => return source.sample(now),
-            Loads::ScoreSanitizer(_) => 0.5,
+            Loads::Claims(_) => 0.5,
             Loads::Noise(noise) => noise.mean + noise.deviation * gauss(&mut noise.chance),
             Loads::Wandering(walk) => walk.step(now),
         };
@@ -159,7 +159,7 @@ pub(super) async fn measure(
         let now = clock.now();
         let load = loads.sample(now.since(START));
         let measured = scorer.update(now, &load, random_jitter());
-        let score = if let Loads::ScoreSanitizer(claimed) = loads { claimed } else { measured };
+        let score = if let Loads::Claims(claimed) = loads { claimed } else { measured };
         consensus.set_score(score, load);
         founding.on_score(score);
         clock.sleep(config.election.score_period).await;

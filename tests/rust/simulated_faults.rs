@@ -221,6 +221,7 @@ fn noisy() -> Vec<Loads> {
 }
 
 #[test]
+#[ignore = "minutes: `make test-slow`"]
 fn row_18_noise_does_not_move_leadership() {
     let hour = || Spec { loads: noisy(), writes: 1.0, ..spec(5, 1_200.0, vec![]) };
     check("white noise", hour, |run| {
@@ -231,11 +232,12 @@ fn row_18_noise_does_not_move_leadership() {
 }
 
 #[test]
+#[ignore = "minutes: `make test-slow`"]
 fn row_18_liars_do_not_hold_leadership_hostage() {
     for claimed in [f64::NAN, f64::INFINITY, -1.0, 1e9, 1.0] {
         let liar = move || {
             let mut loads = noisy();
-            loads[4] = Loads::ScoreSanitizer(claimed);
+            loads[4] = Loads::Claims(claimed);
             let script = vec![
                 at(30.0, Action::Handover(Some(named(5)))),
                 at(60.0, Action::Kill(Who::Leader)),

@@ -71,8 +71,8 @@ def test_a_failure_is_the_tasks_own(cluster: hs.Cluster) -> None:
     ("tests", "least"),
     [
         (["dask_suite.py"], 10),
-        (["--pyargs", "dask.bag.tests.test_bag"], 150),
-        (["--pyargs", "dask.array.tests.test_reductions"], 45),
+        pytest.param(["--pyargs", "dask.bag.tests.test_bag"], 150, marks=pytest.mark.slow),
+        pytest.param(["--pyargs", "dask.array.tests.test_reductions"], 45, marks=pytest.mark.slow),
     ],
     ids=["get", "bags", "reductions"],
 )

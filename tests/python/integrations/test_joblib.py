@@ -128,6 +128,7 @@ def test_grid_search_of_scikit_learn_runs_on_it(cluster: hs.Cluster, backend: An
     assert search.best_score_ == pytest.approx(alone.best_score_)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_joblibs_own_tests_of_parallel_pass(tmp_path: Path, record_property: Any) -> None:
     counts = run_suite(tmp_path, "joblib_suite", "--pyargs", "joblib.test.test_parallel")
