@@ -61,6 +61,7 @@ from .errors import (
     UnacceptedError,
     WaitTimeoutError,
 )
+from .errors import NoClusterError as NoClusterError
 from .future import Deadline
 from .history.tasks import FailedTasks, When, build_failed, build_filter
 from .imports import asyncio

@@ -17,10 +17,12 @@ from .elections import (
     Handover,
     LeadershipPeriod,
 )
+from .elections import Reign as Reign
 from .faults import Fault, read_faults
 from .fields import with_fields
 from .ordering import natural_order
 from .summary import LeadershipStats, Summary, summarise
+from .summary import Steadiness as Steadiness
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
 
 if TYPE_CHECKING:
@@ -135,6 +137,10 @@ class EventLog(Sequence[Row]):
                 self._names.setdefault(str(row["subject"]), row["name"])
         for row in self._rows:
             row["subject_name"] = self.name_of(row.get("subject"))
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        # Rows in the pickles of earlier releases have no typed fields.
+        vars(self).update(state, _rows=[with_fields(row) for row in state["_rows"]])
 
     def _part(self, rows: list[Row]) -> EventLog:
         """Some of these rows, which stay in order and are not copied."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import sys
 import time
 from typing import Any
@@ -222,3 +223,14 @@ def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
         assert find_missing(log) == find_missing(rows)
         assert log.replay().text == run.events.replay().text
     assert [[row[k] for k in typed] for row in released] == [[r[k] for k in typed] for r in rows]
+
+
+def test_a_log_that_was_pickled_without_typed_fields_gets_them() -> None:
+    script = [(2.0, "kill", "n1"), (4.0, "restart", "n1")]
+    log = hs.Simulation(3, seed=1, loads=[0.9, 0.7, 0.5], script=script).run(seconds=6).events
+    released = pickle.loads(pickle.dumps(log))
+    for row in released._rows:
+        del row["cause"], row["name"], row["groups"]
+    loaded = pickle.loads(pickle.dumps(released))
+    assert [row["cause"] for row in loaded.filter("fault")] == ["killed", "restarted", "healed"]
+    assert loaded.replay().text == log.replay().text

@@ -71,6 +71,8 @@ def test_a_moved_module_is_still_an_attribute_of_the_package(name: str) -> None:
     [
         ("history.elections", "Reign", "LeadershipPeriod"),
         ("history.summary", "Steadiness", "LeadershipStats"),
+        ("events", "Reign", "LeadershipPeriod"),
+        ("events", "Steadiness", "LeadershipStats"),
         ("simulation", "Outcome", "SimulationResult"),
         ("simulation.clusters", "Outcome", "SimulationResult"),
     ],
