@@ -130,7 +130,7 @@ impl Director {
             self.fail(&name, *kind, &mut chance).await;
             let repair = exponential(&mut chance, failures.mttr);
             world.clock.sleep(repair.min(failures.mttr * 10)).await;
-            self.mend(&name, *kind).await;
+            self.repair(&name, *kind).await;
         }
     }
 
@@ -193,7 +193,7 @@ impl Director {
         self.perform(action).await;
     }
 
-    async fn mend(&self, name: &Arc<str>, kind: FailureKind) {
+    async fn repair(&self, name: &Arc<str>, kind: FailureKind) {
         let who = Who::Named(name.clone());
         match kind {
             FailureKind::Kill => self.perform(Action::Restart(who)).await,
@@ -205,7 +205,7 @@ impl Director {
             | FailureKind::Full
             | FailureKind::SyncError
             | FailureKind::SlowDisk => {
-                self.mend_disk(name);
+                self.repair_disk(name);
                 self.perform(Action::Restart(who)).await;
             }
             FailureKind::PowerCut => {
@@ -216,11 +216,11 @@ impl Director {
             FailureKind::Partition
             | FailureKind::OneWay
             | FailureKind::Loss
-            | FailureKind::Delay => self.mend_links(name),
+            | FailureKind::Delay => self.repair_links(name),
         }
     }
 
-    fn mend_links(&self, name: &Arc<str>) {
+    fn repair_links(&self, name: &Arc<str>) {
         let Some((id, ..)) = self.world().soul(name) else { return };
         for other in self.ids() {
             for (from, to) in [(id, other), (other, id)] {

@@ -302,7 +302,7 @@ async fn imagine(spec: Spec) -> Result<Run> {
     }
     let (mut healed, mut drained) = (None, None);
     if spec.heal && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
-        director.mend_all().await;
+        director.repair_all().await;
         healed = ending::serve_again(&world, &ledger, config.election.suspicion_max).await;
         if spec.work.is_some() && healed.is_some() {
             drained = ending::drain(&world, &crowd).await;

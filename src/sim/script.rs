@@ -255,19 +255,19 @@ impl Director {
         }
     }
 
-    pub(super) fn mend_disk(&self, name: &str) {
+    pub(super) fn repair_disk(&self, name: &str) {
         if let Some((id, disk)) = self.nodes.disk(name) {
-            disk.mend();
+            disk.repair();
             self.world().record_fault(id, id, Record::fault(Cause::DISK_MENDED), 0.0);
         }
     }
 
     /// Ends all faults.
-    pub(super) async fn mend_all(&self) {
+    pub(super) async fn repair_all(&self) {
         self.perform(Action::Heal).await;
         for name in self.world().names() {
             self.nodes.resume(&name);
-            self.mend_disk(&name);
+            self.repair_disk(&name);
             if let Some((_, _, clock)) = self.world().soul(&name) {
                 clock.set_rate(1.0);
             }

@@ -124,7 +124,7 @@ class Told(Tab):
 
 
 def make_status(leader: str | None, term: int, *gone: str, voters: int = 5) -> dict[str, Any]:
-    """What ``leader`` says of a cluster of so many voters; without one, what a follower says."""
+    """Return a cluster status as ``leader`` reports it, or as a follower does without one."""
     members = [
         {
             "id": IDS[name],

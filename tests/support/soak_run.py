@@ -37,7 +37,7 @@ short runs include it."""
 MAINTENANCE_FIRST_S = 12.0
 MAINTENANCE_EVERY_S = 120.0
 SHARED = {"lost": "lost", "double": "contradicting"}
-"""What both judges look for: the name here, and the native one."""
+"""Violations that both checkers detect: the Python name and the native name of each."""
 
 
 @dataclass
@@ -250,7 +250,7 @@ def starts(folder: Path) -> list[dict[str, Any]]:
 
 
 def compare(verdict: Verdict, rows: Path) -> dict[str, Any]:
-    """What the native checker says of the same history."""
+    """Return the native checker's findings for the same history."""
     native = getattr(_core, "check_history", None)
     if native is None:
         return {"native": None, "agree": None}

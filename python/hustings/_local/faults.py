@@ -357,7 +357,7 @@ class FailureInjector:
         simulated = [kind for kind in failures.kinds if kind not in KINDS]
         if simulated:
             raise ConfigError(
-                f"kinds: {simulated[0]!r} can only be imagined (hustings.Simulation); "
+                f"kinds: {simulated[0]!r} can only be simulated (hustings.Simulation); "
                 f"live nodes fail by {', '.join(KINDS)}"
             )
         self.failures = failures

@@ -22,7 +22,7 @@ const LEADER: NodeId = NodeId(9);
 /// Longer than any run, so that no regular timer fires.
 const NEVER: Duration = Duration::from_secs(3_600);
 
-/// What happened on the way to a state.
+/// The history of the path that led to a state.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     begun: BTreeSet<(TaskId, FencingToken)>,

@@ -20,7 +20,7 @@ const LEASE_LOOK: Duration = Duration::from_millis(5);
 /// Longest time between two checks for a leader while a caller waits for one.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// What this node knows about the leader.
+/// This node's view of the leader.
 pub struct LeaderTracker {
     me: NodeId,
     address: String,

@@ -1,4 +1,4 @@
-//! What a node tells about itself: its history of events, and the lines of its log.
+//! A node's event history and log lines.
 
 pub mod filter;
 pub mod history;

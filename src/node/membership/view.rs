@@ -1,4 +1,4 @@
-//! What this node knows about its cluster and its own place in it.
+//! This node's view of the cluster and of its own membership.
 
 use crate::net::grpc_raft_transport::GrpcRaftTransport;
 use crate::net::incarnations::Incarnation;

@@ -41,7 +41,7 @@ pub(super) struct AtWork {
 }
 
 /// Knows which attempt a runner works on.
-pub(super) trait Whereabouts {
+pub(super) trait AttemptTracker {
     /// Output is about to be read. From then on the runner must not go on to another attempt by itself.
     fn before_output(&self) {}
     /// The present attempt, if there is one.
@@ -61,7 +61,7 @@ pub(super) struct RunnerOutput<'a, W> {
     open: [Vec<u8>; 2],
     tail: Tail,
     node: Arc<str>,
-    whereabouts: W,
+    tracker: W,
     /// The present attempt, once it was needed.
     at_work: Option<AtWork>,
     /// Timeout of a read in milliseconds; negative: none.
@@ -75,19 +75,19 @@ struct Tail {
     skipped: usize,
 }
 
-impl<'a, W: Whereabouts> RunnerOutput<'a, W> {
+impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
     /// Keeps the last `limit` bytes of each attempt's output.
     pub(super) fn new(
         socket: &'a UnixStream,
         pipes: Option<Pipes>,
         limit: usize,
         node: Arc<str>,
-        whereabouts: W,
+        tracker: W,
     ) -> Self {
         let pipes = pipes.map_or([None, None], |pipes| pipes.map(Some));
         let tail = Tail { bytes: VecDeque::new(), limit, skipped: 0 };
         let (open, at_work, patience_ms) = (Default::default(), None, -1);
-        RunnerOutput { socket, pipes, open, tail, node, whereabouts, at_work, patience_ms }
+        RunnerOutput { socket, pipes, open, tail, node, tracker, at_work, patience_ms }
     }
 
     /// Sets the timeout of reads; they fail as `TimedOut`. `None`: no timeout.
@@ -128,7 +128,7 @@ impl<'a, W: Whereabouts> RunnerOutput<'a, W> {
 
     /// Reads what is in a pipe, up to [`TURN`] bytes. Never blocks.
     fn drain(&mut self, stream: usize) {
-        self.whereabouts.before_output();
+        self.tracker.before_output();
         let mut piece = [0; PIECE];
         let mut taken = 0;
         while taken < TURN {
@@ -190,7 +190,7 @@ impl<'a, W: Whereabouts> RunnerOutput<'a, W> {
             return;
         }
         if let Some(progress) = (stream == 1).then(|| progress(text)).flatten() {
-            return self.whereabouts.progressed(progress);
+            return self.tracker.progressed(progress);
         }
         match (stream == 1).then(|| record(text)).flatten() {
             Some((level, logger, text)) => {
@@ -209,7 +209,7 @@ impl<'a, W: Whereabouts> RunnerOutput<'a, W> {
             return;
         }
         if self.at_work.is_none() {
-            self.at_work = self.whereabouts.at_work();
+            self.at_work = self.tracker.at_work();
         }
         let (logger, task, attempt) = match &self.at_work {
             Some(at) => (format!("hustings.task.{}", at.function), at.task, at.attempt),
@@ -220,7 +220,7 @@ impl<'a, W: Whereabouts> RunnerOutput<'a, W> {
     }
 }
 
-impl<W: Whereabouts> Read for RunnerOutput<'_, W> {
+impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
             let [frames, printed, erred] = self.wait()?;

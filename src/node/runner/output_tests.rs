@@ -6,7 +6,7 @@ use std::os::fd::FromRawFd;
 
 struct Nobody;
 
-impl Whereabouts for Nobody {
+impl AttemptTracker for Nobody {
     fn at_work(&self) -> Option<AtWork> {
         None
     }

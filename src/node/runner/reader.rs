@@ -2,7 +2,7 @@
 
 use super::batch::NodeEnd;
 use super::frame::{self, Frame, RunResult};
-use super::output::{AtWork, Pipes, RunnerOutput, Whereabouts};
+use super::output::{AtWork, AttemptTracker, Pipes, RunnerOutput};
 use super::pool_state::RunnerId;
 use super::stream::FrameReader;
 use super::streams::Outflow;
@@ -184,7 +184,7 @@ struct Ear {
     id: RunnerId,
 }
 
-impl Whereabouts for Ear {
+impl AttemptTracker for Ear {
     fn before_output(&self) {
         self.inner.end_batch(self.id);
     }

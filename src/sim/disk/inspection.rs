@@ -19,7 +19,7 @@ pub enum Fault {
     Full(u64),
 }
 
-/// What happens to unsynced data in a crash.
+/// The part of the unsynced data that survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
     /// All of it is lost.

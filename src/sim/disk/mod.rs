@@ -24,7 +24,7 @@ const QUICK: Duration = Duration::from_micros(300);
 /// EIO, the same on every Unix.
 const EIO: i32 = 5;
 
-/// What happens to unsynced data when a node goes down.
+/// The kind of shutdown, which decides whether unsynced data survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Down {
     /// Only the process ends. The operating system still writes everything.
@@ -119,7 +119,7 @@ impl SimulatedDisk {
     }
 
     /// Ends all faults that can be repaired.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn repair(&self) {
         let mut inner = self.lock_inner();
         (inner.full, inner.sync_fails, inner.slow) = (false, false, None);
     }
@@ -346,7 +346,7 @@ mod tests {
         assert!(file.sync().is_err() && file.sync().is_ok());
         disk.set_slow(Some(Duration::from_secs(1)));
         assert_eq!(disk.pace(), Pace::Virtual(Duration::from_secs(1) * STRETCH));
-        disk.mend();
+        disk.repair();
         assert!(file.write(0, &[0]).is_ok());
         disk.rot(7);
         assert_eq!(content(&disk).iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);

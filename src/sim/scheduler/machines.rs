@@ -50,6 +50,7 @@ impl SchedulerSim<'_> {
     pub(super) fn start(&mut self, machine: usize, joins: MonotonicTime) {
         let (now, cpu_available) = (self.cluster.now, self.spec.cpu_available);
         let member = self.machines[machine].member.clone();
+        // Released simulations seed the scheduler with `seed ^ term`, and the first term is 1.
         let process = &mut self.cluster.start(member, self.spec.seed ^ 1).process;
         process.round_trip = self.spec.latency.0 + self.spec.latency.1;
         process.set_wall_ms(now, now.since(START).as_millis() as u64 + 1);

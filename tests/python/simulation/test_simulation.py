@@ -147,7 +147,7 @@ def test_the_example_of_the_page_runs():
 def test_what_can_only_be_imagined_does_not_befall_live_nodes():
     from hustings._local.faults import FailureInjector
 
-    with pytest.raises(hs.ConfigError, match="'one_way' can only be imagined"):
+    with pytest.raises(hs.ConfigError, match="'one_way' can only be simulated"):
         FailureInjector(None, hs.RandomFailures(1, 1, kinds=("kill", "one_way")), ["n1"])
 
 

@@ -14,7 +14,7 @@ from hustings.simulation.verdict import KINDS, Verdict, check_history
 
 Row = dict[str, Any]
 SHARED = {"lost": "lost", "double": "contradicting"}
-"""What both judges look for: the name here, and the native one."""
+"""Violations that both checkers detect: the Python name and the native name of each."""
 
 
 def row(kind: str, task: str = "t", token: int | None = None, outcome: str | None = None) -> Row:
