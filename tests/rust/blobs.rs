@@ -1,6 +1,6 @@
 //! Tests the stream on which callers offer and find blobs in shared memory.
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, for_condition};
 use futures::FutureExt;
 use hustings_core::ids::BlobRef;
 use hustings_node::content::naming::name;
@@ -24,14 +24,20 @@ fn find(blob: BlobRef) -> Request {
     Request::Find(GetRequest { blob: Some(blob.to_proto()), ..GetRequest::default() })
 }
 
+/// A new cluster refuses blobs until its leader is ready, and again while leadership moves to the best node.
+async fn holders(connection: &mut BlobConnection, offer: Request) -> u32 {
+    let answer = async || connection.share(offer.clone()).await;
+    for_condition("an answer to the offer", answer).await.holders
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offered_blob_reaches_a_majority_and_is_found() {
     let cluster = Cluster::start(3).await;
     let (mut connection, blob) = (connect(&cluster), name(b"for a majority"));
-    assert_eq!(connection.share(offer(blob, String::new())).await.unwrap().holders, 0);
+    assert_eq!(holders(&mut connection, offer(blob, String::new())).await, 0);
     let region = Region::make(blob, [&b"for a majority"[..]]).unwrap();
     assert_eq!(connection.share(find(blob)).await.unwrap().place, "", "the node does not hold it");
-    assert_eq!(connection.share(offer(blob, region.place())).await.unwrap().holders, 2);
+    assert_eq!(holders(&mut connection, offer(blob, region.place())).await, 2);
     // Other tests of this process make regions too, but `region` keeps this one open.
     assert_eq!(connection.share(find(blob)).await.unwrap().place, region.place());
 }
@@ -39,12 +45,13 @@ async fn an_offered_blob_reaches_a_majority_and_is_found() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_refused_or_abandoned_request_the_next_gets_its_own_response() {
     let cluster = Cluster::start(1).await;
+    cluster.leader().await;
     let mut connection = connect(&cluster);
     let region = Region::make(name(b"abandoned"), [&b"abandoned"[..]]).unwrap();
     let taken = || offer(region.blob(), region.place());
     let too_large = BlobRef { size: u64::MAX, ..region.blob() };
     assert_eq!(connection.share(offer(too_large, String::new())).await, None);
-    assert_eq!(connection.share(taken()).await.unwrap().holders, 1);
+    assert_eq!(holders(&mut connection, taken()).await, 1);
     connection.share(taken()).now_or_never();
     assert_eq!(connection.share(offer(name(b"nowhere"), String::new())).await.unwrap().holders, 0);
 }
