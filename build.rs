@@ -38,12 +38,13 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         "Input",
         "Payload",
         "Limit",
+        "Lineage",
     ];
     let messages = described.iter().fold(messages, |messages, name| {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
     });
     // Few tasks have these, and each task is moved many times.
-    let messages = ["blob", "needs", "parent", "limit"]
+    let messages = ["blob", "needs", "parent", "limit", "lineage"]
         .iter()
         .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");

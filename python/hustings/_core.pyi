@@ -8,6 +8,7 @@ from mmap import mmap
 from types import GenericAlias
 from typing import Any, Generic, TypeVar, final
 
+from ._durations import Duration
 from .context import Progress
 from .history.tasks import Explanation, TaskEvent
 
@@ -25,9 +26,9 @@ __all__ = [
     "Future",
     "InlineCluster",
     "ItemReader",
+    "JournalEntry",
     "Node",
     "SharedPart",
-    "StepResult",
     "__version__",
     "_drain",
     "awaited_futures",
@@ -426,22 +427,40 @@ class SharedPart:
     def size(self) -> int:
         """Its bytes."""
 
-_FinishedStep = tuple[int, str, str, bytes, bool]
-"""Number, function name, codec and encoded result of a step; whether that is an exception."""
+_Encoded = tuple[str, bytes]
+"""A codec and a value in it."""
+_Written = tuple[tuple[bytes, int, str, int], str, _Encoded | None, int | None]
+"""Key, number, name and position of a call; its state; its value; and in milliseconds the length of
+a sleep or wait, or when the call was cancelled."""
+_Blame = tuple[bytes, bytes, bytes]
+"""Keys of blamed entries, ids of caught children, and ids of blamed children; 16 bytes each."""
 
 @final
-class StepResult:
-    """The result of a step of an unfinished task, as the cluster has it."""
+class JournalEntry:
+    """A step, a sleep or a wait of an unfinished task, as the cluster has it."""
 
     @property
-    def number(self) -> int:
-        """Its place among the steps, counted from 0."""
+    def key(self) -> bytes:
+        """Empty for a step that is known by its number."""
+    @property
+    def number(self) -> int: ...
     @property
     def name(self) -> str:
-        """That of its function."""
+        """That of its function or signal."""
     @property
-    def raised(self) -> bool:
-        """Whether it describes an exception that the task caught."""
+    def position(self) -> int: ...
+    @property
+    def order(self) -> int:
+        """Grows in the order in which the entries ended."""
+    @property
+    def cancelled_ms(self) -> int:
+        """The task cancelled the call this long after its attempt began; 0: it did not."""
+    @property
+    def left_ms(self) -> int | None:
+        """The time that is left of an open sleep or wait."""
+    @property
+    def state(self) -> str:
+        """returned, raised, sleeping, waiting, elapsed, signalled or cancelled."""
     @property
     def codec(self) -> str: ...
     def body(self) -> bytes:
@@ -509,17 +528,22 @@ class Client:
         under that id. Blocks until that is committed."""
     def schedules(self, timeout: float = 5.0) -> list[dict[str, Any]]:
         """All schedules, by name, as ``{name, function, every_ms, cron, timezone, catch_up,
-        overlap, declared, undeclared, paused, next_ms, last_ms, last_run, runs, skipped}``."""
-    def steps(
+        overlap, declared, undeclared, paused, next_ms, last_ms, last_run, runs, skipped,
+        call_digest}``."""
+    def journal(
         self,
         task_id: bytes,
         token: int,
-        finished: _FinishedStep | None = None,
-        timeout: float = 600.0,
-    ) -> list[StepResult] | None:
-        """Stores the result of a step for the attempt with that fencing token; answers with the
-        result that counts, if another attempt was first. Without ``finished``: all that are stored.
-        ``None``: the attempt was replaced."""
+        entry: _Written | None = None,
+        blame: _Blame | None = None,
+    ) -> tuple[str, list[JournalEntry]]:
+        """Writes an entry or the blame for the attempt with that fencing token, and returns the
+        entry that counts unless it is the step that was written. Without either, returns all
+        entries. The text is ``live``, ``replaced``, or ``cleans_up`` for a cancelled attempt."""
+    def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:
+        """Sends a signal: its id, its name and its value. False if the task has ended."""
+    def ignore_cancels(self, ignores: bool) -> None:
+        """While this is set, no task is cancelled through this client or its futures."""
     def status(self, address: str | None = None, timeout: float = 5.0) -> dict[str, Any]:
         """The view of the node at ``address``, or of the leader (or any node, if none leads).
 
@@ -555,7 +579,7 @@ class Client:
         """What a node's page answers to its view, as JSON: ``what`` is ``"trouble"`` (parameters
         ``search``, ``name``, ``node``, ``since_ms``, ``until_ms``) or ``"task"`` (``task``)."""
     def retry(
-        self, filter: dict[str, Any], timeout: float = 30.0
+        self, filter: dict[str, Any], timeout: float = 30.0, resume: bool = False
     ) -> list[tuple[str | None, str | None, str]]:
         """Runs failed tasks again. Of each its id, that of the new task, and why there is none."""
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
@@ -649,16 +673,25 @@ class ItemReader:
 class InlineCluster:
     """The native half of ``hustings.testing``: ``functions`` are names and references."""
 
-    def __new__(cls, functions: dict[str, str], allow_pickle: bool) -> InlineCluster: ...
+    def __new__(
+        cls, functions: dict[str, str], allow_pickle: bool, settings: dict[str, float] = ...
+    ) -> InlineCluster: ...
     def client(self) -> Client:
         """What submits to it."""
     def drive_by(self, driver: object) -> None:
         """From now on ``driver`` runs its tasks, by ``_run`` and ``_pass``; ``None``: nobody."""
     def begin(
-        self,
+        self, is_nested: bool
     ) -> tuple[int, str, Any, dict[str, Any], str, str | None, bytes | None] | None:
         """The next attempt that can begin now: its token, codec, arguments and ``info``; its
-        function's name, and its reference or its body. ``end`` must follow."""
+        function's name, and its reference or its body. ``end`` must follow. ``is_nested``: it
+        runs inside of those that have begun."""
+    def crash(self, token: int) -> None:
+        """The attempt ends as if its runner had died."""
+    def replace_leader(self) -> None:
+        """A new term begins, with the state restored from a snapshot."""
+    def is_empty(self) -> bool:
+        """Whether no task is unfinished."""
     def end(self, token: int, answer: _Answer) -> None:
         """The attempt ended with that answer, as ``hustings._runner.execution.call`` returns it."""
     @property
@@ -678,6 +711,8 @@ class Future(Generic[_R]):
     def task_id(self) -> str:
         """Its id; once it joined another task by its key, that one's."""
     @property
+    def _asked_id(self) -> str: ...
+    @property
     def key(self) -> str | None:
         """The ``key`` it was submitted with; ``None`` also where it was found by its id."""
     @property
@@ -690,12 +725,12 @@ class Future(Generic[_R]):
         ``"running"`` once it has begun. That blocks for one question to the leader, and raises
         ``NoQuorumError`` where nobody can say.
         """
-    def accepted(self, timeout: float | None = None) -> bool:
+    def accepted(self, timeout: Duration | None = None) -> bool:
         """Blocks until the task is accepted, which is when a majority holds it; returns ``True``.
 
         Raises what the task was refused for, or ``WaitTimeoutError``. Obeys Ctrl-C.
         """
-    def accepted_async(self, timeout: float | None = None) -> AsyncioFuture[bool]:
+    def accepted_async(self, timeout: Duration | None = None) -> AsyncioFuture[bool]:
         """``accepted`` for a coroutine; cancelling it only ends the wait."""
     @property
     def node(self) -> str | None: ...
@@ -715,8 +750,8 @@ class Future(Generic[_R]):
         """The same by attempt, oldest first: of attempts before the last one, the last 2 KiB of all
         together. Does not block. Attempts that said nothing, or died with their node, are missing.
         """
-    def result(self, timeout: float | None = None) -> _R: ...
-    def exception(self, timeout: float | None = None) -> BaseException | None: ...
+    def result(self, timeout: Duration | None = None) -> _R: ...
+    def exception(self, timeout: Duration | None = None) -> BaseException | None: ...
     def done(self) -> bool:
         """Whether it has its outcome; asks as ``state`` does."""
     def running(self) -> bool:
@@ -727,13 +762,13 @@ class Future(Generic[_R]):
         nothing."""
     def cancelled(self) -> bool: ...
     def cancel(self, kill: bool = False) -> bool: ...
-    def why(self, timeout: float = 5.0) -> Explanation:
+    def why(self, timeout: Duration = 5.0) -> Explanation:
         """Why the task is where it is, as its leader sees it.
 
         Blocks for one question to the leader, at most ``timeout`` seconds; without a quorum that is
         the answer. ``str()`` of it is a sentence.
         """
-    def history(self, timeout: float = 5.0) -> list[TaskEvent]:
+    def history(self, timeout: Duration = 5.0) -> list[TaskEvent]:
         """What happened to the task so far, oldest first, its outcome last. Blocks as ``why``."""
     def add_done_callback(self, fn: Callable[[Future[_R]], object], /) -> None: ...
     def as_future(self) -> StdFuture[_R]:

@@ -32,6 +32,7 @@ from ._client.members import (
 )
 from ._client.stream import Stream
 from ._client.submission import BaseCluster, Submission
+from ._durations import Duration, as_seconds
 from ._local.failures import RandomFailures
 from ._local.faults import AnyNode, FailureInjector, LinkFaults, unknown_node
 from ._local.nodes import (
@@ -68,7 +69,7 @@ from .imports import asyncio
 from .loads import LoadsArgument, LoadSource, resolve
 from .node import MAX_VOTERS, Position, check_data_dir, check_position, check_slots, cores
 from .options import check_labels, check_resources, task_id_bytes
-from .registry import check_modules
+from .registry import check_modules, warn_of_undeclared
 
 if TYPE_CHECKING:
     from ._dashboard.server import LivePage
@@ -95,6 +96,7 @@ UNNAMED = "local"
 _POLL_S = 0.02
 _LISTED = 1_000
 """Default limit of a task list."""
+_MAX_LISTED = 100_000
 _STATUS_TIMEOUT_S = 1.0
 _PATIENCE_S = 3.0
 """Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
@@ -251,6 +253,7 @@ class Cluster(BaseCluster):
             on_exit=on_exit,
             data_dir=check_data_dir(data_dir),
         )
+        warn_of_undeclared(modules)
         if config is not None and config.faults is not None:
             made.fail_randomly(config.faults)
         return made
@@ -261,8 +264,8 @@ class Cluster(BaseCluster):
         *addresses: str,
         tls: str | os.PathLike[str] | None = None,
         allow_pickle: bool = False,
-        timeout: float = 10.0,
-        close_timeout: float = CLOSE_TIMEOUT_S,
+        timeout: Duration = 10.0,
+        close_timeout: Duration = CLOSE_TIMEOUT_S,
     ) -> Cluster:
         """Connects to a running cluster through any of its nodes. ``tls``: the folder with a
         certificate, see :mod:`hustings.certs` (default: HUSTINGS_TLS; neither: no TLS).
@@ -276,7 +279,7 @@ class Cluster(BaseCluster):
         refuse_import()
         if not addresses:
             raise ConfigError('connect: give at least one address, e.g. "127.0.0.1:7400"')
-        Deadline(close_timeout, "close_timeout")
+        timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
         try:
             client = _core.Client(
                 addresses, allow_pickle=allow_pickle, timeout=timeout, tls=check_folder(tls)
@@ -374,11 +377,11 @@ class Cluster(BaseCluster):
         their seats until they come back, are replaced or removed."""
         return list(self.snapshot().members)
 
-    def snapshot(self, node: AnyNode | None = None, timeout: float = 5.0) -> Snapshot:
+    def snapshot(self, node: AnyNode | None = None, timeout: Duration = 5.0) -> Snapshot:
         """The cluster at this moment, as ``node`` sees it; by default its leader (or any node, if
         none leads). Raises ``NoQuorumError`` if nobody answers."""
         address = None if node is None else self._address_of(node)
-        return Snapshot.from_status(self._client.status(address, timeout))
+        return Snapshot.from_status(self._client.status(address, _seconds(timeout)))
 
     def metrics(self) -> dict[str, int]:
         """The cluster-wide counters: accepted, succeeded, retries, steals, late_completions and so
@@ -386,16 +389,17 @@ class Cluster(BaseCluster):
         return dict(self.snapshot().counters)
 
     def tasks(
-        self, state: str | None = None, limit: int | None = None, timeout: float = 5.0
+        self, state: str | None = None, limit: int | None = None, timeout: Duration = 5.0
     ) -> list[dict[str, Any]]:
         """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
-        ``attempt``, ``key``, ``submitted_at``, ``finished_at`` and ``error``.
+        ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error`` and ``waits_for``.
         ``state="quarantined"`` lists those whose nodes or runners died too often.
 
         At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
 
         Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``.
         """
+        timeout = _seconds(timeout)
         if limit is not None:
             return self._client.tasks(state, limit, timeout)
         rows = self._client.tasks(state, _LISTED + 1, timeout)
@@ -407,14 +411,14 @@ class Cluster(BaseCluster):
             )
         return rows[:_LISTED]
 
-    def wait_leader(self, timeout: float = 30.0) -> Leader:
+    def wait_leader(self, timeout: Duration = 30.0) -> Leader:
         """Blocks until a node leads with its quorum. Raises ``NoQuorumError``."""
-        Deadline(timeout)
+        timeout = _seconds(timeout)
         return self._known_leader(self._client.wait_leader(timeout), timeout)
 
-    async def wait_leader_async(self, timeout: float = 30.0) -> Leader:
+    async def wait_leader_async(self, timeout: Duration = 30.0) -> Leader:
         """:meth:`wait_leader` for a coroutine; cancelling it ends the wait."""
-        Deadline(timeout)
+        timeout = _seconds(timeout)
         return self._known_leader(await self._client.wait_leader_async(timeout), timeout)
 
     def _known_leader(self, status: dict[str, Any], timeout: float) -> Leader:
@@ -423,7 +427,7 @@ class Cluster(BaseCluster):
             raise WaitTimeoutError(f"no leader is known after {timeout} s: {self.quorum}")
         return leader
 
-    def wait_idle(self, timeout: float = 30.0) -> None:
+    def wait_idle(self, timeout: Duration = 30.0) -> None:
         """Blocks until the cluster holds no unfinished task. Raises ``WaitTimeoutError``."""
         deadline = Deadline(timeout)
         while True:
@@ -477,7 +481,7 @@ class Cluster(BaseCluster):
         labels: Mapping[str, str] | None = None,
         resources: Mapping[str, float] | None = None,
         load: LoadSource | Mapping[str, Any] | None = None,
-        timeout: float = 60.0,
+        timeout: Duration = 60.0,
     ) -> LocalNode:
         """Starts a node on this machine and joins it to this local cluster.
 
@@ -525,10 +529,10 @@ class Cluster(BaseCluster):
         if voter:
             self._check_seat(str(options["name"]))
         fresh = self._local.add(options, voter, before_enter=self._links.reapply)
-        self._wait_member(fresh, timeout)
+        self._wait_member(fresh, _seconds(timeout))
         return fresh
 
-    def move(self, node: AnyNode, position: Position, *, timeout: float = 10.0) -> None:
+    def move(self, node: AnyNode, position: Position, *, timeout: Duration = 10.0) -> None:
         """Says where a member stands from now on; reach is measured anew at once. What it holds
         stays there. A node that is restarted stands where it was started.
 
@@ -544,9 +548,11 @@ class Cluster(BaseCluster):
         self._check_open()
         place = check_position(position)
         _, identity, _ = self._identify(node, self._find_local(node))
-        self._client.move_member(identity, place, timeout)
+        self._client.move_member(identity, place, _seconds(timeout))
 
-    def remove_node(self, node: AnyNode, *, grace: float = 10.0, timeout: float = 30.0) -> None:
+    def remove_node(
+        self, node: AnyNode, *, grace: Duration = 10.0, timeout: Duration = 30.0
+    ) -> None:
         """Removes a member for good: it hands back its work and, if it leads, leadership; then
         its vote and its name go. A node of a local cluster is ended as well.
 
@@ -562,6 +568,7 @@ class Cluster(BaseCluster):
             ConfigError: No such member.
         """
         self._check_open()
+        grace, timeout = _seconds(grace, "grace"), _seconds(timeout)
         local = self._find_local(node)
         name, identity, address = self._identify(node, local)
         odd = self._client.remove_member(identity, check_only=True, timeout=timeout)
@@ -663,11 +670,11 @@ class Cluster(BaseCluster):
         self._note(fresh, "restarted")
         return fresh
 
-    def drain(self, node: AnyNode, timeout: float = 30.0) -> int:
+    def drain(self, node: AnyNode, timeout: Duration = 30.0) -> int:
         """Has a node hand over its leadership and its unstarted work; returns how many tasks it
         handed back."""
         address = self._address_of(node)
-        return self._client.drain_node(address, timeout)
+        return self._client.drain_node(address, _seconds(timeout))
 
     def restart_runners(self) -> int:
         """Replaces the processes that run tasks by fresh ones on all nodes, so that they import
@@ -680,10 +687,10 @@ class Cluster(BaseCluster):
         living = [member for member in self.members() if member.alive]
         return sum(self._client.restart_runners(member.address) for member in living)
 
-    def handover(self, to: AnyNode | None = None, timeout: float = 5.0) -> str:
+    def handover(self, to: AnyNode | None = None, timeout: Duration = 5.0) -> str:
         """Moves leadership to ``to``, or to the best other voter; returns the new leader's id."""
         target = None if to is None else self._member(to).id
-        return self._client.handover(target, timeout)
+        return self._client.handover(target, _seconds(timeout))
 
     # --- link and clock faults
 
@@ -797,12 +804,12 @@ class Cluster(BaseCluster):
         since: When | None = None,
         until: When | None = None,
         limit: int = 1000,
-        timeout: float = 10.0,
+        timeout: Duration = 10.0,
     ) -> FailedTasks:
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
         ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
         asked = build_filter(tasks, name, key, node, since, until)
-        rows, total = self._client.failed(asked, limit, True, timeout)
+        rows, total = self._client.failed(asked, limit, True, _seconds(timeout))
         found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
         found.total = total
         return found
@@ -815,28 +822,30 @@ class Cluster(BaseCluster):
         node: str | None = None,
         since: When | None = None,
         until: When | None = None,
-        timeout: float = 30.0,
+        resume: bool = False,
+        timeout: Duration = 30.0,
     ) -> list[_core.Future[Any]]:
         """Runs failed tasks again, each as a new task with the same arguments and options:
         ``tasks``, or all that fit the filters and were not run again before. Returns the futures of
-        the new ones.
+        the new ones. A task begins with its first step, or with ``resume`` at the one that failed.
 
         Raises:
             ConfigError: Neither tasks nor a filter was given.
             HustingsError: One of ``tasks`` cannot be run again; the others are.
         """
-        told = self._retry(build_filter(tasks, name, key, node, since, until), timeout)
+        told = self._retry(build_filter(tasks, name, key, node, since, until), timeout, resume)
         refused = [f"{task}: {why}" for task, _, why in told if why]
         if refused and tasks:
             raise HustingsError("; ".join(refused[:10]))
-        return [self._client.future(task_id_bytes(new)) for _, new, _ in told if new]
+        new_ids = dict.fromkeys(new for _, new, _ in told if new)
+        return [self._client.future(task_id_bytes(new)) for new in new_ids]
 
     def _retry(
-        self, asked: Mapping[str, Any], timeout: float
+        self, asked: Mapping[str, Any], timeout: Duration, resume: bool = False
     ) -> list[tuple[str | None, str | None, str]]:
         if not asked:
             raise ConfigError("retry: give tasks, name=, key=, node= or since=")
-        return self._client.retry(dict(asked), timeout)
+        return self._client.retry(dict(asked), _seconds(timeout), resume)
 
     # --- names of nodes
 
@@ -897,7 +906,7 @@ class Cluster(BaseCluster):
 
     # --- flushing and closing
 
-    def flush(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
+    def flush(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
         """Blocks until everything submitted so far is accepted, which is when a majority holds it.
 
         Raises:
@@ -907,12 +916,12 @@ class Cluster(BaseCluster):
         self._check_open()
         self._client.flush(_seconds(timeout))
 
-    async def flush_async(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
+    async def flush_async(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
         """:meth:`flush` for a coroutine."""
         self._check_open()
         await self._client.flush_async(_seconds(timeout))
 
-    def close(self, timeout: float | None = None) -> None:
+    def close(self, timeout: Duration | None = None) -> None:
         """Disconnects, once everything submitted is accepted; the tasks go on. A local cluster
         ends at once, with what it had not finished. Safe to call twice, and from any thread.
 
@@ -924,9 +933,7 @@ class Cluster(BaseCluster):
             UnacceptedError: Some is not accepted in time, or was refused and the script has not
                 looked; its ``task_ids``. The connection is closed all the same.
         """
-        if timeout is not None:
-            _seconds(timeout)
-        self._close(timeout)
+        self._close(None if timeout is None else _seconds(timeout))
 
     def _close(self, timeout: float | None = None, *, cancel: bool = False) -> None:
         if self._pid != os.getpid():
@@ -1053,7 +1060,7 @@ class Cluster(BaseCluster):
         self._repair()
         began, patience = time.monotonic(), _PATIENCE_S
         untouched: dict[Stream[Any], tuple[int, float]] = {}
-        while (left := self._unfinished()) != 0 and self._open:
+        while self._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
             if not self._local.has_majority():
                 return "a majority of its voters is gone"
             now = time.monotonic()
@@ -1117,17 +1124,24 @@ class Cluster(BaseCluster):
             elif threading.active_count() == 1 or now - since > _UNREAD_S:
                 stream.close()
 
+    def _cancel_delayed(self) -> bool:
+        """Cancels the tasks that are delayed or suspended, unless a disk keeps them. Returns True
+        if there were any: their cleanups may have to run."""
+        with contextlib.suppress(HustingsError):
+            if self._data_dir is None and (later := self.metrics()["delayed"]):
+                ids = [uuid.UUID(x["task_id"]).bytes for x in self.tasks("pending", _MAX_LISTED)]
+                for start in range(0, len(ids), _LISTED):
+                    self._client.cancel(ids[start : start + _LISTED])
+                _say(f"cluster {self.name!r} ends: {later} tasks delayed until later are cancelled")
+                return True
+        return False
+
     def _settle(self) -> str:
-        """Nothing is left but what is delayed until later: that is cancelled, unless a disk keeps
-        it. Waits until the outcomes have arrived here."""
+        """Nothing is left but the delayed tasks that a disk keeps. Waits until the outcomes of the
+        others have arrived here."""
         later = self._client.status()["counters"]["delayed"]
         if later and self._data_dir is not None:
             _say(f"cluster {self.name!r} ends: {later} delayed tasks are kept in {self._data_dir}")
-        elif later:
-            while rows := self.tasks("pending", _LISTED):
-                self._client.cancel([uuid.UUID(row["task_id"]).bytes for row in rows])
-            _say(f"cluster {self.name!r} ends: {later} tasks delayed until later are cancelled")
-            later = 0
         end = time.monotonic() + _DELIVERY_S
         while self._client.pending() > later and time.monotonic() < end:
             time.sleep(_POLL_S / 10)
@@ -1184,9 +1198,9 @@ def _free_name(name: str) -> str:
     return next(found for found in itertools.chain([name], others) if found not in used)
 
 
-def _seconds(timeout: float) -> float:
-    Deadline(timeout)
-    return float(timeout)
+def _seconds(timeout: Duration, name: str = "timeout") -> float:
+    Deadline(timeout, name)
+    return float(as_seconds(name, timeout))
 
 
 def _say(text: str) -> None:

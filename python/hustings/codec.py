@@ -235,6 +235,15 @@ def _check_json(value: Any, path: str, depth: int) -> None:
     )
 
 
+def encode_value(codec: str, value: Any, what: str) -> bytes:
+    """A single value in the codec ``safe`` or ``pickle``, as a task's result is encoded."""
+    if codec == "safe":
+        return _core.safe_dumps(value, what, MAX_SAFE)
+    from .pickling import dumps_result
+
+    return dumps_result(value)
+
+
 def decode(codec: str, body: bytes) -> Any:
     """The value of an outcome. A large body that is not JSON comes as another kind of buffer."""
     if codec == "pickle":
@@ -247,12 +256,18 @@ def decode(codec: str, body: bytes) -> Any:
     raise CodecRefusedError(f"codec {codec!r} is unknown here; run the same version everywhere")
 
 
+note_failure: Callable[[str, BaseException], None] | None = None
+"""Set by ``_runner.hooks``: tells the running task's journal of a failure that the task reads."""
+
+
 def rebuild(failure: dict[str, Any]) -> BaseException:
     """The exception a future raises for an outcome without a value, or for a refusal.
 
     Where the task printed or logged something, its last lines are a note of the exception.
     """
     error = _rebuild(failure)
+    if note_failure is not None and "task_id" in failure:
+        note_failure(failure["task_id"], error)
     last = str(failure.get("output") or "").rstrip().splitlines()[-NOTED_LINES:]
     if last and hasattr(error, "add_note"):  # Python 3.11
         error.add_note("\n".join(["the task said last:", *(f"  {line[:200]}" for line in last)]))

@@ -125,6 +125,8 @@ class Limits(_Section):
     failures: int | None = None
     failure_bytes: int | None = None
     failure_ttl_s: float | None = None
+    journal_bytes: int | None = None
+    cleanup_grace_s: float | None = None
     argument_bytes: int | None = None
     events: int | None = None
     node_queue: int | None = None

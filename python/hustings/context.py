@@ -10,9 +10,14 @@ import time
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, ParamSpec, TypeVar, cast
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 
+from ._durations import Duration
 from .errors import NoTaskError
+
+if TYPE_CHECKING:
+    from ._runner.running import Running
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -72,6 +77,20 @@ class TaskContext:
     only these, and libraries count them from 0."""
     _seat: Any = field(default=None, repr=False, compare=False)
     _info: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    _started_at: float = field(default=0.0, repr=False, compare=False)
+    _is_same_in_replays = True
+
+    @property
+    def idempotency_key(self) -> str:
+        """A text that stays the same in every attempt, and also when the failed task is run again
+        under a new id. Give it to a service that must not act twice."""
+        return str(self._info.get("first_id") or self.task_id)
+
+    @property
+    def scheduled_for(self) -> datetime | None:
+        """The time, in UTC, for which a schedule has made this run; ``None`` for other tasks."""
+        ms = self._info.get("scheduled_for_ms")
+        return datetime.fromtimestamp(ms / 1000, timezone.utc) if ms else None
 
     @property
     def random(self) -> random.Random:
@@ -79,19 +98,25 @@ class TaskContext:
         another task others."""
         found = self._info.get("random")
         if found is None:
-            found = self._info["random"] = random.Random(uuid.UUID(self.task_id).int)
+            seed = uuid.UUID(self._info.get("journal_id") or self.task_id).int
+            found = self._info["random"] = random.Random(seed)
         return cast("random.Random", found)
 
     @property
     def cancelled(self) -> bool:
         """Whether this attempt is not wanted any more: it was cancelled, or its task is past its
-        ``deadline``. It has a second to end; then it is killed with its process. What it returns
-        or raises is nobody's concern any more."""
-        if self._seat is not None:
-            return bool(self._seat.is_cancelled(self.fencing_token))
-        from ._runner import alarm
+        ``deadline``. A function that does not read this within half a second gets a
+        ``CancelledError``; a second later it is killed with its process. What it returns or raises
+        is ignored."""
+        if self._running.is_cancelled():
+            self._info["knows_cancel"] = True
+        return bool(self._info.get("knows_cancel"))
 
-        return alarm.is_cancelled(self.fencing_token)
+    @property
+    def _running(self) -> Running:
+        from ._runner.running import Running
+
+        return Running(self._info, self._seat, self._started_at)
 
     def remaining(self) -> float | None:
         """Seconds until ``deadline``, never negative; ``None`` without one."""
@@ -102,17 +127,45 @@ class TaskContext:
 
         Before this returns, a majority of the voters has the result. When the task runs again after
         a crash, a retry or a timeout, on whatever node, it gets that result at once and ``fn`` is
-        not called. Steps are known by their order and the name of ``fn``: call the same ones each
-        time. A step that raised runs again, unless the task caught the exception and went on. Of an
-        ``async def`` function: ``await ctx.step(fetch, url)``.
+        not called. A step is known by its function and arguments, or else by its position. A step
+        that raised runs again, unless the task caught the exception and went on. Of an ``async
+        def`` function: ``await ctx.step(fetch, url)``.
 
         Raises:
-            StepError: The order or a name is another one than before, or another step still runs.
+            StepError: The steps are not those of an earlier attempt, or another step still runs.
             PayloadTooLargeError: The result is over ``limits.blob_bytes``.
         """
-        from ._runner import steps
+        from ._runner.journal import api, calls
 
-        return cast("R", steps.of_attempt(self._info).call(fn, args, kwargs))
+        return cast("R", api.step(self._running, calls.of_step(fn, args, kwargs), fn, args, kwargs))
+
+    def named_step(self, name: str, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Like :meth:`step`, but the step is known by ``name`` alone: its function, its arguments
+        and its position may change. Calls with the same name are counted."""
+        from ._runner.journal import api
+
+        return cast("R", api.step(self._running, api.named_call(name, fn), fn, args, kwargs))
+
+    def sleep(self, seconds: Duration) -> Any:
+        """Waits up to a year without a slot or a process; in a coroutine, ``await`` it.
+
+        The task is suspended. Afterwards its function runs again from the start, with the stored
+        results of its steps, and this call returns.
+        """
+        from ._runner.journal import api
+
+        return api.sleep(self._running, seconds)
+
+    def wait_for(self, name: str, timeout: Duration | None = None) -> Any:
+        """Waits as :meth:`sleep` does until the task has a signal of this name, and returns its
+        value; in a coroutine, ``await`` it. Each call takes one signal, the oldest.
+
+        Raises:
+            WaitTimeoutError: None came within ``timeout``.
+        """
+        from ._runner.journal import api
+
+        return api.wait_for(self._running, name, timeout)
 
     def progress(self, done: float, total: float | None = 1.0, note: str = "") -> None:
         """Says how far this attempt is; whoever submitted the task sees it as ``future.progress``.
@@ -156,22 +209,19 @@ def _check_number(name: str, value: object, *, least: float) -> None:
 def get_context() -> TaskContext:
     """The task that runs in this process, or in this thread if its ``run_in`` is that. Raises
     ``NoTaskError`` outside of one."""
-    from ._runner import execution
-    from ._runner.limits import here
+    from ._runner import running
 
-    info, started_at, seat = here.info, here.started_at, here.seat
-    if seat is None:
-        info, started_at = execution.info, execution.started_at
-    if info is None:
+    if (attempt := running.find()) is None:
         raise NoTaskError(
             "get_context: no task runs here; a task called directly, as f(x), is a plain function"
         )
+    info, seat, started_at = attempt
     timeout, end_by = info["timeout_s"], info["end_by"]
     ends = [end_by] if end_by is not None else []
     if timeout is not None:
         ends.append(started_at + timeout)
     return TaskContext(
-        task_id=info["task_id"],
+        task_id=info.get("cleanup_of") or info["task_id"],
         attempt=info["attempt"],
         fencing_token=info["fencing_token"],
         key=info["key"],
@@ -182,6 +232,7 @@ def get_context() -> TaskContext:
         gpus=_gpus(info.get("gpus")),
         _seat=seat,
         _info=info,
+        _started_at=started_at,
     )
 
 

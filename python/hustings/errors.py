@@ -68,6 +68,8 @@ import difflib
 from collections.abc import Iterable
 from concurrent.futures import CancelledError
 
+from ._durations import MAX_S, Duration, as_seconds, show
+
 
 class HustingsError(Exception):
     """The root of everything hustings raises on its own account."""
@@ -306,7 +308,7 @@ class TaskTimeoutError(TaskError, TimeoutError):
     started within its ``queue_timeout``; or it had no outcome by its ``deadline``."""
 
 
-MAX_RETRY_S = 30 * 86_400.0
+MAX_RETRY_S = MAX_S
 """The longest a task may ask to wait."""
 
 
@@ -319,18 +321,19 @@ class Retry(TaskError):
     Args:
         reason: For people, if that was the last attempt. ``raise hs.Retry(...) from error`` tells
             more.
-        in_: Seconds until the next attempt; ``None``: by the task's ``backoff``.
+        in_: The time until the next attempt; ``None``: by the task's ``backoff``.
     """
 
-    def __init__(self, reason: str = "", *, in_: float | None = None) -> None:
+    def __init__(self, reason: str = "", *, in_: Duration | None = None) -> None:
         if not isinstance(reason, str):
             raise TypeError(f"reason={reason!r}: give text; the time goes by name, in_={reason!r}")
         if in_ is not None:
-            text = f"in_={in_!r}: give seconds, at least 0 and at most {MAX_RETRY_S:.0f}, or None"
-            if isinstance(in_, bool) or not isinstance(in_, (int, float)):
-                raise TypeError(text)
+            in_ = as_seconds("in_", in_)
             if not 0 <= in_ <= MAX_RETRY_S:
-                raise ValueError(text)
+                raise ValueError(
+                    f"{show('in_', in_)}: give seconds, at least 0 and at most {MAX_RETRY_S:.0f}, "
+                    "or None"
+                )
         super().__init__(reason)
         self.in_ = in_
         self.reason = reason

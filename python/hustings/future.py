@@ -15,6 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, cast
 
 from ._core import CompletionQueue, Future
+from ._durations import Duration, as_seconds
 from ._room import RoomInTask
 from .errors import ConfigError, QueueFullError, WaitTimeoutError
 from .imports import asyncio
@@ -42,11 +43,8 @@ class DoneAndNotDone(_Pair, Generic[R]):
 class Deadline:
     """A point in time that several waits share; ``None`` never comes."""
 
-    def __init__(self, timeout: float | None, what: str = "timeout") -> None:
-        if timeout is not None and (
-            isinstance(timeout, bool) or not isinstance(timeout, (int, float))
-        ):
-            raise TypeError(f"{what}={timeout!r}: give seconds, or None for no limit")
+    def __init__(self, timeout: Duration | None, what: str = "timeout") -> None:
+        timeout = None if timeout is None else as_seconds(what, timeout)
         if timeout is not None and (timeout != timeout or timeout < 0):
             raise ValueError(f"{what}={timeout!r}: give seconds, at least 0, or None for no limit")
         self.timeout = timeout
@@ -192,7 +190,7 @@ async def await_until(future: Future[Any], deadline: Deadline) -> None:
 
 
 def as_completed(
-    fs: Iterable[Future[R]], *, timeout: float | None = None, progress: bool = False
+    fs: Iterable[Future[R]], *, timeout: Duration | None = None, progress: bool = False
 ) -> Completions[R]:
     """Futures as they finish, each once: ``for f in as_completed(fs)``, or ``async for``.
 
@@ -209,7 +207,7 @@ def as_completed(
 
 def wait(
     fs: Iterable[Future[R]],
-    timeout: float | None = None,
+    timeout: Duration | None = None,
     return_when: str = ALL_COMPLETED,
     *,
     progress: bool = False,
@@ -245,7 +243,7 @@ def _has_failed(future: Future[Any]) -> bool:
 
 def gather(
     *fs: Future[Any] | Iterable[Future[Any]],
-    timeout: float | None = None,
+    timeout: Duration | None = None,
     progress: bool = False,
     return_exceptions: bool = False,
 ) -> list[Any]:

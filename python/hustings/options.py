@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 from . import codec as codecs
+from ._durations import MAX_S, Duration, as_seconds, show
 from .errors import ConfigError, InvalidTaskIdError, did_you_mean
 from .names import class_names, is_one_line
 from .tracing import read_traceparent
@@ -26,7 +27,7 @@ MAX_VARIANTS = 16
 """Sets of options that are remembered for a task."""
 _OF_ONE_CALL = frozenset({"task_id", "traceparent"})
 """Options that differ with every call."""
-MAX_TIMEOUT_S = 30 * 86_400.0
+MAX_TIMEOUT_S = MAX_S
 """The longest of all times of a task."""
 MAX_RETRIES = 1_000_000
 MAX_AFTER = 10_000
@@ -81,11 +82,10 @@ def _seconds(default: float | None, *, most: float = MAX_TIMEOUT_S) -> Any:
     def check(name: str, value: object) -> object:
         if value is None and positive:
             return None
-        if isinstance(value, bool) or not isinstance(value, (int, float)):
-            raise TypeError(f"{name}={value!r}: give {bound}")
-        if not math.isfinite(value) or value < 0 or (positive and value == 0) or value > most:
-            raise ValueError(f"{name}={value!r}: give {bound}")
-        return value
+        seconds = as_seconds(name, value)
+        if not 0 <= seconds <= most or (positive and seconds == 0):
+            raise ValueError(f"{show(name, value)}: give {bound}")
+        return seconds
 
     def travel(name: str, value: float) -> Mapping[str, Any]:
         return {f"{name}_ms": max(1, round(value * 1000)) if value else 0}
@@ -291,17 +291,20 @@ def _check_bound(
 
 @dataclass(frozen=True)
 class TaskOptions:
-    """How a task is run; every field can be set by ``@task(...)`` and by ``.options(...)``."""
+    """How a task is run; every field can be set by ``@task(...)`` and by ``.options(...)``.
+
+    A time may be given as a ``timedelta`` or as text such as ``"15m"``; it is kept as seconds.
+    """
 
     retries: int = _whole(0, 0, MAX_RETRIES)
     """Further attempts after the function raised or timed out."""
-    timeout: float | None = _seconds(None)
+    timeout: Duration | None = _seconds(None)  # noqa: RUF009
     """Seconds one attempt may take. Then it raises ``TaskTimeoutError`` where it stands; what does
     not end by that is killed with its runner a second later."""
-    backoff: float = _seconds(0.0)
+    backoff: Duration = _seconds(0.0)  # noqa: RUF009
     """Seconds before the first retry; doubles each time up to ``max_backoff``, and is a quarter
     more or less by chance, so that tasks that failed together do not come back together."""
-    max_backoff: float | None = _seconds(None)
+    max_backoff: Duration | None = _seconds(None)  # noqa: RUF009
     """Seconds where the doubling of ``backoff`` ends. ``None``: 30, or ``backoff`` if more."""
     retry_on: ExceptionClass | Sequence[ExceptionClass] | None = _classes()  # noqa: RUF009
     """Retry only after exceptions of these classes, as ``except`` would catch them. ``None``: after
@@ -324,15 +327,15 @@ class TaskOptions:
     """What becomes of a call whose ``task_id`` has no result any more. ``"refuse"``:
     ``TaskIdExpiredError``, or the old failure. ``"new"``: it runs again as a new task, also after
     it failed or was cancelled; its future says the new id."""
-    delay: float = _seconds(0.0)
+    delay: Duration = _seconds(0.0)  # noqa: RUF009
     """Seconds from acceptance before which it does not start."""
-    queue_timeout: float | None = _seconds(None)
+    queue_timeout: Duration | None = _seconds(None)  # noqa: RUF009
     """Seconds it waits for its first start, after ``delay``; then its outcome is a
     ``TaskTimeoutError`` and it never runs."""
-    deadline: float | None = _seconds(None)
+    deadline: Duration | None = _seconds(None)  # noqa: RUF009
     """Seconds from acceptance until it must have its outcome, all attempts and waits included; then
     that is a ``TaskTimeoutError``, and what still runs is killed."""
-    keep: float | None = _seconds(None)
+    keep: Duration | None = _seconds(None)  # noqa: RUF009
     """Seconds its result is kept for everybody who knows the id, whoever has read it. ``None``:
     until its submitter has it, at most ``limits.outcome_ttl_s``."""
     keep_arguments: bool = _flag(True, lambda name, value: {"drop_arguments": not value})

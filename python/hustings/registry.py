@@ -9,10 +9,12 @@ import sys
 import traceback
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 from . import _core
+from ._client.schedules import warn_never_runs
 from .codec import encode_call
 from .errors import ConfigError, HustingsWarning, NoQuorumError
 from .names import find
@@ -61,8 +63,22 @@ def declare_schedules(node: _core.Node, functions: Mapping[str, str], allow_pick
         task = find(reference)
         if _is_a(task, Task) and task.pace is not None:
             own = task._options.codec or codec
-            options, pace = task._options.to_json(), task.pace.to_json(name)
+            options, pace = (
+                task._options.to_json(),
+                task.pace.to_json(name, reference.split(":")[0]),
+            )
             node.declare(name, own, encode_call(own, (), {}), options, pace)
+
+
+def warn_of_undeclared(modules: Sequence[str]) -> None:
+    """Warns of the script's periodic tasks, unless the nodes import the script by these modules."""
+    main = sys.modules.get("__main__")
+    file = getattr(main, "__file__", None)
+    if main is None or (modules and file and Path(file).stem in {*modules, *sys.modules}):
+        return
+    for value in list(vars(main).values()):
+        if _is_a(value, Task) and value.pace is not None and value.__module__ == "__main__":
+            warn_never_runs(value.name, stacklevel=4)
 
 
 def own_options(reference: str) -> str:

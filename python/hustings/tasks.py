@@ -29,8 +29,8 @@ from typing import (
     overload,
 )
 
-from ._client.current import current_cluster
-from ._client.schedules import Every, Pace, take_pace
+from ._client.current import current_cluster, has_local_cluster
+from ._client.schedules import Every, Pace, take_pace, warn_never_runs
 from .errors import ConfigError
 from .imports import asyncio
 from .names import find, is_one_line, named, reference_of, unwrap
@@ -395,6 +395,8 @@ def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
     def make(wrapped: Callable[..., Any]) -> Task[..., Any]:
         made: Task[..., Any] = Task(wrapped, name, checked)
         made.pace = pace
+        if pace is not None and made.__module__ == "__main__" and has_local_cluster():
+            warn_never_runs(made.name, stacklevel=3)
         return made
 
     return make if fn is None else make(fn)

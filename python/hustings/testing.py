@@ -15,6 +15,7 @@ import asyncio
 import contextvars
 import inspect
 import math
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -25,8 +26,9 @@ from . import _core, cluster
 from ._client import current
 from ._client.stream import Stream
 from ._client.submission import BaseCluster
+from ._durations import MAX_S, Duration, as_seconds
 from ._portable import PortableFunction
-from ._runner import coroutine, execution, threads
+from ._runner import branches, coroutine, execution, threads
 from ._runner.limits import here
 from .errors import ConfigError, StoppedError, WaitTimeoutError
 from .future import Deadline
@@ -36,7 +38,7 @@ from .registry import check_modules, import_tasks
 if TYPE_CHECKING:
     from .executor import Executor
 
-MAX_SKIP_S = 366 * 86_400.0
+MAX_SKIP_S = MAX_S
 """The longest step of an inline cluster's clock, in seconds."""
 _BUSY_S = 0.002
 """How long to wait for a task that runs in another thread before looking again."""
@@ -80,13 +82,12 @@ class InlineCluster(BaseCluster):
             if task.pace is not None:
                 self.schedule(task, **vars(task.pace))
 
-    def advance(self, seconds: float) -> None:
+    def advance(self, seconds: Duration) -> None:
         """Moves the clock; runs what is due on the way, each thing at its time.
 
         ``time.time()`` does not move with it.
         """
-        if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
-            raise TypeError(f"seconds={seconds!r}: give a number")
+        seconds = as_seconds("seconds", seconds)
         if not 0 <= seconds <= MAX_SKIP_S:
             raise ValueError(f"seconds={seconds!r}: give 0 to {MAX_SKIP_S:.0f}")
         self._check_open()
@@ -94,12 +95,12 @@ class InlineCluster(BaseCluster):
         while left > 0:
             left -= self._pass(left)
 
-    def wait_idle(self, timeout: float = 30.0) -> None:
+    def wait_idle(self, timeout: Duration = 30.0) -> None:
         """Moves the clock until no task is unfinished, at most ``timeout`` seconds of it. Raises
         ``WaitTimeoutError``."""
         Deadline(timeout)
         self._check_open()
-        left = float(timeout)
+        left = float(as_seconds("timeout", timeout))
         while unfinished := self._client.pending():
             if left <= 0:
                 raise WaitTimeoutError(f"{unfinished} tasks are unfinished after {timeout} s")
@@ -175,7 +176,7 @@ class InlineCluster(BaseCluster):
 
     def _run(self) -> None:
         """Runs everything that can begin now."""
-        while (begun := self._native.begin()) is not None:
+        while (begun := self._native.begin(True)) is not None:
             self._threads.append(threading.get_ident())
             try:
                 answer = self._call(begun)
@@ -186,6 +187,7 @@ class InlineCluster(BaseCluster):
     def _pass(self, most: float | None) -> float:
         """Moves the clock to the next thing that happens, at most so many seconds; says how far."""
         me = threading.get_ident()
+        self._run()
         due = self._native.until_next()
         if due is None and any(thread != me for thread in self._threads):
             time.sleep(_BUSY_S)
@@ -267,6 +269,9 @@ class _Seat:
         """Nothing interrupts it."""
         return False
 
+    def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None:
+        """Nothing interrupts it."""
+
     def end(self, answer: execution.Answer, /) -> None:
         """Its answer is returned."""
 
@@ -290,9 +295,14 @@ def _in_seat(seat: _Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -
     """Runs an attempt in this thread, which may run another one already."""
     before = here.seat, here.info, here.started_at
     here.seat = seat
+    # What the submitter is in the middle of is not part of the attempt.
+    attempt["outer_error"] = sys.exc_info()[1]
+    attempt["outer_task"] = asyncio.current_task() if asyncio._get_running_loop() else None
+    outer_step = branches.enclosing_step.set(None)
     try:
         return threads._call(seat, codec, payload, attempt)
     finally:
+        branches.enclosing_step.reset(outer_step)
         here.seat, here.info, here.started_at = before
 
 

@@ -304,7 +304,7 @@ pub enum Change {
         attempt: u32,
         cause: crate::state::command::AssignCause,
     },
-    /// All inputs of a task are finished, so it can run.
+    /// All inputs of a task are finished, or its signal has come, so it can run.
     Unblocked {
         task: TaskId,
     },
@@ -401,6 +401,8 @@ pub enum RequeueReason {
     NotLoaded,
     /// The node was shut down in order while the attempt ran.
     Stopped,
+    /// The task sleeps, or waits for a signal.
+    Suspended,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -482,6 +484,10 @@ pub enum Refusal {
     IdExpired,
     /// The task has finished, and its outcome is no longer kept.
     OutcomeDropped,
+    /// The parent's journal says that the child has finished, but no longer has its outcome.
+    ChildDropped,
+    /// The journal that the task was to continue is gone.
+    JournalDropped,
     /// Another unfinished task holds the key.
     Duplicate {
         existing: TaskId,

@@ -7,7 +7,7 @@ use crate::state::schedules::Schedule;
 use crate::task::{Limit, RetryRules};
 use bytes::Bytes;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The registry of one node.
@@ -21,6 +21,7 @@ pub struct Registry {
     /// Not part of the comparison, because schedules do not affect what a node can run.
     schedules: Vec<Arc<Schedule>>,
     declared_ms: u64,
+    modules: BTreeSet<String>,
 }
 
 /// Default options of a function's attempts, from its registration.
@@ -112,6 +113,15 @@ impl Registry {
     /// Adds the schedules that the node's code declares, with the time of the declaration.
     pub fn declaring(self, schedules: Vec<Arc<Schedule>>, declared_ms: u64) -> Self {
         Registry { schedules, declared_ms, ..self }
+    }
+
+    /// Adds the modules of the functions. A schedule that one of them no longer declares is dropped.
+    pub fn with_modules(self, modules: BTreeSet<String>) -> Self {
+        Registry { modules, ..self }
+    }
+
+    pub fn modules(&self) -> &BTreeSet<String> {
+        &self.modules
     }
 
     pub fn schedules(&self) -> &[Arc<Schedule>] {

@@ -7,6 +7,7 @@
 use crate::config::Limits;
 use crate::ids::{BlobId, BlobRef, FencingToken, FunctionHash, SessionId, TaskId};
 use crate::proto as pb;
+use crate::state::journal::entry::Key;
 use crate::state::needs::{Needs, THOUSANDTHS, check_word};
 use crate::trace::TraceContext;
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 /// The highest feature level that this version knows. Give the next level to a new option that older releases would
 /// ignore; see [`TaskSpec::level`].
-pub const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 4;
 
 const MAX_RETRIES: u32 = 1_000_000;
 /// Upper bound of the doubling backoff, unless the task sets one.
@@ -43,8 +44,8 @@ pub const TOO_LARGE_CLASSES: [&str; 5] = [
     "builtins.Exception",
     "builtins.BaseException",
 ];
-/// Longest duration that an option may set: thirty days.
-const MAX_TIME_MS: u64 = 30 * 24 * 3600 * 1000;
+/// Longest duration that an option or a wait may have: 366 days.
+pub const MAX_TIME_MS: u64 = 366 * 24 * 3600 * 1000;
 /// Deepest nesting of tasks that submit tasks.
 const MAX_DEPTH: u32 = 100_000;
 /// Shared buffers of one task.
@@ -112,6 +113,24 @@ pub struct TaskSpec {
     pub limit: Option<Arc<Limit>>,
     /// The id of a large result may have a checksum instead of a hash, which is faster to compute.
     pub checksummed_result: bool,
+    /// Set by nodes. Boxed, because most tasks have none; see [`TaskSpec::lineage`].
+    pub lineage: Option<Box<Lineage>>,
+}
+
+/// The earlier tasks that a task continues, and the schedule's time that it runs for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// The task that the client submitted, before all retries.
+    pub first: TaskId,
+    /// The task that began the journal.
+    pub journal: TaskId,
+    /// Of that journal, the task takes over only the children that run or were retried since.
+    pub restarts: bool,
+    /// The cancelled task whose cleanup this one is.
+    pub cancelled: Option<TaskId>,
+    pub has_suspended: bool,
+    /// Milliseconds since 1970; 0: the task is no run of a schedule.
+    pub scheduled_for_ms: u64,
 }
 
 /// A buffer of the arguments that is stored and sent separately.
@@ -128,6 +147,12 @@ pub struct Parent {
     pub task: TaskId,
     /// Number of ancestors of the child, this parent included.
     pub depth: u32,
+    /// The id of the parent's journal.
+    pub journal: TaskId,
+    /// Identifies the call in that journal; `None`: it is not recorded there.
+    pub key: Option<Key>,
+    /// The child runs even if its parent was cancelled before.
+    pub survives: bool,
 }
 
 impl TaskSpec {
@@ -161,7 +186,24 @@ impl TaskSpec {
             shared: Vec::new(),
             limit: None,
             checksummed_result: false,
+            lineage: None,
         }
+    }
+
+    /// A task without a stored lineage is the first of its own.
+    pub fn lineage(&self) -> Lineage {
+        let own = Lineage { first: self.id, journal: self.id, ..Lineage::default() };
+        self.lineage.as_deref().copied().unwrap_or(own)
+    }
+
+    /// The id of the task's journal.
+    pub fn journal(&self) -> TaskId {
+        self.lineage.as_ref().map_or(self.id, |lineage| lineage.journal)
+    }
+
+    /// True if the task replays a cancelled one, so that its `finally` blocks run.
+    pub fn is_cleanup(&self) -> bool {
+        self.lineage.as_ref().is_some_and(|lineage| lineage.cancelled.is_some())
     }
 
     /// All blobs that the arguments refer to.
@@ -211,6 +253,7 @@ impl TaskSpec {
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.lineage.is_some() => crate::state::journal::LEVEL,
             Some(_) if self.shared.len() > FEW_PARTS => 3,
             Some(_) => 2,
             None => 1,
@@ -324,6 +367,8 @@ impl TaskSpec {
             shared: shared.collect::<Result<_, _>>().map_err(invalid)?,
             limit: spec.limit.map(|limit| Arc::new(Limit::from_proto(*limit))),
             checksummed_result: spec.checksummed_result,
+            lineage: (spec.lineage.as_deref().map(Lineage::from_proto).transpose())
+                .map_err(invalid)?,
         })
     }
 
@@ -365,9 +410,7 @@ impl TaskSpec {
             own_options: self.own_options,
             call_digest: if call == 0 { Bytes::new() } else { id_bytes(call.to_be_bytes()) },
             renew: given_id.is_some_and(|given| given.renew),
-            renews: given_id
-                .and_then(|given| given.renews)
-                .map_or_else(Bytes::new, |id| id_bytes(id.to_bytes())),
+            renews: optional_id_bytes(given_id.and_then(|given| given.renews)),
             traceparent: self.trace.as_ref().map(|trace| trace.to_string()).unwrap_or_default(),
             inputs: self.inputs.iter().map(Input::to_proto).collect(),
             memory: self.memory,
@@ -375,6 +418,7 @@ impl TaskSpec {
             shared: self.shared.iter().map(SharedPart::to_proto).collect(),
             limit: self.limit.as_deref().map(|limit| limit.to_proto().into()),
             checksummed_result: self.checksummed_result,
+            lineage: self.lineage.as_deref().map(|lineage| lineage.to_proto().into()),
         }
     }
 
@@ -410,7 +454,7 @@ impl TaskSpec {
             ("keep_ms", self.keep_ms),
         ];
         if let Some((name, ms)) = times.into_iter().find(|(_, ms)| *ms > MAX_TIME_MS) {
-            return Err(invalid(format!("{name}: {ms} exceeds {MAX_TIME_MS}, thirty days")));
+            return Err(invalid(format!("{name}: {ms} exceeds {MAX_TIME_MS}, a year")));
         }
         rules.map_or(Ok(()), RetryRules::check).map_err(invalid)?;
         if self.inputs.len() > MAX_INPUTS {
@@ -624,6 +668,8 @@ pub enum Retry {
     /// Another attempt after this many milliseconds.
     In(u64),
     Never,
+    /// The attempt did not fail: the task waits for an open entry of its journal.
+    Suspended,
 }
 
 /// A key that at most one unfinished task holds.
@@ -723,8 +769,7 @@ impl GivenId {
             16 => call.iter().fold(0, |all, byte| (all << 8) | u128::from(*byte)),
             size => return Err(format!("call_digest: {size} bytes; it must be empty or 16")),
         };
-        let renews = (!renews.is_empty()).then(|| task_id(renews)).transpose()?;
-        Ok(Some(Box::new(GivenId { call, renew, renews })))
+        Ok(Some(Box::new(GivenId { call, renew, renews: optional_id(renews)? })))
     }
 }
 
@@ -742,12 +787,56 @@ impl SharedPart {
 impl Parent {
     fn from_proto(parent: &pb::Parent) -> Result<Box<Self>, String> {
         let task = task_id(&parent.task_id).map_err(|text| format!("parent.{text}"))?;
-        Ok(Box::new(Parent { task, depth: parent.depth.max(1) }))
+        Ok(Box::new(Parent {
+            task,
+            depth: parent.depth.max(1),
+            journal: optional_id(&parent.journal)?.unwrap_or(task),
+            key: (!parent.key.is_empty()).then(|| Key::from_bytes(&parent.key)).transpose()?,
+            survives: parent.survives,
+        }))
     }
 
     fn to_proto(self) -> pb::Parent {
-        pb::Parent { task_id: id_bytes(self.task.to_bytes()), depth: self.depth }
+        pb::Parent {
+            task_id: id_bytes(self.task.to_bytes()),
+            depth: self.depth,
+            journal: optional_id_bytes(Some(self.journal).filter(|id| *id != self.task)),
+            key: self.key.map(Key::to_bytes).unwrap_or_default(),
+            survives: self.survives,
+        }
     }
+}
+
+impl Lineage {
+    fn from_proto(lineage: &pb::Lineage) -> Result<Box<Self>, String> {
+        Ok(Box::new(Lineage {
+            first: task_id(&lineage.first)?,
+            journal: task_id(&lineage.journal)?,
+            restarts: lineage.restarts,
+            cancelled: optional_id(&lineage.cancelled)?,
+            has_suspended: lineage.has_suspended,
+            scheduled_for_ms: lineage.scheduled_for_ms,
+        }))
+    }
+
+    fn to_proto(self) -> pb::Lineage {
+        pb::Lineage {
+            first: id_bytes(self.first.to_bytes()),
+            journal: id_bytes(self.journal.to_bytes()),
+            restarts: self.restarts,
+            cancelled: optional_id_bytes(self.cancelled),
+            has_suspended: self.has_suspended,
+            scheduled_for_ms: self.scheduled_for_ms,
+        }
+    }
+}
+
+fn optional_id(bytes: &[u8]) -> Result<Option<TaskId>, String> {
+    (!bytes.is_empty()).then(|| task_id(bytes)).transpose()
+}
+
+fn optional_id_bytes(id: Option<TaskId>) -> Bytes {
+    id.map_or_else(Bytes::new, |id| id_bytes(id.to_bytes()))
 }
 
 /// A function by name and hash.
@@ -849,9 +938,10 @@ impl Failure {
     }
 
     pub fn from_proto(failure: pb::Failure) -> Self {
-        let pb::Failure { type_name, message, traceback, pickled, no_retry, retry_in_ms } = failure;
-        let retry = match retry_in_ms {
-            _ if no_retry => Retry::Never,
+        let pb::Failure { type_name, message, traceback, pickled, .. } = failure;
+        let retry = match failure.retry_in_ms {
+            _ if failure.suspended => Retry::Suspended,
+            _ if failure.no_retry => Retry::Never,
             Some(ms) => Retry::In(ms),
             None => Retry::AfterBackoff,
         };
@@ -860,9 +950,9 @@ impl Failure {
 
     pub fn to_proto(&self) -> pb::Failure {
         let Failure { type_name, message, traceback, pickled, retry } = self.clone();
-        let no_retry = retry == Retry::Never;
+        let (no_retry, suspended) = (retry == Retry::Never, retry == Retry::Suspended);
         let retry_in_ms = if let Retry::In(ms) = retry { Some(ms) } else { None };
-        pb::Failure { type_name, message, traceback, pickled, no_retry, retry_in_ms }
+        pb::Failure { type_name, message, traceback, pickled, no_retry, retry_in_ms, suspended }
     }
 }
 
@@ -905,6 +995,9 @@ impl Report {
     /// The lowest feature level that every member must know before the report may enter the log.
     pub fn level(&self) -> u32 {
         match self {
+            Report::Failure(failure) if failure.retry == Retry::Suspended => {
+                crate::state::journal::LEVEL
+            }
             Report::Failure(failure) if failure.retry != Retry::AfterBackoff => 2,
             Report::Stopped => 2,
             _ => 1,
@@ -1015,6 +1108,11 @@ impl Outcome {
             Outcome::NeverStarted(ms) => R::NeverStartedMs(*ms),
             Outcome::PastDeadline(ms) => R::PastDeadlineMs(*ms),
         }
+    }
+
+    /// True if the submitter no longer needs the task, nor the tasks that it submitted.
+    pub fn is_cut_short(&self) -> bool {
+        matches!(self, Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_))
     }
 
     /// Why the task failed, in one line. `None` if it succeeded or was cancelled.

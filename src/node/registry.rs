@@ -1,11 +1,11 @@
 //! The functions and schedules that this node's own code registered. Clients cannot change them.
 
-use crate::clock::Clock;
+use crate::platform::time_zones::TIME_ZONES;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::FunctionHash;
 use hustings_core::registry::{OwnOptions, Registry};
-use hustings_core::scheduler::schedules::Plan;
+use hustings_core::scheduler::calendar::Plan;
 use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
 use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
 use std::collections::BTreeMap;
@@ -24,8 +24,7 @@ pub struct OwnFunctions {
 
 impl OwnFunctions {
     /// An empty registry. With `allow_pickle`, the node also runs functions that clients send.
-    pub fn new(allow_pickle: bool) -> Self {
-        let since_ms = Clock::wall_us() / 1_000;
+    pub fn new(allow_pickle: bool, since_ms: u64) -> Self {
         OwnFunctions { since_ms, allow_pickle, ..OwnFunctions::default() }
     }
 
@@ -58,7 +57,7 @@ impl OwnFunctions {
     pub fn declare(&self, schedule: Schedule) -> Result<()> {
         let invalid = |problem| Error::config("schedule", problem);
         schedule.check().map_err(invalid)?;
-        Plan::new(&schedule.pace).map_err(invalid)?;
+        Plan::new(&schedule.pace, TIME_ZONES).map_err(invalid)?;
         let mut schedules = self.schedules.lock().unwrap_or_else(PoisonError::into_inner);
         if schedules.len() >= MAX_SCHEDULES {
             return Err(invalid(format!("this node declares {MAX_SCHEDULES} already")));
@@ -89,7 +88,12 @@ impl OwnFunctions {
         let functions = own.iter().map(|(name, function)| (name.clone(), function.hash));
         let schedules = self.schedules.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let options = self.options.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let module = |function: &Arc<Function>| match &function.source {
+            FunctionSource::Reference(text) => Some(text.split_once(':')?.0.to_owned()),
+            FunctionSource::Pickled(_) | FunctionSource::Stored(_) => None,
+        };
         Registry::new(functions.collect(), self.allow_pickle)
+            .with_modules(own.values().filter_map(module).collect())
             .declaring(schedules, self.since_ms)
             .with_options(options)
     }

@@ -116,7 +116,7 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
     let python = (options.runner_argv, options.runner_env, options.threads);
     let socket = RunnerSocket::open()?;
     let (pool, ends) = start_pool(&config, &me, allow_pickle, python, &driver, socket.name());
-    let functions = Arc::new(OwnFunctions::new(allow_pickle));
+    let functions = Arc::new(OwnFunctions::new(allow_pickle, Clock::wall_us() / 1_000));
     let values = Values::start(ValuesOptions {
         me: me.id,
         config: config.clone(),

@@ -98,3 +98,15 @@ pub(super) fn parse_node(py: Python<'_>, field: &str, text: &str) -> PyResult<No
         errors::raise(py, Error::config(field, problem))
     })
 }
+
+/// Reads a duration: seconds, a `timedelta`, or text such as `"15m"`.
+pub(super) fn seconds(value: &Bound<'_, PyAny>) -> PyResult<f64> {
+    value.extract().or_else(|_: PyErr| {
+        let durations = value.py().import("hustings._durations")?;
+        durations.call_method1("as_seconds", ("timeout", value))?.extract()
+    })
+}
+
+pub(super) fn optional_seconds(value: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
+    (!value.is_none()).then(|| seconds(value)).transpose()
+}

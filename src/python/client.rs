@@ -8,12 +8,12 @@ use super::errors;
 use super::faults::{self, Link};
 use super::future::Future;
 use super::inline::Inline;
+use super::journal;
 use super::parts::{self, Part};
 use super::records::{
     explanation_dict, failed_dict, record_dicts, schedule_dict, status_dict, task_dict,
 };
 use super::runtime::{self, Live, Resident, parse_seconds, process};
-use super::steps::{self, Finished, StepResult};
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
@@ -34,6 +34,7 @@ use pyo3::types::{PyBytes, PyDict, PySet};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long `Future.cancel` tries to reach a leader.
@@ -45,6 +46,22 @@ pub(super) struct Home {
     pub allow_pickle: bool,
     /// The cluster, if it belongs to `hustings.testing`.
     pub inline: Option<Arc<Inline>>,
+    /// True while a task that is being suspended leaves its `finally` blocks, which must not cancel its children.
+    ignores_cancels: AtomicBool,
+}
+
+impl Home {
+    pub(super) fn new(
+        client: Resident<client::Client>,
+        allow_pickle: bool,
+        inline: Option<Arc<Inline>>,
+    ) -> Arc<Self> {
+        Arc::new(Home { client, allow_pickle, inline, ignores_cancels: AtomicBool::new(false) })
+    }
+
+    pub(super) fn may_cancel(&self) -> bool {
+        !self.ignores_cancels.load(Ordering::Relaxed)
+    }
 }
 
 impl Live for Home {
@@ -159,7 +176,7 @@ impl Client {
         let client = process
             .block_on(py, async move { client::Client::connect(&addresses, options).await })?;
         let client = Resident::new(client);
-        let home = Arc::new(Home { client, allow_pickle, inline: None });
+        let home = Home::new(client, allow_pickle, None);
         let live: Arc<dyn Live> = home.clone();
         process.register(Arc::downgrade(&live));
         Ok(Client { home })
@@ -274,14 +291,23 @@ impl Client {
             task_ids.iter().map(|bytes| parse_id(py, bytes)).collect::<PyResult<_>>()?;
         let timeout = parse_seconds(py, "timeout", timeout)?;
         let cancelled = match &self.home.inline {
-            Some(inline) => inline
-                .cancel(&self.home.client, &ids, kill)
-                .map_err(|error| errors::raise(py, error))?,
+            _ if !self.home.may_cancel() => Vec::new(),
+            Some(inline) => {
+                let cancelled = inline.cancel(&self.home.client, &ids, kill);
+                // The tasks may have cleanups.
+                inline.run(py)?;
+                cancelled.map_err(|error| errors::raise(py, error))?
+            }
             None => {
                 self.ask(py, |home| async move { home.client.cancel(&ids, kill, timeout).await })?
             }
         };
         Ok(cancelled.iter().map(|id| PyBytes::new(py, &id.to_bytes())).collect())
+    }
+
+    /// While this is set, no task is cancelled through this client or its futures.
+    fn ignore_cancels(&self, ignores: bool) {
+        self.home.ignores_cancels.store(ignores, Ordering::Relaxed);
     }
 
     /// `what` is `"remove"`, `"pause"` or `"resume"`. With a `task_id`, the schedule runs now, under that id.
@@ -317,21 +343,32 @@ impl Client {
         listed.iter().map(|schedule| schedule_dict(py, schedule)).collect()
     }
 
-    /// Stores the result of a step for an attempt. Returns the result that counts if another attempt was first. Without
-    /// `finished`, returns all stored results. `None`: the attempt was replaced.
-    #[pyo3(signature = (task_id, token, finished=None, timeout=600.0))]
-    fn steps(
+    /// Writes an entry to the journal of an attempt, or its blame. Returns the entry that counts, unless that is the
+    /// step that was written. Without either, returns all entries.
+    #[pyo3(signature = (task_id, token, entry=None, blame=None))]
+    fn journal(
         &self,
         py: Python<'_>,
         task_id: &[u8],
         token: u64,
-        finished: Option<Finished<'_>>,
-        timeout: f64,
-    ) -> PyResult<Option<Vec<StepResult>>> {
+        entry: Option<journal::Written<'_>>,
+        blame: Option<journal::Blamed>,
+    ) -> PyResult<journal::Answer> {
         self.check(py)?;
-        let attempt = (parse_id(py, task_id)?, token);
+        journal::ask(py, &self.home, (parse_id(py, task_id)?, token), (entry, blame))
+    }
+
+    /// Sends a signal: its id, its name and its value. Returns False if the task has ended.
+    fn signal(
+        &self,
+        py: Python<'_>,
+        task_id: &[u8],
+        signal: (Bytes, String, journal::Encoded<'_>),
+        timeout: f64,
+    ) -> PyResult<bool> {
+        self.check(py)?;
         let timeout = parse_seconds(py, "timeout", timeout)?;
-        steps::ask(py, &self.home, attempt, finished, timeout)
+        journal::signal(py, &self.home, parse_id(py, task_id)?, signal, timeout)
     }
 
     /// The status of the node at `address`. Without an address, that of the leader, or of any node if there is no
@@ -422,16 +459,17 @@ impl Client {
     }
 
     /// Runs failed tasks again. Returns for each its id and that of the new task, or the reason why there is none.
-    #[pyo3(signature = (filter, timeout=30.0))]
+    #[pyo3(signature = (filter, timeout=30.0, resume=false))]
     fn retry(
         &self,
         py: Python<'_>,
         filter: &Bound<'_, PyDict>,
         timeout: f64,
+        resume: bool,
     ) -> PyResult<Vec<RetriedTask>> {
         let (filter, timeout) = (failed_filter(filter)?, parse_seconds(py, "timeout", timeout)?);
         let retried =
-            self.ask(py, |home| async move { home.client.retry(filter, timeout).await })?;
+            self.ask(py, |home| async move { home.client.retry(filter, resume, timeout).await })?;
         let told = |one: Retried| {
             (words::task_text(&one.task_id), words::task_text(&one.new_id), one.refused)
         };
@@ -764,6 +802,10 @@ pub(super) fn put_blob(
     upload: Upload,
     purpose: Purpose,
 ) -> PyResult<()> {
+    if let Some(inline) = &home.inline {
+        inline.keep(&upload);
+        return Ok(());
+    }
     let home = home.clone();
     process(py)?
         .block_on(py, async move { home.client.put_blob(&upload, purpose, Lease::ONCE).await })

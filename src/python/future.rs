@@ -1,5 +1,6 @@
 //! The future of a task for Python: awaitable, with the methods of `concurrent.futures.Future`.
 
+use super::arguments::{optional_seconds, seconds};
 use super::client::{CANCEL_TIMEOUT, Home};
 use super::errors;
 use super::outcome::{self, Decoded};
@@ -218,7 +219,7 @@ impl Future {
             let py = args.py();
             let copy = args.get_item(0)?;
             let cancelled = copy.call_method0(intern!(py, "cancelled"))?.is_truthy()?;
-            if cancelled && !by_id && handle.settled().is_none() {
+            if cancelled && !by_id && handle.settled().is_none() && home.may_cancel() {
                 let (home, id) = (home.clone(), handle.id());
                 if let Some(inline) = &home.inline {
                     drop(inline.cancel(&home.client, &[handle.task()], false));
@@ -250,6 +251,12 @@ impl Future {
         self.handle.task().to_string()
     }
 
+    /// The id in the submission. Unlike `task_id`, it does not change when the task joins another one.
+    #[getter(_asked_id)]
+    fn asked_id(&self) -> String {
+        self.handle.id().to_string()
+    }
+
     #[getter]
     fn key(&self) -> Option<&str> {
         self.key.as_deref()
@@ -257,14 +264,22 @@ impl Future {
 
     /// Explains the present state of the task; returns an `Explanation`.
     #[pyo3(signature = (timeout=5.0))]
-    fn why<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyAny>> {
+    fn why<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = seconds)] timeout: f64,
+    ) -> PyResult<Bound<'py, PyAny>> {
         let told = self.explain(py, timeout)?;
         py.import("hustings.history.tasks")?.getattr("build_explanation")?.call1((told,))
     }
 
     /// The history of the task: a list of `TaskEvent`.
     #[pyo3(signature = (timeout=5.0))]
-    fn history<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyAny>> {
+    fn history<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = seconds)] timeout: f64,
+    ) -> PyResult<Bound<'py, PyAny>> {
         let told = self.explain(py, timeout)?;
         py.import("hustings.history.tasks")?.getattr("build_history")?.call1((told,))
     }
@@ -277,7 +292,11 @@ impl Future {
 
     /// Blocks until a majority has stored the task and returns `True`. Raises an exception if the task was refused.
     #[pyo3(signature = (timeout=None))]
-    fn accepted(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<bool> {
+    fn accepted(
+        &self,
+        py: Python<'_>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<bool> {
         self.check(py)?;
         let most = parse_timeout(py, "timeout", timeout)?.unwrap_or(FOR_EVER);
         let (home, handle) = (self.home.clone(), self.handle.clone());
@@ -291,7 +310,7 @@ impl Future {
     #[pyo3(signature = (timeout=None))]
     fn accepted_async<'py>(
         slf: Bound<'py, Self>,
-        timeout: Option<f64>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
         this.check(py)?;
@@ -355,7 +374,11 @@ impl Future {
 
     /// Returns the task's value, or raises its exception.
     #[pyo3(signature = (timeout=None))]
-    fn result<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
+    fn result<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<Bound<'py, PyAny>> {
         let settled = self.wait(py, timeout)?;
         self.home.client.note_read(&self.handle);
         if self.is_cancelled() {
@@ -369,7 +392,7 @@ impl Future {
     fn exception<'py>(
         &self,
         py: Python<'py>,
-        timeout: Option<f64>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
         let settled = self.wait(py, timeout)?;
         self.home.client.note_read(&self.handle);
@@ -411,10 +434,12 @@ impl Future {
     #[pyo3(signature = (kill=false))]
     fn cancel(&self, py: Python<'_>, kill: bool) -> PyResult<bool> {
         self.check(py)?;
-        if self.handle.settled().is_none() {
+        if self.handle.settled().is_none() && self.home.may_cancel() {
             let (home, id) = (self.home.clone(), self.handle.id());
             if let Some(inline) = &home.inline {
                 drop(inline.cancel(&home.client, &[self.handle.task()], kill));
+                // The task may have a cleanup.
+                inline.run(py)?;
                 return Ok(self.is_cancelled());
             }
             process(py)?.block_on(py, async move {

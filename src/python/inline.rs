@@ -5,11 +5,13 @@ use super::errors;
 use super::runner::{Attempt, read_answer};
 use super::runtime::Resident;
 use bytes::Bytes;
+use hustings_core::config::Config;
 use hustings_core::error::Error;
-use hustings_core::ids::TaskId;
+use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::messages::{Assignment, Ended, Progress};
-use hustings_core::proto::{StepsRequest, StepsResponse};
-use hustings_core::state::command::FunctionSource;
+use hustings_core::proto::{self as pb, StepsRequest, StepsResponse};
+use hustings_core::state::command::{FunctionSource, Report};
+use hustings_core::task::id_bytes;
 use hustings_node::clock::Clock;
 use hustings_node::platform::lock;
 use hustings_node::services::status::explanation_out;
@@ -21,7 +23,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Longest wait without a timeout, in seconds of the test clock. A task can wait up to thirty days, several times.
+/// Longest wait without a timeout, in seconds of the test clock. A task can wait up to a year.
 const FOR_EVER_S: f64 = 400.0 * 86_400.0;
 
 /// A cluster inside this process, and the Python object that runs its tasks.
@@ -98,6 +100,10 @@ impl Inline {
         lock(&self.cluster).keep_blob(upload.blob, upload.content.clone());
     }
 
+    pub(crate) fn blob(&self, blob: BlobRef) -> Bytes {
+        lock(&self.cluster).blob(blob)
+    }
+
     /// Cancels tasks and returns the cancelled ones.
     pub(crate) fn cancel(
         &self,
@@ -122,9 +128,24 @@ impl Inline {
         Ok(())
     }
 
-    /// Stores the result of a step, or reads those of earlier attempts.
-    pub(crate) fn steps(&self, request: StepsRequest) -> Result<StepsResponse, Error> {
-        lock(&self.cluster).steps(request)
+    /// Writes to the journal of an attempt, or reads it.
+    pub(crate) fn journal(&self, request: StepsRequest) -> Result<StepsResponse, Error> {
+        lock(&self.cluster).journal(request)
+    }
+
+    /// Sends a signal, and runs the task if it waited for that.
+    pub(crate) fn signal(
+        &self,
+        py: Python<'_>,
+        client: &client::Client,
+        task: TaskId,
+        signal: pb::Signal,
+    ) -> PyResult<pb::SendSignalResponse> {
+        self.exchange(client);
+        let (task_id, signal) = (id_bytes(task.to_bytes()), Some(signal));
+        let answer = lock(&self.cluster).signal(pb::SendSignalRequest { task_id, signal });
+        let answer = answer.map_err(|error| errors::raise(py, error))?;
+        self.run(py).map(|()| answer)
     }
 
     /// All schedules, sorted by name.
@@ -161,20 +182,26 @@ type Begun<'py> = (
 impl InlineCluster {
     /// `functions` maps names to import paths.
     #[new]
+    #[pyo3(signature = (functions, allow_pickle, settings=BTreeMap::new()))]
     fn new(
         py: Python<'_>,
         functions: BTreeMap<String, String>,
         allow_pickle: bool,
+        settings: BTreeMap<String, f64>,
     ) -> PyResult<Self> {
+        let mut config = Config::default();
+        let set = settings.iter().try_for_each(|(name, value)| config.set(name, *value));
+        set.map_err(|error| errors::raise(py, error))?;
         let client = client::Client::unconnected().map_err(|error| errors::raise(py, error))?;
         let wall_ms = Clock::wall_us() / 1_000;
+        let cluster = inline::InlineCluster::new(functions, (config, allow_pickle), wall_ms);
         let inline = Arc::new(Inline {
-            cluster: Mutex::new(inline::InlineCluster::new(functions, allow_pickle, wall_ms)),
+            cluster: Mutex::new(cluster),
             driver: Mutex::default(),
             running: Mutex::default(),
         });
         let client = Resident::new(client);
-        let home = Arc::new(Home { client, allow_pickle, inline: Some(inline.clone()) });
+        let home = Home::new(client, allow_pickle, Some(inline.clone()));
         Ok(InlineCluster { home, inline })
     }
 
@@ -189,10 +216,11 @@ impl InlineCluster {
         drop(before);
     }
 
-    /// Starts the next attempt that can begin now. The caller must call `end` for it.
-    fn begin<'py>(&self, py: Python<'py>) -> PyResult<Option<Begun<'py>>> {
+    /// Starts the next attempt that can begin now. The caller must call `end` for it. `is_nested`: it runs inside of
+    /// those that have begun.
+    fn begin<'py>(&self, py: Python<'py>, is_nested: bool) -> PyResult<Option<Begun<'py>>> {
         self.inline.exchange(&self.home.client);
-        let Some(begun) = lock(&self.inline.cluster).begin() else { return Ok(None) };
+        let Some(begun) = lock(&self.inline.cluster).begin(is_nested) else { return Ok(None) };
         let inline::Attempt { assignment, function } = begun;
         let Attempt { codec, payload, info, .. } = Attempt::new(py, &assignment, "")?;
         let (reference, body) = match &function.source {
@@ -216,6 +244,27 @@ impl InlineCluster {
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
         self.inline.exchange(&self.home.client);
         Ok(())
+    }
+
+    /// Ends an attempt as if its runner had died.
+    fn crash(&self, token: u64) {
+        if let Some(Assignment { spec, token, .. }) = lock(&self.inline.running).remove(&token) {
+            let report = Report::Crashed("simulated".into());
+            lock(&self.inline.cluster).end(Ended::without_start(spec.id, token, report));
+            self.inline.exchange(&self.home.client);
+        }
+    }
+
+    /// Begins a new term, with the state restored from a snapshot.
+    fn replace_leader(&self, py: Python<'_>) -> PyResult<()> {
+        let replaced = lock(&self.inline.cluster).replace_leader(self.home.client.session());
+        self.inline.exchange(&self.home.client);
+        replaced.map_err(|error| errors::raise(py, error))
+    }
+
+    /// True if no task is unfinished.
+    fn is_empty(&self) -> bool {
+        lock(&self.inline.cluster).is_empty()
     }
 
     /// Maximum size of a result in bytes.

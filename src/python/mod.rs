@@ -12,6 +12,7 @@ mod faults;
 mod future;
 mod home;
 mod inline;
+mod journal;
 mod logs;
 mod node;
 mod outcome;
@@ -27,7 +28,6 @@ mod runtime;
 mod safe;
 mod scheduler_simulation;
 mod simulation;
-mod steps;
 mod stream;
 mod task_history;
 mod threads;
@@ -52,6 +52,8 @@ mod _core {
     #[pymodule_export]
     use super::inline::InlineCluster;
     #[pymodule_export]
+    use super::journal::JournalEntry;
+    #[pymodule_export]
     use super::node::Node;
     #[pymodule_export]
     use super::outcome::set_codec_hooks;
@@ -71,8 +73,6 @@ mod _core {
     use super::safe::{safe_dumps, safe_dumps_call, safe_loads};
     #[pymodule_export]
     use super::simulation::{run_hours, run_simulation, run_sweep};
-    #[pymodule_export]
-    use super::steps::StepResult;
     #[pymodule_export]
     use super::stream::ItemReader;
     #[pymodule_export]

@@ -42,6 +42,7 @@ pub(super) fn schedule_dict<'py>(
         "timezone": &schedule.timezone,
         "catch_up": schedule.catch_up,
         "overlap": schedule.overlap,
+        "call_digest": schedule.task.as_ref().map(|task| PyBytes::new(py, &task.call_digest)),
         "declared": schedule.declared_ms > 0,
         "undeclared": told.undeclared,
         "paused": told.paused,

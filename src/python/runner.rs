@@ -39,6 +39,8 @@ const MAX_PICKLED: usize = 64 << 10;
 const MAX_TYPE_NAME: usize = 512;
 const MAX_MESSAGE: usize = 4 << 10;
 const MAX_TRACEBACK: usize = 64 << 10;
+/// In the place of the time until a retry: the task waits for its journal.
+const SUSPENDED: i64 = -2;
 
 /// The frame loop of a runner process, on file descriptor 0. Returns when the node closes it.
 #[pyfunction]
@@ -252,6 +254,15 @@ impl<'py> Attempt<'py> {
             info.set_item(intern!(py, "gpus"), gpus)?;
         }
         info.set_item(intern!(py, "depth"), spec.depth())?;
+        if let Some(lineage) = &spec.lineage {
+            let (first, journal) = (lineage.first.to_string(), lineage.journal.to_string());
+            info.set_item(intern!(py, "first_id"), first)?;
+            info.set_item(intern!(py, "journal_id"), journal)?;
+            info.set_item(intern!(py, "cleanup_of"), lineage.cancelled.map(|id| id.to_string()))?;
+            let is_replay = lineage.has_suspended || lineage.journal != spec.id;
+            info.set_item(intern!(py, "is_replay"), is_replay)?;
+            info.set_item(intern!(py, "scheduled_for_ms"), lineage.scheduled_for_ms)?;
+        }
         let (spec, codec) = (spec.clone(), codec.clone());
         Ok(Attempt { spec, slots, has_gpus, codec, payload, info })
     }
@@ -428,7 +439,7 @@ impl<'py> RunnerLoop<'py> {
 }
 
 /// Converts the result of `call` and passes it to `hear`. `answer` is `(ok, codec, body, type_name, message, traceback,
-/// classes, retry_in_ms)`; a negative time means that no retry can help. `loaded` is false if the function could not be
+/// classes, retry_in_ms)`; a negative time is [`SUSPENDED`], or means that no retry can help. `loaded` is false if the function could not be
 /// loaded and was not called.
 pub(super) fn read_answer<R>(
     py: Python<'_>,
@@ -470,6 +481,7 @@ pub(super) fn read_answer<R>(
     let (type_name, message) = (text(&answer.get_item(3)?)?, text(&answer.get_item(4)?)?);
     let traceback = text(&answer.get_item(5)?)?;
     let retry = match answer.get_item(7)?.extract::<Option<i64>>()? {
+        Some(SUSPENDED) => Retry::Suspended,
         Some(ms) => u64::try_from(ms).map_or(Retry::Never, Retry::In),
         None if spec.retry_rules.is_none() => Retry::AfterBackoff,
         None => match answer.get_item(6)?.extract::<Vec<String>>()? {

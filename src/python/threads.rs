@@ -69,10 +69,10 @@ impl Threads for NodeThreads {
     fn interrupt(&self, seat: &ThreadSlot, seq: u64, why: Interrupt) {
         let interrupted = runtime::visit(|py| -> PyResult<()> {
             let thread = seat.control().thread;
-            let is_coroutine =
-                py.import(MODULE)?.call_method1("interrupt", (thread, seq))?.is_truthy()?;
-            if is_coroutine || why == Interrupt::Cancelled {
-                return Ok(()); // A function can check `is_cancelled` itself.
+            let is_cancelled = why == Interrupt::Cancelled;
+            let interrupt = py.import(MODULE)?.getattr("interrupt")?;
+            if interrupt.call1((thread, seq, is_cancelled))?.is_truthy()? {
+                return Ok(());
             }
             let error = timeout_error(py)?;
             let mut control = seat.control();
@@ -208,6 +208,14 @@ impl ThreadSeat {
     /// Allows interrupts of the present attempt. One that came earlier was only noted: see `is_timed_out`.
     fn expose(&self) {
         self.seat.control().seq = self.seq();
+    }
+
+    /// Raises an exception of this class in the thread, if it still runs the attempt `seq`.
+    fn raise_in_attempt(&self, seq: u64, class: &Bound<'_, PyAny>) {
+        let mut control = self.seat.control();
+        if control.seq == seq {
+            control.raised = raise_in(control.thread, class);
+        }
     }
 
     /// Ends interrupts of the present attempt. Returns True if one last `TaskTimeoutError` will arrive at once.

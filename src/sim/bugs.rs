@@ -11,6 +11,8 @@ use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Command, Outcome, TaskSpec};
+use hustings_core::state::journal::Journal;
+use hustings_core::state::journal::entry::{EntryState, JournalChange};
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::Input;
 use hustings_node::net::raft_transport::Reply;
@@ -61,6 +63,12 @@ pub enum Bug {
     FailedInputIgnored,
     /// A task starts although its limit does not allow it.
     LimitIgnored,
+    /// A child is known by its id alone, so it runs again once its outcome has expired.
+    ChildNotJournaled,
+    /// A sleep ends after half of its time.
+    SleepShortened,
+    /// A signal is acknowledged but not kept, unless its task waits already.
+    EarlySignalLost,
     /// A large value is listed although only the leader has it.
     CopyNotAwaited,
     /// A voter drops its copy of a large value before it has seen whether the log lists it.
@@ -111,7 +119,12 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
 ];
 
 /// Bugs that only the simulation of many hours can show.
-pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[("limit_ignored", Bug::LimitIgnored)];
+pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
+    ("limit_ignored", Bug::LimitIgnored),
+    ("child_not_journaled", Bug::ChildNotJournaled),
+    ("sleep_shortened", Bug::SleepShortened),
+    ("early_signal_lost", Bug::EarlySignalLost),
+];
 
 /// How late a run is that [`Bug::MissedRunForgotten`] forgets.
 const MISSED_MS: u64 = 300;
@@ -128,7 +141,7 @@ impl Bug {
     }
 }
 
-/// Changes a command about schedules or waiting tasks before it is proposed at `at_ms`, if the bug demands it.
+/// Changes a command about schedules, waiting tasks or journals before it is proposed at `at_ms`, if the bug demands it.
 pub(super) fn distort(
     bug: Bug,
     state: &ClusterState,
@@ -161,6 +174,29 @@ pub(super) fn distort(
             let mut spec = (*spec).clone();
             spec.inputs.retain(|input| !failed(input));
             vec![Command::Submit { spec: Arc::new(spec), to }]
+        }
+        (Bug::ChildNotJournaled, Command::Submit { mut spec, to }) => {
+            if let Some(parent) = &mut Arc::make_mut(&mut spec).parent {
+                parent.key = None;
+            }
+            vec![Command::Submit { spec, to }]
+        }
+        (Bug::SleepShortened, Command::Journal { task, mut change }) => {
+            if let JournalChange::Store(_, entry) = &mut *change
+                && let EntryState::Sleeping { until_ms } = &mut entry.state
+            {
+                *until_ms = at_ms.midpoint(*until_ms);
+            }
+            vec![Command::Journal { task, change }]
+        }
+        (Bug::EarlySignalLost, Command::Journal { task, mut change }) => {
+            let mut open = state.journals().get(task).into_iter().flat_map(Journal::open);
+            if let JournalChange::Signal(signal) = &mut *change
+                && !open.any(|entry| matches!(entry.state, EntryState::Waiting { .. }))
+            {
+                signal.name.clear();
+            }
+            vec![Command::Journal { task, change }]
         }
         (_, command) => vec![command],
     }

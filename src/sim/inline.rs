@@ -13,14 +13,16 @@ use hustings_core::messages::{
 use hustings_core::registry::Registry;
 use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explanation::{Explanation, explain};
+use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome};
-use hustings_core::task::LEVEL;
 use hustings_core::testing::{Notice, TestCluster};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
 use hustings_core::{MonotonicTime, proto as pb};
 use hustings_node::driver::intake;
 use hustings_node::net::wire;
-use hustings_node::services::{schedules, steps};
+use hustings_node::platform::time_zones::TIME_ZONES;
+use hustings_node::services::journal::{AttemptRequest, SignalRequest};
+use hustings_node::services::schedules;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,8 +54,11 @@ pub struct InlineCluster {
 
 impl InlineCluster {
     /// `functions` maps names to import paths; `wall_ms` is the start time.
-    pub fn new(functions: BTreeMap<String, String>, allow_pickle: bool, wall_ms: u64) -> Self {
-        let mut config = Config::default();
+    pub fn new(
+        functions: BTreeMap<String, String>,
+        (mut config, allow_pickle): (Config, bool),
+        wall_ms: u64,
+    ) -> Self {
         (config.limits.worker_lease, config.limits.id_memory) = (LONG, LONG);
         let limits = config.limits.clone();
         let functions = functions.into_iter();
@@ -61,14 +66,14 @@ impl InlineCluster {
             .map(|(name, at)| Arc::new(Function::new(name, FunctionSource::Reference(at))))
             .collect();
         let by_name: BTreeMap<_, _> = functions.iter().map(|f| (f.name.clone(), f.hash)).collect();
-        let options =
-            EngineOptions { takes_code: allow_pickle, ..EngineOptions::new(Arc::new(config)) };
+        let (level, options) = (limits.feature_level, EngineOptions::new(Arc::new(config)));
+        let options = EngineOptions { takes_code: allow_pickle, time_zones: TIME_ZONES, ..options };
         let mut made = InlineCluster {
             cluster: TestCluster::new(MonotonicTime(1), options).playing_workers(),
             limits,
             allow_pickle,
             registered: functions.into_iter().map(|f| (f.hash, f)).collect(),
-            by_name: by_name.clone(),
+            by_name,
             waiting: VecDeque::new(),
             running: Vec::new(),
             blobs: BTreeMap::new(),
@@ -76,15 +81,13 @@ impl InlineCluster {
             outcomes: pb::OutcomesResponse::default(),
         };
         let (name, address) = ("inline".to_owned(), "inline:1".to_owned());
-        let member =
-            Member { id: NODE, name, address, slots: SLOTS, level: LEVEL, ..Member::default() };
+        let member = Member { id: NODE, name, address, slots: SLOTS, level, ..Member::default() };
         let now = made.cluster.now;
         made.cluster.start(member.clone(), 1).process.set_wall_ms(now, wall_ms);
         made.cluster.elect(NODE);
         made.settle();
         made.tell(Event::JoinAsked { member });
-        made.report(ToLeader::Registry(Arc::new(Registry::new(by_name, allow_pickle))));
-        made.report(ToLeader::Inventory { incarnation: 0, held: Vec::new() });
+        made.connect_worker();
         made
     }
 
@@ -121,10 +124,22 @@ impl InlineCluster {
         self.commit(store);
     }
 
-    /// The next attempt that can start. The caller must end it with [`InlineCluster::end`].
-    pub fn begin(&mut self) -> Option<Attempt> {
+    /// The content of a large value that a task needs.
+    pub fn blob(&self, blob: BlobRef) -> Bytes {
+        self.blobs.get(&blob.id).cloned().unwrap_or_default()
+    }
+
+    /// The next attempt that can start. The caller must end it with [`InlineCluster::end`]. `is_nested`: it runs
+    /// inside of those that have begun, so it must not be an ancestor that may wait for one of them.
+    pub fn begin(&mut self, is_nested: bool) -> Option<Attempt> {
         loop {
-            let assignment = self.waiting.pop_front()?;
+            let state = self.cluster.state();
+            let may_begin = |next: &Assignment| {
+                let mut running = self.running.iter().filter_map(|task| state.live().get(task));
+                !is_nested || !running.any(|live| state.descends_from(&live.spec, next.spec.id))
+            };
+            let at = self.waiting.iter().position(may_begin)?;
+            let assignment = self.waiting.remove(at)?;
             let (task, token) = (assignment.spec.id, assignment.token);
             if !self.is_wanted(task, token) {
                 continue;
@@ -140,7 +155,7 @@ impl InlineCluster {
             };
             let mut spec = (*assignment.spec).clone();
             for (blob, content) in spec.blobs_mut() {
-                *content = self.blobs.get(&blob.id).cloned().unwrap_or_default();
+                *content = self.blob(blob);
             }
             let assignment = Assignment { spec: Arc::new(spec), ..assignment };
             self.running.push(task);
@@ -197,14 +212,63 @@ impl InlineCluster {
         Ok(())
     }
 
-    /// Stores the result of a step, or reads those of earlier attempts.
-    pub fn steps(&mut self, request: pb::StepsRequest) -> Result<pb::StepsResponse> {
-        let asked = steps::Asked::new(request);
-        let asked = asked.map_err(|status| Error::config("step", status.message()))?;
-        if let Some(command) = asked.command() {
-            self.commit(command);
+    /// Writes to the journal of an attempt, or reads it.
+    pub fn journal(&mut self, request: pb::StepsRequest) -> Result<pb::StepsResponse> {
+        let refused = |status: &str| Error::config("step", status);
+        let (state, log_ms) = (self.cluster.state(), self.scheduler().log_ms(self.cluster.now));
+        let request =
+            AttemptRequest::new(request, state, log_ms).map_err(|s| refused(s.message()))?;
+        let change =
+            request.change(state, &self.limits, log_ms).map_err(|s| refused(s.message()))?;
+        if let Some((task, change)) = change {
+            self.commit(Command::journal(task, change));
         }
-        Ok(asked.answer(self.cluster.state(), usize::MAX))
+        Ok(request.answer(self.cluster.state(), log_ms, usize::MAX))
+    }
+
+    /// Stores a signal for a task.
+    pub fn signal(&mut self, request: pb::SendSignalRequest) -> Result<pb::SendSignalResponse> {
+        let refused = |status: &str| Error::config("signal", status);
+        let state = self.cluster.state();
+        let request = SignalRequest::new(request, state, self.allow_pickle);
+        let request = request.map_err(|s| refused(s.message()))?;
+        let change = request.change(state, &self.limits).map_err(|s| refused(s.message()))?;
+        let was_proposed = change.is_some();
+        if let Some((task, change)) = change {
+            self.commit(Command::journal(task, change));
+        }
+        Ok(request.answer(self.cluster.state(), was_proposed))
+    }
+
+    /// Begins a new term with the state restored from a snapshot. The client of `session` follows its tasks again.
+    pub fn replace_leader(&mut self, session: SessionId) -> Result<()> {
+        let broken = |problem: String| Error::config("snapshot", problem);
+        let mut snapshot = Vec::new();
+        self.cluster.state().encode(&mut snapshot).map_err(|error| broken(error.to_string()))?;
+        let state = ClusterState::decode(&mut snapshot.as_slice()).map_err(broken)?;
+        if std::mem::replace(self.cluster.state_mut(), state) != *self.cluster.state() {
+            return Err(broken("it differs from the state".into()));
+        }
+        self.cluster.elect(NODE);
+        self.settle();
+        let tasks = self.cluster.state().live().keys().copied().collect();
+        self.tell(Event::FromClient { session, message: FromClient::Follow(tasks) });
+        self.connect_worker();
+        Ok(())
+    }
+
+    /// True if no task is unfinished.
+    pub fn is_empty(&self) -> bool {
+        self.cluster.state().live().is_empty()
+    }
+
+    fn connect_worker(&mut self) {
+        let registry = Registry::new(self.by_name.clone(), self.allow_pickle);
+        self.report(ToLeader::Registry(Arc::new(registry)));
+        let live = self.cluster.state().live().iter();
+        let held = live.filter_map(|(task, live)| Some((*task, live.holder?.token))).collect();
+        self.report(ToLeader::Inventory { incarnation: 0, held });
+        self.say_status(Vec::new());
     }
 
     pub fn schedules(&self) -> Vec<pb::ScheduleInfo> {

@@ -44,6 +44,7 @@ fn schedule((name, pace, catch_up, overlap): &Wanted) -> Schedule {
         catch_up: *catch_up,
         overlap: *overlap,
         declared_ms: 0,
+        module: String::new(),
     }
 }
 

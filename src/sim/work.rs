@@ -151,7 +151,7 @@ impl Work {
 /// The only function of simulated clients, as every node registers it.
 pub fn registered() -> Arc<OwnFunctions> {
     let source = FunctionSource::Reference("imagined:work".to_owned());
-    let own = OwnFunctions::new(false);
+    let own = OwnFunctions::new(false, 0);
     // One short name is within every limit.
     let _ = own.register("work".to_owned(), source, &Limits::default());
     Arc::new(own)

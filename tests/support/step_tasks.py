@@ -146,12 +146,14 @@ def carry(size: int) -> tuple[int, int]:
     return len(found), len(made)
 
 
-@hs.task
-def store_beside(path: str, gate: str) -> str:
+@hs.task(retries=1)
+def store_beside(path: str, gate: str, fails: bool = False) -> str:
     """Says its token, and runs a step that has a result meanwhile."""
     ctx = hs.get_context()
     note(path, ctx.fencing_token)
     wait_for(gate)
+    if fails and ctx.attempt == 1:
+        raise OSError("once more")
     return ctx.step(note, path, "mine")
 
 
@@ -187,3 +189,36 @@ class _Lock:
 
     def __reduce__(self) -> str:
         raise TypeError("it stays where it is")
+
+
+@hs.task
+def pay_and_ship(path, gate):
+    """Fails at its second step until a file is there; returns its key and a signal."""
+    ctx = hs.get_context()
+    ctx.step(note, path, "paid", ctx.idempotency_key)
+    ctx.step(Path(gate).read_text)
+    return ctx.idempotency_key, ctx.wait_for("address")
+
+
+@hs.task
+def work_until_cancelled(path, has_slept):
+    ctx = hs.get_context()
+    try:
+        if has_slept:
+            ctx.sleep(0.01)
+        ctx.step(note, path, "reserved")
+        ctx.step(wait_for, f"{path}-never")
+    finally:
+        ctx.step(note, path, "released")
+
+
+@hs.task
+async def wait_beside_work(path):
+    """Cannot be suspended, because another coroutine works."""
+    work = asyncio.ensure_future(asyncio.sleep(3_600))
+    note(path, "begun")
+    await hs.get_context().sleep(0.05)
+    note(path, "slept")
+    value = await hs.get_context().wait_for("word")
+    work.cancel()
+    return value

@@ -201,7 +201,7 @@ class Digester:
         return hash_of("code", [shape, code.co_code, *map(self.of, code.co_consts)])
 
     def _of_function(self, fn: FunctionType) -> bytes:
-        cells = [_contents(cell) for cell in fn.__closure__ or ()]
+        cells = [contents_of(cell) for cell in fn.__closure__ or ()]
         held = [fn.__defaults__, fn.__kwdefaults__, *cells]
         return hash_of("function", [self.of(fn.__code__), *map(self.of, held)])
 
@@ -258,7 +258,8 @@ def name_of(value: Any) -> bytes:
     return _text(f"{module}:{name}")
 
 
-def _contents(cell: Any) -> Any:
+def contents_of(cell: Any) -> Any:
+    """Returns the value of a closure's variable, or ``None`` if it has none yet."""
     try:
         return cell.cell_contents
     except ValueError:

@@ -74,3 +74,9 @@ def current_cluster() -> Cluster:
 def has_opened_cluster() -> bool:
     """Return True if this process has started a cluster or connected to one."""
     return bool(entered.get() or open_clusters)
+
+
+def has_local_cluster() -> bool:
+    """Return True if nodes that this process has started are running."""
+    with lock:
+        return any(vars(cluster).get("_local") for cluster in open_clusters.values())

@@ -3,30 +3,29 @@
 from __future__ import annotations
 
 import json
-import math
-import re
 import uuid
+import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 
-from ..errors import ConfigError, did_you_mean
+from .._durations import MAX_S, Duration, as_seconds, show
+from ..errors import ConfigError, HustingsWarning, did_you_mean
 
 if TYPE_CHECKING:
     from .. import _core
 
-MIN_EVERY_S, MAX_EVERY_S = 1.0, 366 * 86_400.0
+MIN_EVERY_S, MAX_EVERY_S = 1.0, MAX_S
 """Bounds of ``every``, in seconds."""
 CATCH_UP = ("once", "all", "never")
 OVERLAP = ("skip", "allow", "replace")
 WORDS = ("every", "cron", "tz", "catch_up", "overlap")
 """Arguments of ``@task`` that define a schedule."""
-_UNITS = {"s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "w": 604_800.0}
 _FAR_MS = 253_402_300_000_000
 """The year 9999, in milliseconds since 1970: a time that never comes."""
 
-Every = str | float | timedelta
+Every = Duration
 """``"15m"``, ``"1h30m"``, seconds or a ``timedelta``."""
 
 
@@ -59,10 +58,11 @@ class Pace:
                 listed = ", ".join(map(repr, known))
                 raise ConfigError(f"{name}={value!r}: give one of {listed}")
 
-    def to_json(self, name: str) -> str:
-        """Return the ``Schedule`` fields for ``name``, without the task."""
+    def to_json(self, name: str, module: str = "") -> str:
+        """Return the ``Schedule`` fields for ``name``, without the task. ``module`` declares it."""
         told: dict[str, Any] = {
             "name": name,
+            "module": module,
             "catch_up": 1 + CATCH_UP.index(self.catch_up),
             "overlap": 1 + OVERLAP.index(self.overlap),
         }
@@ -77,20 +77,23 @@ def take_pace(options: dict[str, Any]) -> Pace | None:
     return Pace(**given) if given else None
 
 
+def warn_never_runs(name: str, stacklevel: int) -> None:
+    """Warn of a periodic task of a script, which no node of its local cluster imports."""
+    warnings.warn(
+        f"task {name!r} has every= or cron=, which only counts in a module that the nodes import: "
+        "move it to one and give Cluster.local(tasks=[...]), or call cluster.schedule(...) instead",
+        HustingsWarning,
+        stacklevel=stacklevel,
+    )
+
+
 def _seconds(every: Every) -> float:
-    if isinstance(every, timedelta):
-        seconds = every.total_seconds()
-    elif isinstance(every, str):
-        parts = re.findall(r"(\d+(?:\.\d+)?)([smhdw])", every)
-        if not parts or "".join(map("".join, parts)) != every.replace(" ", ""):
-            raise ConfigError(f"every={every!r}: give a time such as '30s', '15m', '1h30m' or '1d'")
-        seconds = sum(float(count) * _UNITS[unit] for count, unit in parts)
-    elif isinstance(every, bool) or not isinstance(every, (int, float)):
-        raise TypeError(f"every={every!r}: give '15m', seconds or a timedelta")
-    else:
-        seconds = float(every)
-    if not (math.isfinite(seconds) and MIN_EVERY_S <= seconds <= MAX_EVERY_S):
-        raise ConfigError(f"every={every!r}: give 1 second to 366 days")
+    try:
+        seconds = as_seconds("every", every)
+    except TypeError as error:
+        raise (ConfigError(str(error)) if isinstance(every, str) else error) from None
+    if not MIN_EVERY_S <= seconds <= MAX_EVERY_S:
+        raise ConfigError(f"{show('every', every)}: give 1 second to 366 days")
     return seconds
 
 

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import itertools
 import uuid
+import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
@@ -14,11 +15,18 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from .. import _core, parts
 from .._capture.script import FULL, QUICK, UNCHECKED
 from .._core import Future
-from ..codec import encode_call, encode_pickle
-from ..errors import ConfigError, HustingsError, TaskNotRegisteredError
+from .._durations import MAX_S, Duration, as_seconds
+from ..codec import encode_call, encode_pickle, encode_value
+from ..errors import (
+    ConfigError,
+    HustingsError,
+    HustingsWarning,
+    TaskNotFoundError,
+    TaskNotRegisteredError,
+)
 from ..future import Deadline, Results, check_map, chunks, gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
-from ..options import TaskOptions, Variants, task_id_bytes
+from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..parts import Ref, bring, forget
 from ..tasks import Task, as_task, chunked
 from ..tracing import carrying, current
@@ -74,6 +82,7 @@ class BaseCluster:
 
     _client: _core.Client
     _allow_pickle: bool
+    _is_same_in_replays = True
     _is_nested = False
     """True if the submitter is itself a task."""
     _streams: weakref.WeakSet[Stream[Any]]
@@ -138,7 +147,7 @@ class BaseCluster:
         self,
         fn: str,
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         chunksize: int = 1,
         buffersize: int | None = None,
         ordered: bool = True,
@@ -149,7 +158,7 @@ class BaseCluster:
         self,
         fn: Callable[..., Coroutine[Any, Any, R]],
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         chunksize: int = 1,
         buffersize: int | None = None,
         ordered: bool = True,
@@ -160,7 +169,7 @@ class BaseCluster:
         self,
         fn: Callable[..., R],
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         chunksize: int = 1,
         buffersize: int | None = None,
         ordered: bool = True,
@@ -170,7 +179,7 @@ class BaseCluster:
         self,
         fn: Callable[..., Any] | str,
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         chunksize: int = 1,
         buffersize: int | None = None,
         ordered: bool = True,
@@ -294,9 +303,26 @@ class BaseCluster:
         if call._options.task_id is not None:
             raise ConfigError("schedule: task_id= belongs to one call; each run has its own")
         self._check_open()
-        name = call.name if name is None else name
-        Bound(self, call).schedule(args, kwargs, pace.to_json(name))
+        digest = _call_digest(NamedCall(call.name), args, kwargs, None)
+        if name is None:
+            name = call.name
+            self._warn_of_replacing(name, digest, has_arguments=bool(args or kwargs))
+        Bound(self, call).schedule(args, kwargs, pace.to_json(name), digest)
         return find_schedule(self.schedules(), name)
+
+    def _warn_of_replacing(self, name: str, digest: bytes, *, has_arguments: bool) -> None:
+        for known in self._client.schedules():
+            # Those that code declares have no arguments. Those of earlier releases have no digest.
+            is_other = (
+                has_arguments if known["declared"] else known["call_digest"] not in (b"", digest)
+            )
+            if known["name"] == name and is_other:
+                warnings.warn(
+                    f"schedule {name!r} exists with other arguments, and is replaced; to keep "
+                    "both, give each a name=",
+                    HustingsWarning,
+                    stacklevel=3,
+                )
 
     def schedules(self) -> list[Schedule]:
         """Return the cluster's schedules, sorted by name."""
@@ -305,7 +331,7 @@ class BaseCluster:
     def gather(
         self,
         *fs: Any,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         progress: bool = False,
         return_exceptions: bool = False,
     ) -> list[Any]:
@@ -328,6 +354,47 @@ class BaseCluster:
         already."""
         identity = task.task_id if isinstance(task, _core.Future) else task
         return bool(self._client.cancel([task_id_bytes(identity)], kill=kill))
+
+    def signal(
+        self,
+        task: _core.Future[Any] | uuid.UUID | str | bytes,
+        name: str,
+        value: Any = None,
+        *,
+        timeout: Duration = 60.0,
+    ) -> None:
+        """Send a value to a task's ``ctx.wait_for(name)``, and return once a majority has it.
+
+        The signal is kept until the task waits for it. A task that sends one does so once for all
+        of its attempts.
+
+        Raises:
+            TaskNotFoundError: The task is not known, or has ended.
+        """
+        self._check_open()
+        if not isinstance(name, str):
+            raise TypeError(f"signal: name={name!r}: give text")
+        check_key("signal: name", name)
+        # A cluster without a leader is no error of a task.
+        seconds = MAX_S if self._is_nested else as_seconds("timeout", timeout)
+        if isinstance(task, _core.Future):
+            task.accepted(seconds)
+        identity = task_id_bytes(task.task_id if isinstance(task, _core.Future) else task)
+        codec = "pickle" if self._allow_pickle else "safe"
+        encoded = codec, encode_value(codec, value, f"the value of signal {name!r}")
+
+        def send(signal_id: bytes) -> bool:
+            return self._client.signal(identity, (signal_id, name, encoded), seconds)
+
+        if self._is_nested:
+            from .._runner.journal import api
+
+            asked = task._asked_id if isinstance(task, _core.Future) else identity.hex()
+            is_sent = api.send_signal(name, (asked, identity), send)
+        else:
+            is_sent = send(uuid.uuid4().bytes)
+        if not is_sent:
+            raise TaskNotFoundError(f"signal {name!r}: task {uuid.UUID(bytes=identity)} has ended")
 
     def why(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> Explanation:
         """Explain the current state of a task that any client has submitted."""
@@ -525,10 +592,7 @@ class Bound:
             digest = _call_digest(self._call, args, kwargs, taken)
             lineage = {}
             if self.cluster._is_nested:
-                from .._runner.children import describe_child
-
-                yields = isinstance(self._call, Task) and self._call.yields
-                lineage = describe_child(digest, self._has_id or yields)
+                lineage = _describe_child(self._call, digest)
             send = _sender(self.cluster, self._call, self._codec, taken, digest, lineage)
             return send, payload
         if sent is None or sent[0] is not taken:
@@ -554,15 +618,18 @@ class Bound:
             raise
         return bring(self.cluster._client, payload), taken
 
-    def schedule(self, args: tuple[Any, ...], kwargs: dict[str, Any], pace: str) -> None:
-        """Register the call as a schedule."""
-        prepared, payload = self._prepare(args, kwargs)
+    def schedule(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], pace: str, digest: bytes
+    ) -> None:
+        """Register the call as a schedule. ``digest`` is that of its arguments."""
+        prepared, payload = self._prepare(args, kwargs, digest=digest)
         prepared.schedule(payload, pace)
 
     def submit_after(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> _core.Future[Any]:
         """Submits a call some of whose arguments are futures."""
         plain, named, inputs = take_futures(args, kwargs)
-        told = tuple(map(named_by_id, args)), {k: named_by_id(x) for k, x in kwargs.items()}
+        by_id = functools.partial(named_by_id, as_asked=self.cluster._is_nested)
+        told = tuple(map(by_id, args)), {name: by_id(x) for name, x in kwargs.items()}
         prepared, payload = self._prepare(plain, named, told)
         if self._is_carried():
             inputs = [(x, at and at + 1, name) for x, at, name in inputs]
@@ -579,6 +646,7 @@ class Bound:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         told: tuple[tuple[Any, ...], dict[str, Any]] | None = None,
+        digest: bytes = b"",
     ) -> tuple[_core.Call, bytes]:
         taken = None
         if self._pickles:
@@ -588,14 +656,12 @@ class Bound:
             taken = None if self._packer is None else self._packer.pack_function()
         client, call = self.cluster._client, self._call
         function = _function_hash(self.cluster, call, taken)
-        digest, lineage = b"", {}
+        lineage: dict[str, Any] = {}
         # The runs of a schedule have ids of their own, and no parent.
         if told is not None and (self._has_id or self.cluster._is_nested):
             digest = _call_digest(call, *told, taken)
             if self.cluster._is_nested:
-                from .._runner.children import describe_child
-
-                lineage = describe_child(digest, self._has_id)
+                lineage = _describe_child(call, digest)
         options = call._options.to_json(digest, lineage)
         return client.call(call.name, function, self._codec, options), payload
 
@@ -611,6 +677,19 @@ def _call_digest(
 
     fn = None if isinstance(call, NamedCall) else call._function
     return digest.call(fn, {} if taken is None else taken.used, args, kwargs)
+
+
+def _describe_child(call: Task[..., Any] | NamedCall, digest: bytes) -> dict[str, Any]:
+    """Return the ``TaskSpec`` fields that make the call a child of the running task."""
+    from .._runner.children import describe_child
+
+    own_id = call._options.task_id
+    if own_id is not None:
+        digest += task_id_bytes(own_id)
+    if isinstance(call, NamedCall):
+        digest += call.name.encode()
+    is_stream = isinstance(call, Task) and call.yields
+    return describe_child(digest, has_own_id=own_id is not None, is_stream=is_stream)
 
 
 def _sender(
@@ -669,6 +748,11 @@ def take_futures(
     return plain, named, inputs
 
 
-def named_by_id(value: Any) -> Any:
-    """Replace a future by a text with its task id, for the digest of a call."""
-    return f"the value of task {value.task_id}" if isinstance(value, Future) else value
+def named_by_id(value: Any, *, as_asked: bool) -> Any:
+    """Replace a future by a text with its task id, for the digest of a call.
+
+    ``as_asked``: by the id that was submitted, which for a child is the same in every attempt.
+    """
+    if not isinstance(value, Future):
+        return value
+    return f"the value of task {value._asked_id if as_asked else value.task_id}"

@@ -1,10 +1,11 @@
-"""The soft end of an attempt: at its timeout it raises where it stands, so that the traceback says
-where that was; when it is cancelled it may look. What does not heed it, the node kills a second
-later."""
+"""Ends an attempt by an exception, at its timeout or when it is cancelled, so that its ``finally``
+blocks run and the traceback says where it was. If it goes on, the node kills it a second later."""
 
 from __future__ import annotations
 
+import _thread
 import signal
+import threading
 import time
 from collections.abc import Callable
 from types import FrameType, TracebackType
@@ -17,6 +18,9 @@ from . import coroutine
 
 R = TypeVar("R")
 
+CANCEL_AFTER_S = 0.5
+"""How long a cancelled function has to read ``ctx.cancelled``, and so to end in its own way."""
+
 _limit_s = 0.0
 """The timeout that is being watched; 0: none."""
 _fired = False
@@ -25,18 +29,32 @@ _begun = 0.0
 _set_handler, _set_timer = signal.signal, signal.setitimer
 """The originals: what a task sets itself is taken back after it, see ``process``."""
 _programs: list[tuple[int, int]] = []
-"""Processes that the attempt had started when its time was up. A shell that the exception ends
+"""Processes that the attempt had started when it was interrupted. A shell that the exception ends
 leaves its programs behind."""
 _token = 0
 """The fencing token of the attempt that runs; 0: none does."""
+_attempt: dict[str, Any] = {}
 _cancelled = 0
-"""That of the attempt that was cancelled last."""
+"""The token of the attempt that was cancelled last."""
+_was_raised = False
+"""Whether the cancellation of the attempt was raised in its function."""
+_overdue = 0
+"""The token of an attempt whose ``CANCEL_AFTER_S`` are over, until the signal for it is handled."""
 
 
-def begin(fencing_token: int) -> None:
-    """That attempt runs from now on; 0: none does."""
-    global _token
-    _token = fencing_token
+def begin(attempt: dict[str, Any]) -> None:
+    """That attempt runs from now on; an empty one: none does."""
+    global _token, _attempt, _fired, _begun, _was_raised
+    if _was_raised:
+        _was_raised = False
+        _core.end_programs(time.monotonic() - _begun, _programs)
+    _begun = time.monotonic()
+    _token, _attempt, _fired = attempt.get("fencing_token", 0), attempt, False
+
+
+def has_fired() -> bool:
+    """Whether the attempt that runs has reached its timeout."""
+    return _fired
 
 
 def is_cancelled(fencing_token: int) -> bool:
@@ -45,12 +63,34 @@ def is_cancelled(fencing_token: int) -> bool:
 
 
 def on_cancel(_signal: int, _frame: FrameType | None) -> Any:
-    """The node's word that the attempt which runs is not wanted: a coroutine is cancelled, a
-    function may look."""
-    global _cancelled
-    if _token:
+    """Handles the node's signal that the attempt which runs is not wanted."""
+    global _cancelled, _overdue, _programs, _was_raised
+    overdue, _overdue = _overdue, 0
+    if overdue:
+        if overdue == _token and take_cancellation(_attempt):
+            _was_raised, _programs = True, _core.find_programs(time.monotonic() - _begun)
+            raise asyncio.CancelledError("the task was cancelled")
+    elif _token and _cancelled != _token:
         _cancelled = _token
-        coroutine.interrupt()
+        if coroutine.interrupt():
+            take_cancellation(_attempt)
+        else:
+            # `threading` takes locks, which the interrupted code may hold.
+            _thread.start_new_thread(_signal_later, (_token,))
+
+
+def take_cancellation(attempt: dict[str, Any]) -> bool:
+    """Notes that a cancelled attempt learns of it now. False if it knew already."""
+    knew, attempt["knows_cancel"] = attempt.get("knows_cancel"), True
+    return not knew
+
+
+def _signal_later(token: int) -> None:
+    global _overdue
+    time.sleep(CANCEL_AFTER_S)
+    if token == _token:
+        _overdue = token
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
 
 
 def call_within(seconds: float, fn: Callable[[], R]) -> R:
@@ -58,12 +98,11 @@ def call_within(seconds: float, fn: Callable[[], R]) -> R:
 
     Only on the main thread, and only where it is not in native code that holds on to it.
     """
-    global _limit_s, _fired, _begun
+    global _limit_s, _fired
     _limit_s, _fired = seconds, False
     # Set each time: a task before may have had alarms of its own.
     _set_handler(signal.SIGALRM, _on_alarm)
     _set_timer(signal.ITIMER_REAL, seconds)
-    _begun = time.monotonic()
     try:
         return fn()
     except BaseException as error:

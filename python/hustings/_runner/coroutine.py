@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from typing import Any, TypeVar
 
 from ..imports import asyncio
+from . import branches
 
 R = TypeVar("R")
 
@@ -46,6 +47,7 @@ def run(coroutine: Coroutine[Any, Any, R], seq: int = 0) -> R:
     """Runs it to its end, and cancels what it left running."""
     loop, thread = _open_loop(), threading.get_ident()
     task = loop.create_task(coroutine)
+    branches.begin(task)
     _running[thread] = seq, loop, task
     try:
         return loop.run_until_complete(task)

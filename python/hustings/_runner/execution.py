@@ -27,12 +27,13 @@ from types import (
     GeneratorType,
     TracebackType,
 )
-from typing import Any
+from typing import Any, cast
 
 from .. import _core, _mapped_pickle, exceptions, tracing
 from .._portable import PortableFunction, load
 from .._unpickling import check_version
-from ..errors import Retry, StreamUnreadError, TaskTimeoutError
+from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
+from ..imports import asyncio
 from ..names import class_names, find, unwrap
 from . import alarm, coroutine, messages, process
 from .limits import here, payload_limit, pickle_allowed, require_pickle, too_large
@@ -48,6 +49,10 @@ GENERATOR_FLAGS = 0x20 | 0x200
 """Of the code of generators, ``def`` and ``async def``, as in :mod:`inspect`."""
 NO_RETRY = -1
 """Told instead of the time until the next attempt."""
+SUSPENDED = -2
+"""The same, for a task that waits for its journal."""
+_CHILDREN_TIMEOUT_S = 366 * 86_400.0
+"""A cluster without a leader is no error of the task, so its children are waited for."""
 
 REUSED_BYTES = 8 << 20
 """Freed blocks of up to this size are used again by later tasks."""
@@ -163,18 +168,15 @@ def call(
             info, started_at = attempt, time.time()
             token, timeout = attempt.get("fencing_token", 0), attempt.get("timeout_s")
             traceparent = attempt.get("traceparent")
-            alarm.begin(token)
+            alarm.begin(attempt)
             messages.begin_attempt()
+            run = functools.partial(_run, fn, args, kwargs, codec, outlet, token)
             if timeout or traceparent:
-                run = functools.partial(_run, fn, args, kwargs, codec, outlet, token)
-                value = _run_within(timeout, tracing.within(traceparent, run))
-            else:
-                value = _run(fn, args, kwargs, codec, outlet, token)
-            finish_children(attempt)
-            return answer_of(codec, value)
+                run = functools.partial(_run_within, timeout, tracing.within(traceparent, run))
+            return conclude(attempt, codec, run)
         finally:
+            alarm.begin({})
             info = None
-            alarm.begin(0)
             _flush()
             process.restore()
     # SystemExit and KeyboardInterrupt end the attempt, not the runner.
@@ -187,6 +189,30 @@ def _reuse_large_blocks() -> None:
     """glibc keeps twice as much free memory as the largest block that was freed; see mallopt(3).
     Arguments and result together are more, so each task would pay for fresh pages."""
     bytes(REUSED_BYTES)
+
+
+def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Answer:
+    """Runs the function of an attempt and returns its answer. Raises the function's exception,
+    unless the journal makes something else of it."""
+    try:
+        value = run()
+    except BaseException as error:
+        if "journal" in attempt and (answer := attempt["journal"].finish(error)):
+            return cast("Answer", answer)
+        if not (attempt.get("cleanup_of") and is_cancellation(error)):
+            raise
+        value = None
+    else:
+        if "journal" in attempt and (answer := attempt["journal"].finish(None)):
+            return cast("Answer", answer)
+    finish_children(attempt)
+    # The cancelled task has its outcome already.
+    return answer_of(codec, None if attempt.get("cleanup_of") else value)
+
+
+def is_cancellation(error: BaseException) -> bool:
+    """Whether the exception says that a task was cancelled: this one, or one that it waited for."""
+    return isinstance(error, (CancelledError, asyncio.CancelledError))
 
 
 def answer_of(codec: str, value: Any) -> Answer:
@@ -209,9 +235,19 @@ def answer_of(codec: str, value: Any) -> Answer:
 def finish_children(attempt: dict[str, Any]) -> None:
     """Waits until the tasks that an attempt submitted are accepted, if there are any."""
     if "children" in attempt:
-        submitted_to = cluster if here.seat is None else here.cluster
-        if submitted_to is not None and submitted_to._open:
-            submitted_to.flush()
+        own = cluster if here.seat is None else here.cluster
+        # In a node's process, the threads that the attempt has started have their own.
+        for submitted_to in {own, *attempt.get("clusters", ())}:
+            if submitted_to is not None and submitted_to._open:
+                _flush_children(submitted_to)
+
+
+def _flush_children(submitted_to: Any) -> None:
+    # An executor with `max_workers` sends its last calls when earlier ones have ended.
+    executors = sys.modules.get("hustings.executor")
+    while executors is not None and executors.unsent(submitted_to):
+        _core.call_paused(functools.partial(time.sleep, 0.02))
+    submitted_to.flush(_CHILDREN_TIMEOUT_S)
 
 
 def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:

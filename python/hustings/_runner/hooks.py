@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from .. import codec
 from .._client import current
 
 if TYPE_CHECKING:
@@ -17,6 +18,13 @@ def install() -> None:
     """Install the hooks. Call this before the process imports or runs any task."""
     current.find_task_cluster = _find_task_cluster
     current.find_module_cluster = _find_module_cluster
+    codec.note_failure = _note_failure
+
+
+def _note_failure(task_id: str, error: BaseException) -> None:
+    from .children import note_failure
+
+    note_failure(task_id, error)
 
 
 def _find_task_cluster() -> Cluster | None:

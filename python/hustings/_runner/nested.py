@@ -69,6 +69,7 @@ def find_cluster() -> TaskCluster | None:
         # Each thread has its own, which ends with it.
         if here.cluster is None or not here.cluster._open:
             here.cluster = TaskCluster(seat.told(DOOR), seat.told(NODE))
+        here.info.setdefault("clusters", set()).add(here.cluster)
         return here.cluster  # type: ignore[no-any-return]
     if DOOR not in os.environ or execution.info is None:
         return None

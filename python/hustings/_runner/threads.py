@@ -1,8 +1,8 @@
 """Threads of a node's own process that run attempts of tasks with ``run_in="thread"``.
 
 A thread is started for a seat of the native node, takes attempts from it, and ends when it closes.
-Nobody can end a thread from outside: at its timeout an attempt is raised ``TaskTimeoutError`` where
-it next runs Python code, and what does not end by that is given up.
+Nobody can end a thread from outside: after its timeout or cancellation an attempt gets an exception
+where it next runs Python code, and what does not end by that is given up.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import threading
 import time
+from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
@@ -40,6 +41,7 @@ class Seat(Protocol):
     def function(self) -> Any: ...
     def expose(self) -> None: ...
     def shield(self) -> bool: ...
+    def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None: ...
     def end(self, answer: execution.Answer, /) -> None: ...
     def told(self, variable: str, /) -> str | None: ...
     def is_cancelled(self, fencing_token: int, /) -> bool: ...
@@ -47,14 +49,32 @@ class Seat(Protocol):
     def leave(self) -> None: ...
 
 
+_attempts: dict[tuple[int, int], tuple[Seat, dict[str, Any]]] = {}
+"""What runs, by its thread and its number."""
+
+
 def start(seat: Seat) -> None:
     """Starts the thread of a seat. It does not keep an interpreter from ending."""
     threading.Thread(target=_serve, args=(seat,), name=seat.name, daemon=True).start()
 
 
-def interrupt(thread: int, seq: int) -> bool:
-    """Cancels the coroutine of that attempt; false if none of it runs in that thread."""
-    return coroutine.interrupt(thread, seq)
+def interrupt(thread: int, seq: int, is_cancelled: bool) -> bool:
+    """Interrupts an attempt that was cancelled or has timed out. False if it is left to the caller
+    to raise ``TaskTimeoutError`` in it."""
+    is_coroutine = coroutine.interrupt(thread, seq)
+    seat, attempt = _attempts.get((thread, seq), (None, {}))
+    if is_cancelled and is_coroutine:
+        alarm.take_cancellation(attempt)
+    elif is_cancelled and seat is not None:
+        timer = threading.Timer(alarm.CANCEL_AFTER_S, _cancel, (seat, seq, attempt))
+        timer.daemon = True
+        timer.start()
+    return is_coroutine or is_cancelled
+
+
+def _cancel(seat: Seat, seq: int, attempt: dict[str, Any]) -> None:
+    if alarm.take_cancellation(attempt):
+        seat.raise_in_attempt(seq, asyncio.CancelledError)
 
 
 def _serve(seat: Seat) -> None:
@@ -62,7 +82,10 @@ def _serve(seat: Seat) -> None:
     here.seat = seat
     try:
         while (work := seat.next()) is not None:
+            running = threading.get_ident(), seat.seq
+            _attempts[running] = seat, work[2]
             seat.end(_call(seat, *work))
+            del _attempts[running]
             del work  # an idle thread holds on to nothing
     finally:
         if here.cluster is not None:
@@ -102,12 +125,10 @@ def _answer(
     if inputs := attempt.get("inputs"):
         args, kwargs = execution.put_inputs(args, kwargs, inputs)
     here.begin(attempt)
+    run: Callable[[], Any] = functools.partial(_run, fn, args, kwargs, seat)
     if traceparent := attempt.get("traceparent"):
-        value = tracing.within(traceparent, functools.partial(_run, fn, args, kwargs, seat))()
-    else:
-        value = _run(fn, args, kwargs, seat)
-    execution.finish_children(attempt)
-    return execution.answer_of(codec, value)
+        run = tracing.within(traceparent, run)
+    return execution.conclude(attempt, codec, run)
 
 
 def _shield(seat: Seat) -> None:
@@ -116,7 +137,7 @@ def _shield(seat: Seat) -> None:
         if seat.shield():
             while True:
                 time.sleep(0)
-    except TaskTimeoutError:
+    except (TaskTimeoutError, asyncio.CancelledError):
         return
 
 

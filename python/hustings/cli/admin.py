@@ -58,6 +58,8 @@ def check(run: str, arguments: Namespace) -> None:
             raise ConfigError(
                 "retry: give IDs, --name, --key, --node or --since (see hustings failed)"
             )
+    if run == "signal":
+        _signal_value(arguments.value)
     if run == "schedules" and arguments.what != "list" and arguments.name is None:
         raise ConfigError(f"schedules {arguments.what}: give the schedule's name")
 
@@ -181,6 +183,7 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     for task, line in zip(tasks, lines[1:], strict=True):
         print(line)
         more = [f"key {task['key']}"] if task["key"] else []
+        more += [str(task["waits_for"])] if task["waits_for"] else []
         more += [str(task["error"])] if task["error"] else []
         if more:
             print("    " + table.shorten(_safe("; ".join(more)), table.terminal_width() - 4))
@@ -286,7 +289,8 @@ def _safe(text: str) -> str:
 def retry(cluster: Cluster, arguments: Namespace) -> int:
     """Runs failed tasks again and says as what; 1 if one of them cannot be."""
     asked = _failed_filter(arguments)
-    told = cluster._retry(build_filter(arguments.task_ids, **asked), arguments.timeout)
+    which = build_filter(arguments.task_ids, **asked)
+    told = cluster._retry(which, arguments.timeout, arguments.resume)
     if arguments.json:
         print(json.dumps([{"task_id": old, "new": new, "refused": why} for old, new, why in told]))
     else:
@@ -295,6 +299,26 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
         if not told:
             print("no failed task fits that, or all were run again; see: hustings failed")
     return 1 if any(why for _, _, why in told) else 0
+
+
+def signal(cluster: Cluster, arguments: Namespace) -> int:
+    """Sends a signal to a task."""
+    (task,), name = arguments.task_ids, arguments.name
+    cluster.signal(task, name, _signal_value(arguments.value), timeout=arguments.timeout)
+    if arguments.json:
+        print(json.dumps({"task_id": task, "signal": name}))
+    else:
+        print(f"{task}  has the signal {_safe(name)}")
+    return 0
+
+
+def _signal_value(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError):
+        raise ConfigError(
+            f"signal: the value {reprlib.repr(text)} is not JSON; text needs its quotes: '\"yes\"'"
+        ) from None
 
 
 def cancel(cluster: Cluster, arguments: Namespace) -> int:

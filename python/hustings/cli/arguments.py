@@ -4,9 +4,12 @@ heavy, as ``--help`` needs it."""
 from __future__ import annotations
 
 import argparse
+import contextlib
 import math
 from collections.abc import Callable
 from typing import Any, NoReturn
+
+from .._durations import as_seconds
 
 MAX_SECONDS = 30 * 86_400.0
 """The longest time that a command waits or grants."""
@@ -74,7 +77,13 @@ def number(least: float, most: float) -> Callable[[str], float]:
     return read
 
 
-seconds = number(0, MAX_SECONDS)
+def seconds(text: str) -> float:
+    """The type of an argument that is a duration: seconds, or text such as ``15m``."""
+    with contextlib.suppress(TypeError):
+        text = str(as_seconds("", text))
+    return number(0, MAX_SECONDS)(text)
+
+
 """The type of a time that may be 0."""
 port = whole(1, MAX_PORT)
 
@@ -331,6 +340,7 @@ def add_operator(new_command: NewCommand, connect: Connect) -> None:
         (_add_failed, "failed", "failed tasks, by function and error; with an ID all about one"),
         (_add_retry, "retry", "run failed tasks again, as new ones"),
         (_add_cancel, "cancel", "cancel tasks"),
+        (_add_signal, "signal", "send a value to a task that waits for it"),
         (_add_schedules, "schedules", "what runs again and again: list, pause, run now, remove"),
         (_add_remove, "remove", "remove a member for good; its work goes elsewhere"),
         (_add_drain, "drain", "have a node hand back its work and take no more"),
@@ -399,6 +409,7 @@ def _add_failed(parser: argparse.ArgumentParser) -> str:
 
 def _add_retry(parser: argparse.ArgumentParser) -> str:
     _add_failed_filter(parser, "all")
+    parser.add_argument("--resume", action="store_true", help="continue at the step that failed")
     return "retry"
 
 
@@ -406,6 +417,13 @@ def _add_cancel(parser: argparse.ArgumentParser) -> str:
     parser.add_argument("task_ids", nargs="+", metavar="ID", help="the tasks' ids, UUIDs")
     parser.add_argument("--kill", action="store_true", help="also those that run")
     return "cancel"
+
+
+def _add_signal(parser: argparse.ArgumentParser) -> str:
+    parser.add_argument("task_ids", nargs=1, metavar="ID", help="the task's id, a UUID")
+    parser.add_argument("name", help="the name in the task's ctx.wait_for(name)")
+    parser.add_argument("value", nargs="?", default="null", help="as JSON (default: null)")
+    return "signal"
 
 
 def _add_schedules(parser: argparse.ArgumentParser) -> str:

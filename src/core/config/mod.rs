@@ -137,6 +137,10 @@ pub struct Limits {
     pub failure_ttl: Duration,
     /// Bytes of the arguments of failed tasks. They make room for unfinished tasks.
     pub argument_bytes: u64,
+    /// Bytes that journals keep of their children's outcomes, and of the journals of failed tasks.
+    pub journal_bytes: u64,
+    /// How long the cleanup of a cancelled task may take.
+    pub cleanup_grace: Duration,
     /// Rows of history that each node keeps.
     pub events: u64,
     /// Tasks assigned to one node.
@@ -243,6 +247,8 @@ impl Default for Limits {
             failure_bytes: 64 << 20,
             failure_ttl: Duration::from_secs(7 * 24 * 3600),
             argument_bytes: 64 << 20,
+            journal_bytes: 4 << 30,
+            cleanup_grace: Duration::from_secs(10 * 60),
             events: 100_000,
             node_queue: 1_024,
             waiting_parents: 250,

@@ -21,6 +21,7 @@ use crate::messages::{Change, Effect, Event, NodeStatus, Progress, ToLeader, ToW
 use crate::outbox::Outbox;
 use crate::registry::Registry;
 use crate::scheduler::Scheduler;
+use crate::scheduler::calendar::TimeZones;
 use crate::scheduler::schedules::ScheduleChange;
 use crate::state::ClusterState;
 use crate::state::command::{Batch, Command, Member};
@@ -93,11 +94,13 @@ pub struct EngineOptions {
     pub takes_code: bool,
     /// How many attempts may wait in the queues of the runners.
     pub stage: usize,
+    pub time_zones: TimeZones,
 }
 
 impl EngineOptions {
     pub fn new(config: Arc<Config>) -> Self {
-        EngineOptions { config, intervals: Intervals::default(), takes_code: true, stage: 0 }
+        let (intervals, time_zones) = Default::default();
+        EngineOptions { config, intervals, takes_code: true, stage: 0, time_zones }
     }
 }
 
@@ -120,7 +123,7 @@ pub struct Engine {
 impl Engine {
     /// `seed` decides the random choices of the scheduler.
     pub fn new(me: &Member, options: &EngineOptions, seed: u64) -> Self {
-        let EngineOptions { config, intervals, takes_code, stage } = options;
+        let EngineOptions { config, intervals, takes_code, stage, time_zones } = options;
         Engine {
             scheduler: Scheduler::new(
                 me.id,
@@ -128,7 +131,8 @@ impl Engine {
                 *takes_code,
                 intervals.load_records,
                 seed,
-            ),
+            )
+            .with_time_zones(*time_zones),
             worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
             out: Outbox::default(),
             in_flight: InFlight::default(),

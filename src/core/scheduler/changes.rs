@@ -43,11 +43,14 @@ impl Scheduler {
             }
             Change::Requeued { spec, from, token, attempt, delay, reason } => {
                 self.on_requeued(now, state, &spec, from, token, delay, reason);
-                out.push(Effect::Record(requeue_record(&spec, from, attempt, reason)));
+                out.effects
+                    .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
+            // The state may have been ahead of the changes, so that the task is on its way to a node already.
+            Change::Unblocked { task } if self.is_on_its_way(task) => {}
             Change::Unblocked { task } => {
                 self.leave_queue(task);
-                if let Some(live) = state.live().get(&task) {
+                if let Some(live) = state.live().get(&task).filter(|live| live.holder.is_none()) {
                     self.track_deadlines(now, live);
                     self.enqueue_when_ready(now, task, live);
                 }
@@ -59,7 +62,8 @@ impl Scheduler {
             }
             Change::Narrowed { spec, from, token, attempt, reason } => {
                 self.on_narrowed(now, state, &spec, from, token, reason);
-                out.push(Effect::Record(requeue_record(&spec, from, attempt, reason)));
+                out.effects
+                    .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
             Change::LateCompletion { task, node, token: _ } => {
                 self.settle.entry(node).or_default().push(task);
@@ -314,7 +318,9 @@ impl Scheduler {
         self.copies.forget(spec.id);
         let Some(live) = state.live().get(&spec.id) else { return };
         self.track_deadlines(now, live);
-        if delay.is_zero() {
+        if reason == RequeueReason::Suspended {
+            self.enqueue_when_ready(now, spec.id, live);
+        } else if delay.is_zero() {
             self.enqueue(spec.id, live);
         } else {
             let due = now.after(delay);
@@ -340,7 +346,12 @@ fn failure_record(state: &ClusterState, finished: &Finished) -> Option<Record> {
     Some(record)
 }
 
-fn requeue_record(spec: &TaskSpec, from: NodeId, attempt: u32, reason: RequeueReason) -> Record {
+fn requeue_record(
+    spec: &TaskSpec,
+    from: NodeId,
+    attempt: u32,
+    reason: RequeueReason,
+) -> Option<Record> {
     let (kind, detail) = match reason {
         RequeueReason::Failed => (RecordKind::Retried, "raised"),
         RequeueReason::TimedOut => (RecordKind::Retried, "timed out"),
@@ -349,6 +360,7 @@ fn requeue_record(spec: &TaskSpec, from: NodeId, attempt: u32, reason: RequeueRe
         RequeueReason::Stopped => (RecordKind::Reassigned, "its node stopped"),
         RequeueReason::NodeLost => (RecordKind::Reassigned, "its node died"),
         RequeueReason::NotLoaded => (RecordKind::Reassigned, "its function could not be loaded"),
+        RequeueReason::Suspended => return None,
     };
-    Record::new(kind).subject(from).task(spec.id, attempt).detail(detail)
+    Some(Record::new(kind).subject(from).task(spec.id, attempt).detail(detail))
 }

@@ -139,7 +139,7 @@ impl Scheduler {
         }
     }
 
-    fn is_on_its_way(&self, task: TaskId) -> bool {
+    pub(super) fn is_on_its_way(&self, task: TaskId) -> bool {
         matches!(self.places.get(&task), Some(Place::Proposed(..)))
     }
 

@@ -9,6 +9,7 @@ use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
 use crate::state::command::Outcome;
 use crate::state::history::{StepKind, TaskHistory};
+use crate::state::journal::entry::{EntryState, Key, NEVER_MS};
 use crate::state::limits::Gate;
 use crate::state::retention::Done;
 use crate::values::table::Use;
@@ -17,14 +18,16 @@ use crate::values::table::Use;
 const MAX_COUNTED: usize = 10_000;
 /// Tasks that are named if another one waits for them.
 const MAX_PARENTS: usize = 5;
+/// Signals that are named if a task waits for them.
+const MAX_SIGNALS: usize = 5;
 
 /// Nodes that are named because they failed to load a function.
 const MAX_FAILURES: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Explanation {
-    /// One of `finished`, `running`, `assigned`, `proposed`, `delayed`, `blocked`, `limited`, `infeasible`,
-    /// `out_of_reach`, `no_node`, `full`, `store_full`, `queued` and `unknown`.
+    /// One of `finished`, `running`, `assigned`, `proposed`, `delayed`, `sleeping`, `waiting`, `blocked`, `limited`,
+    /// `infeasible`, `out_of_reach`, `no_node`, `full`, `store_full`, `queued` and `unknown`.
     pub kind: &'static str,
     /// The explanation for people.
     pub sentence: String,
@@ -68,17 +71,22 @@ pub fn explain(
             Some(holder) => ask.held(task, live, holder),
             None => ask.waiting(task, live),
         };
-        if let Some(last) = live.steps_from(0).next_back() {
-            let count = live.steps_from(0).count();
+        let entries = state.journal_of(&live.spec).map(|journal| journal.entries_from(Key(0)));
+        let steps: Vec<_> = entries.into_iter().flatten().filter(|e| e.state.is_step()).collect();
+        if let Some(last) = steps.iter().max_by_key(|step| (step.order, step.key)) {
+            let count = steps.len();
             let steps = if count == 1 { "step is" } else { "steps are" };
             answer.sentence += &format!("; {count} {steps} done, the last was {}", last.name);
             answer.facts.push(("steps", Fact::Number(count as f64)));
+        }
+        if let Some(cancelled) = live.spec.lineage().cancelled {
+            answer.sentence += &format!("; it is the cleanup of task {cancelled}");
         }
         ask.tell(&live.story, &mut answer);
         return answer;
     }
     let failed = || state.failures().get(task).map(|failed| &*failed.done);
-    match state.retention().get(task).or_else(failed) {
+    match state.done(task).or_else(failed) {
         Some(done) => ask.finished(done),
         None if state.knows(task) => Explanation {
             kind: "unknown",
@@ -92,6 +100,28 @@ pub fn explain(
             ..Explanation::default()
         },
     }
+}
+
+/// Says what a suspended task waits for; `None` for other tasks. `log_ms` is the time of the log's clock.
+pub fn suspension(state: &ClusterState, live: &ActiveTask, log_ms: u64) -> Option<Explanation> {
+    let journal = state.journal_of(&live.spec)?;
+    if !live.is_suspended || live.ready_ms <= log_ms {
+        return None;
+    }
+    let waits = journal.open().filter(|open| matches!(open.state, EntryState::Waiting { .. }));
+    let names: Vec<&str> = waits.map(|wait| wait.name.as_str()).take(MAX_SIGNALS + 1).collect();
+    let left = (live.ready_ms != NEVER_MS).then(|| seconds(live.ready_ms - log_ms));
+    let mut facts: Vec<_> = left.map(|left| ("left_s", Fact::Number(left))).into_iter().collect();
+    let Some(first) = names.first() else {
+        let sentence = format!("it sleeps for another {:.1} s", left.unwrap_or_default());
+        return Some(Explanation { kind: "sleeping", sentence, facts, ..Explanation::default() });
+    };
+    facts.push(("signal", Fact::Text((*first).to_owned())));
+    let shown: Vec<_> = names.iter().take(MAX_SIGNALS).map(|name| format!("{name:?}")).collect();
+    let more = if names.len() > MAX_SIGNALS { " or others" } else { "" };
+    let until = left.map_or_else(String::new, |left| format!(", at most for another {left:.1} s"));
+    let sentence = format!("it waits for the signal {}{more}{until}", shown.join(" or "));
+    Some(Explanation { kind: "waiting", sentence, facts, ..Explanation::default() })
 }
 
 struct Question<'a> {
@@ -181,6 +211,9 @@ impl Question<'_> {
     fn waiting(&self, task: TaskId, live: &ActiveTask) -> Explanation {
         if live.is_blocked() {
             return self.blocked(live);
+        }
+        if let Some(answer) = suspension(self.state, live, self.leader.log_ms(self.now)) {
+            return answer;
         }
         match self.leader.places.get(&task) {
             Some(Place::Proposed(node, _)) => {

@@ -112,7 +112,9 @@ impl Scheduler {
         let tasks = state.live().len() as u64 + self.in_flight;
         let function_bytes = state.function_bytes() + function_bytes;
         let bytes = state.live_bytes() + self.in_flight_bytes + function_bytes;
-        if tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes {
+        let is_full =
+            tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes;
+        if is_full && !state.is_replayed(&spec) {
             let detail = format!(
                 "{tasks} tasks, {bytes} bytes; limits.queued_tasks={}, limits.queued_bytes={}",
                 limits.queued_tasks, limits.queued_bytes
@@ -298,15 +300,12 @@ impl Scheduler {
         let task = finished.task;
         self.leave_queue(task);
         self.deadlines.forget(task);
+        self.schedules.on_finished(task);
         self.steals.end(task, None);
         self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);
         if let Some(node) = from {
             self.take_from(node, task, Some(token));
-            let cut_short = matches!(
-                finished.outcome,
-                Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_)
-            );
-            if cut_short {
+            if finished.outcome.is_cut_short() {
                 out.tell_worker(node, ToWorker::Revoke(vec![task]));
                 out.tell_worker(node, ToWorker::Kill(vec![task]));
             } else {

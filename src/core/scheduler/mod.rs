@@ -1,6 +1,7 @@
 //! The scheduling decisions of the leader: which node runs which task, and who may steal. Rebuilt from the log after
 //! each election.
 
+pub mod calendar;
 mod cancellation;
 mod changes;
 mod deadlines;
@@ -38,6 +39,7 @@ use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Code;
 use crate::rng::SeededRng;
+use crate::scheduler::calendar::TimeZones;
 use crate::scheduler::cancellation::Cancellations;
 use crate::scheduler::deadlines::Deadlines;
 use crate::scheduler::durations::{Durations, Kind};
@@ -57,6 +59,7 @@ use crate::scheduler::workers::{WorkerState, Workers};
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{AssignCause, Command, Member, ReleaseCause, Rules};
+use crate::state::journal;
 
 use crate::values::capacity::Capacity;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +70,8 @@ pub use deadlines::LogClock;
 
 /// How long the leader waits before it repeats a failed proposal.
 const RETRY_PROPOSAL: Duration = Duration::from_millis(20);
+/// Until when a task is delayed that waits for a signal without a timeout.
+const NEVER: MonotonicTime = MonotonicTime(u64::MAX);
 /// With more nodes than this, the interval of records about their load grows.
 const LOAD_RECORDED: usize = 64;
 
@@ -82,6 +87,7 @@ pub struct Scheduler {
     values: ValueTracker,
     /// Whether clients may send functions.
     takes_code: bool,
+    time_zones: TimeZones,
     term: Term,
     leading: bool,
     /// Changes up to this entry are included already.
@@ -163,6 +169,7 @@ impl Scheduler {
             values: ValueTracker::default(),
             config,
             takes_code,
+            time_zones: TimeZones::default(),
             load_records,
             term: 0,
             leading: false,
@@ -204,11 +211,16 @@ impl Scheduler {
         }
     }
 
+    pub(crate) fn with_time_zones(self, time_zones: TimeZones) -> Self {
+        Scheduler { time_zones, ..self }
+    }
+
     /// A leader without any knowledge of tasks or nodes.
     fn afresh(&self) -> Self {
         let fresh =
             Scheduler::new(self.me, self.config.clone(), self.takes_code, self.load_records, 0);
-        Scheduler { chance: self.chance.clone(), log_clock: self.log_clock, ..fresh }
+        let Scheduler { log_clock, time_zones, .. } = *self;
+        Scheduler { chance: self.chance.clone(), log_clock, time_zones, ..fresh }
     }
 
     pub fn leads(&self) -> bool {
@@ -254,10 +266,10 @@ impl Scheduler {
         self.queue.oldest_ms().into_iter().chain(self.limited.oldest_ms()).min()
     }
 
-    /// Number of tasks that were never tried because their `delay` has not passed.
+    /// Number of tasks that were never tried because their `delay` has not passed, or that are suspended.
     pub fn postponed(&self, state: &ClusterState) -> usize {
-        let untried = |task: &TaskId| state.live().get(task).is_some_and(|live| live.attempt == 0);
-        self.delayed.iter().filter(|(_, task)| untried(task)).count()
+        let delayed = self.delayed.iter().filter_map(|(_, task)| state.live().get(task));
+        delayed.filter(|live| live.attempt == 0 || live.is_suspended).count()
     }
 
     /// Notes the time of the log. A follower does so too, since it may lead next.
@@ -377,7 +389,7 @@ impl Scheduler {
 
     /// The next time at which a task becomes ready or reaches a time limit, or a schedule is due.
     pub fn next_due(&self) -> Option<MonotonicTime> {
-        let delayed = self.delayed.first().map(|(due, _)| *due);
+        let delayed = self.delayed.first().map(|(due, _)| *due).filter(|due| *due != NEVER);
         let (schedules, limited) = (self.schedules.next, self.limited.next());
         let timers =
             [delayed, self.deadlines.next(), self.retry_at, self.place_at, schedules, limited];
@@ -463,6 +475,7 @@ impl Scheduler {
         let (limits, lists_uploads) = (&self.limits, level >= crate::values::LEVEL);
         let keeps = level >= 2;
         let since_2 = |bound| if keeps { bound } else { 0 };
+        let since_4 = |bound| if level >= journal::LEVEL { bound } else { 0 };
         Rules {
             crash_budget: limits.crash_budget,
             outcomes: limits.outcomes,
@@ -477,6 +490,8 @@ impl Scheduler {
             queued_bytes: since_2(limits.queued_bytes),
             blobs_bytes: if lists_uploads { limits.blobs_bytes } else { 0 },
             capacity: if lists_uploads { capacity } else { Capacity::default() },
+            journal_bytes: since_4(limits.journal_bytes),
+            cleanup_grace_ms: since_4(limits.cleanup_grace.as_millis() as u64),
         }
     }
 
@@ -559,6 +574,8 @@ impl Scheduler {
                 }
                 // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
                 Command::Value(_) => {}
+                // Its sender repeats it.
+                Command::Journal { .. } => {}
                 other => self.retry.push(other),
             }
         }

@@ -3,7 +3,7 @@
 use super::holdings::TaskCost;
 use super::placement::{Candidates, policy};
 use super::queue::{Parked, Queue, Spot};
-use super::{Place, Scheduler};
+use super::{NEVER, Place, Scheduler};
 use crate::MonotonicTime;
 use crate::config::Placement;
 use crate::ids::{FencingToken, NodeId, TaskId};
@@ -12,6 +12,7 @@ use crate::registry::Code;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{AssignCause, Command, Member, TaskSpec};
+use crate::state::journal::entry::NEVER_MS;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,7 +60,10 @@ impl Scheduler {
         if live.is_blocked() {
             return;
         }
-        let due = self.log_clock.moment(now, live.ready_ms);
+        let due = match live.ready_ms {
+            NEVER_MS => NEVER,
+            ready_ms => self.log_clock.moment(now, ready_ms),
+        };
         if due <= now {
             return self.enqueue(task, live);
         }

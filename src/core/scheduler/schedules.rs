@@ -4,6 +4,7 @@
 //! minute. If the wall clock is set back, nothing runs twice. If it is set forward, the skipped runs count as missed.
 
 use super::Scheduler;
+use super::calendar::Plan;
 use crate::MonotonicTime;
 use crate::ids::{FunctionHash, TaskId};
 use crate::messages::{Effect, Refusal};
@@ -12,12 +13,8 @@ use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
-use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Pace, Schedule, Scheduled};
-use chrono::{DateTime, Utc};
-use chrono_tz::Tz;
-use croner::Cron;
-use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
-use std::collections::BTreeMap;
+use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Overlap, Pace, Schedule, Scheduled};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,65 +24,8 @@ const LOOK_AGAIN: Duration = Duration::from_secs(60);
 const HELD_UP: Duration = Duration::from_secs(1);
 /// A run that is later than this counts as missed.
 const GRACE_MS: u64 = 60_000;
-
-/// A parsed [`Pace`].
-#[derive(Debug)]
-pub enum Plan {
-    /// Interval in milliseconds.
-    Every(u64),
-    Cron(Box<Cron>, Tz),
-}
-
-impl Plan {
-    /// Returns an error text if the pace is invalid.
-    pub fn new(pace: &Pace) -> Result<Self, String> {
-        let (pattern, timezone) = match pace {
-            Pace::Every(ms) => return Ok(Plan::Every((*ms).max(1))),
-            Pace::Cron { pattern, timezone } => (pattern, timezone),
-        };
-        let zone = if timezone.is_empty() { "UTC" } else { timezone };
-        let zone: Tz = zone.parse().map_err(|_| {
-            format!("tz: {timezone:?} is no name of the IANA database, such as \"Europe/Paris\"")
-        })?;
-        let parser = CronParser::builder()
-            .seconds(Seconds::Disallowed)
-            .year(Year::Disallowed)
-            .fixed_time_rule(FixedTimeRule::NoWildcard)
-            .build();
-        let cron = parser.parse(pattern).map_err(|error| {
-            format!(
-                "cron: {pattern:?}: {error} Give minute, hour, day of the month, month and day of the week, such as \
-                 \"0 3 * * mon-fri\""
-            )
-        })?;
-        Ok(Plan::Cron(Box::new(cron), zone))
-    }
-
-    /// The first time after `after_ms`, in the sequence that contains `due_ms`; `None`: never.
-    pub fn next(&self, due_ms: u64, after_ms: u64) -> Option<u64> {
-        match self {
-            Plan::Every(every) => {
-                let passed = after_ms.saturating_sub(due_ms) / every;
-                Some(if after_ms < due_ms { due_ms } else { due_ms + (passed + 1) * every })
-            }
-            Plan::Cron(cron, zone) => {
-                let after = DateTime::<Utc>::from_timestamp_millis(after_ms as i64)?;
-                let next = cron.find_next_occurrence(&after.with_timezone(zone), false).ok()?;
-                Some(next.timestamp_millis() as u64)
-            }
-        }
-    }
-
-    /// The last time up to `now_ms`, but not before `due_ms`.
-    fn latest(&self, due_ms: u64, now_ms: u64) -> u64 {
-        match self {
-            Plan::Every(every) => due_ms + now_ms.saturating_sub(due_ms) / every * every,
-            Plan::Cron(cron, zone) => DateTime::<Utc>::from_timestamp_millis(now_ms as i64)
-                .and_then(|now| cron.find_previous_occurrence(&now.with_timezone(zone), true).ok())
-                .map_or(due_ms, |latest| (latest.timestamp_millis() as u64).max(due_ms)),
-        }
-    }
-}
+/// With `catch_up="all"`, a run that is later than this waits for the one before, whatever `overlap` says.
+const LATE_MS: u64 = 1_000;
 
 /// The leader's data about schedules that is not in the log.
 #[derive(Debug, Default)]
@@ -93,6 +33,8 @@ pub(super) struct Schedules {
     plans: BTreeMap<String, (Arc<Schedule>, Plan)>,
     /// `due_ms` of the runs that are proposed but not committed.
     proposed: BTreeMap<String, u64>,
+    /// Runs whose end a missed run waits for.
+    awaited: BTreeSet<TaskId>,
     /// When to check again.
     pub(super) next: Option<MonotonicTime>,
     /// What the history says of each schedule.
@@ -116,6 +58,12 @@ impl Schedules {
     pub(super) fn taken_over(state: &ClusterState) -> Self {
         let told = state.schedules().iter().map(|(name, s)| (name.clone(), Told::of(s)));
         Schedules { told: told.collect(), ..Schedules::default() }
+    }
+
+    pub(super) fn on_finished(&mut self, task: TaskId) {
+        if self.awaited.remove(&task) {
+            self.next = Some(MonotonicTime(0));
+        }
     }
 }
 
@@ -217,7 +165,15 @@ impl Scheduler {
                 // A run is proposed already, and the log will decide.
             } else if !self.is_declared(scheduled) || !self.has_room(state) {
                 next = next.min(now.after(HELD_UP));
-            } else if let Some(fire) = self.turn(name, scheduled, clock_ms) {
+            } else if let Some(mut fire) = self.turn(name, scheduled, clock_ms) {
+                if let Some(last) = self.awaited_run(now, state, scheduled, &fire) {
+                    self.schedules.awaited.insert(last);
+                    next = next.min(now.after(HELD_UP));
+                    continue;
+                }
+                if !state.has_journals() {
+                    fire.scheduled_for_ms = 0;
+                }
                 self.schedules.proposed.insert(name.clone(), scheduled.due_ms);
                 commands.push(Command::FireSchedule(fire));
             }
@@ -226,6 +182,29 @@ impl Scheduler {
         if !commands.is_empty() {
             out.propose(commands);
         }
+    }
+
+    /// The unfinished run that a missed one must wait for, so that `catch_up="all"` makes each.
+    fn awaited_run(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        scheduled: &Scheduled,
+        fire: &Fire,
+    ) -> Option<TaskId> {
+        let schedule = &scheduled.schedule;
+        let last = scheduled.last_run.filter(|task| state.live().contains_key(task))?;
+        let late_ms = self.clock_of(now, &schedule.pace).saturating_sub(fire.due_ms);
+        let age_ms = self.log_clock.log_ms(now).saturating_sub(scheduled.last_ms);
+        // It was missed if it was due before the last run was made.
+        let is_missed = late_ms > age_ms || late_ms > LATE_MS;
+        let waits = match schedule.overlap {
+            Overlap::Skip => true,
+            Overlap::Allow => false,
+            // Each run has as much time as it would have had.
+            Overlap::Replace => age_ms < fire.next_ms - fire.due_ms,
+        };
+        (schedule.catch_up == CatchUp::All && is_missed && waits).then_some(last)
     }
 
     /// Adds to the history which schedules changed, and which left out runs.
@@ -266,7 +245,7 @@ impl Scheduler {
         let (schedule, due_ms) = (&scheduled.schedule, scheduled.due_ms);
         let known = self.schedules.plans.get(name).is_some_and(|(of, _)| of.pace == schedule.pace);
         if !known {
-            let plan = Plan::new(&schedule.pace).ok()?;
+            let plan = Plan::new(&schedule.pace, self.time_zones).ok()?;
             self.schedules.plans.insert(name.to_owned(), (schedule.clone(), plan));
         }
         let (_, plan) = self.schedules.plans.get(name)?;
@@ -278,7 +257,11 @@ impl Scheduler {
         };
         // A pattern that never occurs again gets a time in the far future.
         let next_ms = plan.next(due_ms, after_ms).unwrap_or(u64::MAX);
-        Some(Fire { name: name.to_owned(), due_ms, next_ms, run, by_hand: None })
+        let scheduled_for_ms = match schedule.pace {
+            Pace::Every(_) => self.log_clock.on_the_wall(after_ms),
+            Pace::Cron { .. } => after_ms,
+        };
+        Some(Fire { name: name.to_owned(), due_ms, next_ms, run, by_hand: None, scheduled_for_ms })
     }
 
     /// True if a client created the schedule, or a connected node declares it.
@@ -318,10 +301,14 @@ impl Scheduler {
             }
         }
         for (name, Scheduled { schedule, .. }) in state.schedules() {
-            let has_function = |registry: &&Registry| {
-                registry.functions().contains_key(&schedule.task.function.name)
+            let function = &schedule.task.function.name;
+            // Earlier releases did not store the module, but the default name of a function begins with it.
+            let prefix = function.rsplit_once('.').map_or("", |(module, _)| module);
+            let module = if schedule.module.is_empty() { prefix } else { &schedule.module };
+            let has_code = |registry: &&Registry| {
+                registry.functions().contains_key(function) || registry.modules().contains(module)
             };
-            let known_ms = registries().filter(has_function).map(Registry::declared_ms).max();
+            let known_ms = registries().filter(has_code).map(Registry::declared_ms).max();
             let is_over = (1..known_ms.unwrap_or(0)).contains(&schedule.declared_ms);
             if is_over && !newest.contains_key(name.as_str()) {
                 commands.push(Command::DropSchedule { name: name.clone() });
@@ -335,7 +322,7 @@ impl Scheduler {
     /// The first run of a schedule that is created now.
     fn first_due(&self, now: MonotonicTime, pace: &Pace) -> Option<u64> {
         let clock_ms = self.clock_of(now, pace);
-        let plan = Plan::new(pace).ok()?;
+        let plan = Plan::new(pace, self.time_zones).ok()?;
         match plan {
             Plan::Every(every) => Some(clock_ms + every),
             Plan::Cron(..) => plan.next(clock_ms, clock_ms),
@@ -361,7 +348,7 @@ impl Scheduler {
         match change {
             ScheduleChange::Put(schedule, functions) => {
                 schedule.check()?;
-                Plan::new(&schedule.pace)?;
+                Plan::new(&schedule.pace, self.time_zones)?;
                 if schedule.task.has_blobs() && !state.lists_uploads() {
                     return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
                                 must run this release"
@@ -401,7 +388,9 @@ impl Scheduler {
             ScheduleChange::Run(name, task) => {
                 find(&name)?;
                 let by_hand = Some(task);
-                let fire = Fire { name, due_ms: 0, next_ms: 0, run: true, by_hand };
+                let scheduled_for_ms = if state.has_journals() { self.wall_now(now) } else { 0 };
+                let fire =
+                    Fire { name, due_ms: 0, next_ms: 0, run: true, by_hand, scheduled_for_ms };
                 Ok(vec![Command::FireSchedule(fire)])
             }
         }
@@ -443,60 +432,5 @@ impl Scheduler {
             }
         };
         state.schedules().values().map(row).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HOUR: u64 = 3_600_000;
-
-    fn plan(pattern: &str, timezone: &str) -> Plan {
-        let (pattern, timezone) = (pattern.to_owned(), timezone.to_owned());
-        Plan::new(&Pace::Cron { pattern, timezone }).unwrap()
-    }
-
-    fn at(text: &str) -> u64 {
-        DateTime::parse_from_rfc3339(text).unwrap().timestamp_millis() as u64
-    }
-
-    #[test]
-    fn a_pattern_goes_by_the_wall_clock_of_its_zone() {
-        let plan = plan("0 3 * * mon-fri", "Europe/Paris");
-        let friday = at("2027-01-08T03:00:00+01:00");
-        assert_eq!(plan.next(0, friday), Some(at("2027-01-11T03:00:00+01:00")));
-        assert_eq!(plan.latest(friday, friday + 50 * HOUR), friday);
-    }
-
-    #[test]
-    fn a_fixed_time_comes_once_on_days_when_clocks_change() {
-        // In 2027 Paris skips 02:30 on March 28th and has it twice on October 31st.
-        let plan = plan("30 2 * * *", "Europe/Paris");
-        let spring = plan.next(0, at("2027-03-27T12:00:00+01:00")).unwrap();
-        assert_eq!(spring, at("2027-03-28T03:00:00+02:00"));
-        assert_eq!(plan.next(0, spring), Some(at("2027-03-29T02:30:00+02:00")));
-        let autumn = plan.next(0, at("2027-10-30T12:00:00+02:00")).unwrap();
-        assert_eq!(autumn, at("2027-10-31T02:30:00+02:00"));
-        assert_eq!(plan.next(0, autumn), Some(at("2027-11-01T02:30:00+01:00")));
-    }
-
-    #[test]
-    fn every_keeps_its_step_whatever_was_missed() {
-        let plan = Plan::Every(100);
-        assert_eq!(plan.next(1_000, 1_000), Some(1_100));
-        assert_eq!((plan.latest(1_000, 1_350), plan.next(1_000, 1_300)), (1_300, Some(1_400)));
-    }
-
-    #[test]
-    fn what_makes_no_sense_is_refused_in_words() {
-        let bad = |pattern: &str, timezone: &str| {
-            let (pattern, timezone) = (pattern.to_owned(), timezone.to_owned());
-            Plan::new(&Pace::Cron { pattern, timezone }).unwrap_err()
-        };
-        assert!(bad("0 3 * *", "").contains("Give minute, hour"), "{}", bad("0 3 * *", ""));
-        assert!(bad("0 0 3 * * *", "").contains("Give minute, hour"));
-        assert!(bad("0 3 * * *", "Paris").contains("Europe/Paris"));
-        assert_eq!(plan("0 0 31 2 *", "").next(0, 0), None);
     }
 }

@@ -203,7 +203,7 @@ impl Scheduler {
         for holder in live.holder.iter().chain(&live.copy) {
             out.tell_worker(holder.node, ToWorker::Kill(vec![task]));
         }
-        let (own, limit) = (distinct_bytes(live.blobs()), self.limits.blobs_bytes);
+        let (own, limit) = (distinct_bytes(state.blobs_of(live)), self.limits.blobs_bytes);
         let reason = format!(
             "the store of large values is full: tasks that wait for each other's results hold \
              {bytes} bytes, this one {own} of them, and the limit is {limit} \
@@ -237,9 +237,9 @@ impl Scheduler {
             }
         }
         let stuck = || stuck.iter().filter_map(|task| state.live().get(task));
-        let held = stuck().flat_map(|live| live.blobs()).chain(state.standing_blobs());
+        let held = stuck().flat_map(|live| state.blobs_of(live)).chain(state.standing_blobs());
         let bytes = distinct_bytes(held.filter(|blob| state.blobs().has(*blob)));
-        let largest = stuck().max_by_key(|live| distinct_bytes(live.blobs()))?;
+        let largest = stuck().max_by_key(|live| distinct_bytes(state.blobs_of(live)))?;
         admits_none(bytes).then_some((largest.spec.id, bytes))
     }
 

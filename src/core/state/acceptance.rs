@@ -4,9 +4,12 @@ use super::ClusterState;
 use super::active::{ActiveTask, fingerprint, fingerprint_as, spec_bytes};
 use super::command::{DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
 use super::history::{Step, StepKind, TaskHistory};
+use super::journal::Replay;
+use super::journal::entry::Key;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::messages::{Change, Refusal};
 use crate::state::command::AssignCause;
+use crate::task::Input;
 use crate::values::table::Use;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -22,6 +25,8 @@ enum Met {
     Nothing,
     /// The task with the same id, or the task that it joins by its key.
     Task(TaskId),
+    /// Its own ancestor holds its key. It runs after that one.
+    Ancestor(TaskId),
     Refused(Refusal),
 }
 
@@ -33,7 +38,17 @@ impl ClusterState {
         mut to: Option<NodeId>,
         out: &mut Vec<Change>,
     ) {
-        let renewed = self.renewed(spec);
+        let fingerprint = fingerprint(spec);
+        let replay = self.replay_child(spec, fingerprint);
+        let has_own_id = || spec.parent.as_ref().and_then(|p| p.key) != Some(Key(spec.id.0));
+        let (renewed, known, before) = match replay {
+            Some(Replay::Known(task)) => (None, Some(Met::Task(task)), None),
+            Some(Replay::Refused(refusal)) => (None, Some(Met::Refused(refusal)), None),
+            Some(Replay::Again { before, restarts }) if !has_own_id() => {
+                (Some(Arc::new(self.run_again(spec, before, restarts))), None, Some(before))
+            }
+            Some(Replay::Again { .. }) | None => (self.renewed(spec), None, None),
+        };
         if renewed.is_some()
             && let Some(to) = to.take()
         {
@@ -41,53 +56,84 @@ impl ClusterState {
             out.push(Change::AssignmentVoid { task: spec.id, to });
         }
         let spec = renewed.as_ref().unwrap_or(spec);
-        let (task, session, bytes) = (spec.id, spec.session, spec_bytes(spec));
-        let asked = spec.asked_as();
-        let fingerprint = fingerprint(spec);
-        let mut met = self.meet_id(spec, fingerprint);
-        // Checked before the key, so that a refused task replaces no other. The run of a schedule has no client that
-        // could upload its values again, so it fails when it needs them.
-        if matches!(met, Met::Nothing)
-            && session != SessionId::default()
-            && self.lacks_value_of(spec)
-        {
-            met = Met::Refused(Refusal::MissingValue);
-        }
-        if let (Met::Nothing, Some(dedup_key)) = (&met, &spec.dedup_key) {
-            met = self.meet_key(spec, dedup_key, fingerprint, out);
-        }
-        match met {
-            Met::Nothing => {}
+        let (task, session, asked) = (spec.id, spec.session, spec.asked_as());
+        let met = known.unwrap_or_else(|| self.meet(spec, fingerprint, out));
+        let next_round = match met {
+            Met::Nothing => None,
+            Met::Ancestor(holder) => Some(Arc::new(self.next_round(spec, holder))),
             Met::Task(existing) => {
                 self.counters.duplicates += 1;
+                self.record_child(spec, fingerprint, existing);
+                let bytes = spec_bytes(spec);
                 out.push(Change::Joined { session, task, asked, existing, bytes });
                 // If the submission joined another task, the leader itself frees the reserved slot.
                 return self.give_back(task, to.filter(|_| existing == task), out);
             }
-            Met::Refused(refusal) => {
-                out.push(Change::Refused { session, task, asked, bytes, refusal });
-                return self.give_back(task, to, out);
+            Met::Refused(refusal) => return self.refuse(spec, refusal, to, out),
+        };
+        let lost = self.lost_input(spec).map(|input| Refusal::UnknownInput { task: input });
+        if let Some(refusal) = lost.or_else(|| self.lacks_key(spec)) {
+            return self.refuse(spec, refusal, to, out);
+        }
+        if let Some(failed) = before.or(spec.given_id.as_ref().and_then(|given| given.renews)) {
+            self.failures.note_retry(failed, task);
+        }
+        if next_round.is_some()
+            && let Some(to) = to.take()
+        {
+            out.push(Change::AssignmentVoid { task, to });
+        }
+        if self.has_journals()
+            && let Some(stale) = self.failures.forget(task, &mut self.blobs)
+        {
+            // The id was forgotten and is used again, while the record of its first task was kept.
+            self.forget_journal(&stale);
+        }
+        self.record_child(spec, fingerprint, task);
+        self.take_over_journal(spec);
+        self.accept(token, next_round.as_ref().unwrap_or(spec), (fingerprint, to), out);
+        if self.is_orphan(spec) {
+            self.finish(task, Outcome::Cancelled, out);
+        }
+    }
+
+    fn meet(&mut self, spec: &TaskSpec, fingerprint: u64, out: &mut Vec<Change>) -> Met {
+        // The key comes last, so that a refused task replaces no other.
+        match (self.meet_id(spec, fingerprint), &spec.dedup_key) {
+            // The run of a schedule has no client that could upload its values again, so it fails when it needs them.
+            (Met::Nothing, _)
+                if spec.session != SessionId::default() && self.lacks_value_of(spec) =>
+            {
+                Met::Refused(Refusal::MissingValue)
             }
+            (Met::Nothing, _) if self.lacks_journal(spec) => Met::Refused(Refusal::JournalDropped),
+            (Met::Nothing, Some(dedup_key)) => self.meet_key(spec, dedup_key, fingerprint, out),
+            (met, _) => met,
         }
-        if let Some(input) = self.lost_input(spec) {
-            let refusal = Refusal::UnknownInput { task: input };
-            out.push(Change::Refused { session, task, asked, bytes, refusal });
-            return self.give_back(task, to, out);
-        }
-        if let Some(refusal) = self.lacks_key(spec) {
-            out.push(Change::Refused { session, task, asked, bytes, refusal });
-            return self.give_back(task, to, out);
-        }
+    }
+
+    fn refuse(&self, spec: &TaskSpec, refusal: Refusal, to: Option<NodeId>, out: &mut Vec<Change>) {
+        let (session, task, asked) = (spec.session, spec.id, spec.asked_as());
+        out.push(Change::Refused { session, task, asked, bytes: spec_bytes(spec), refusal });
+        self.give_back(task, to, out);
+    }
+
+    /// Makes a new task, which is assigned to `to` if it can start.
+    pub(super) fn accept(
+        &mut self,
+        token: FencingToken,
+        spec: &Arc<TaskSpec>,
+        (fingerprint, to): (u64, Option<NodeId>),
+        out: &mut Vec<Change>,
+    ) {
+        let task = spec.id;
         self.counters.accepted += 1;
         self.enter_limit(spec, out);
-        if let Some(renews) = spec.given_id.as_ref().and_then(|given| given.renews) {
-            self.failures.note_retry(renews, task);
-        }
-        self.live_bytes += bytes;
+        self.live_bytes += spec_bytes(spec);
         spec.blobs().for_each(|blob| self.blobs.hold(blob, Use::Work));
         self.use_function(spec.function.hash);
         if let Some(dedup_key) = &spec.dedup_key {
-            self.keys.insert(dedup_key.key.clone(), task);
+            self.keys.entry(dedup_key.key.clone()).or_insert(task);
         }
         let live = ActiveTask {
             spec: spec.clone(),
@@ -104,18 +150,16 @@ impl ClusterState {
             reported: FencingToken(0),
             output: Bytes::new(),
             fingerprint,
-            steps: None,
+            polls: 0,
+            is_suspended: false,
         };
         self.live.insert(task, Arc::new(live));
-        self.adopt(spec);
+        self.join_family(spec);
         out.push(Change::Submitted { spec: spec.clone() });
         if !spec.inputs.is_empty() {
             self.await_inputs(task, out);
         } else if let Some(to) = to.filter(|node| self.members.contains_key(node)) {
             self.assign(token, task, to, AssignCause::Placed, FencingToken(0), out);
-        }
-        if self.is_orphan(spec) {
-            self.finish(task, Outcome::Cancelled, out);
         }
     }
 
@@ -135,7 +179,9 @@ impl ClusterState {
             .get(&task)
             .map(|live| live.fingerprint)
             .or_else(|| alias.map(|alias| alias.fingerprint))
-            .or_else(|| self.retention.fingerprint(task));
+            .or_else(|| self.retention.fingerprint(task))
+            // A journal may keep a child for longer than its id is remembered.
+            .or_else(|| self.journals.has_child(task).then_some(fingerprint));
         // Older clients send no digest of the call. Their tasks are compared by payload.
         let was_same = |known: u64| known == fingerprint_as(spec, spec.function.hash);
         let is_same =
@@ -146,7 +192,7 @@ impl ClusterState {
             Some(_) if conflicts => Met::Refused(Refusal::Conflict),
             Some(_) => {
                 let this = alias.map_or(task, |alias| alias.of);
-                let held = self.live.contains_key(&this) || self.retention.get(this).is_some();
+                let held = self.live.contains_key(&this) || self.done(this).is_some();
                 if held { Met::Task(this) } else { Met::Refused(Refusal::OutcomeDropped) }
             }
             None if self.retention.may_be_forgotten(task) => Met::Refused(Refusal::IdExpired),
@@ -162,7 +208,7 @@ impl ClusterState {
         *hash == FunctionHash(0) && alike.any(|then| fingerprint_as(spec, then.hash) == known)
     }
 
-    /// At most one unfinished task holds a key.
+    /// At most one unfinished task holds a key. One of its descendants may wait to take it over.
     fn meet_key(
         &mut self,
         spec: &TaskSpec,
@@ -171,6 +217,51 @@ impl ClusterState {
         out: &mut Vec<Change>,
     ) -> Met {
         let Some(&holder) = self.keys.get(&dedup_key.key) else { return Met::Nothing };
+        let is_next_round = self.has_journals()
+            && dedup_key.on_duplicate != OnDuplicate::Reject
+            && self.descends_from(spec, holder);
+        if !is_next_round {
+            return self.meet_holder(spec, (dedup_key, holder), fingerprint, out);
+        }
+        let waiting = self.dependents(holder).find(|task| self.has_same_key(*task, holder));
+        match waiting.map(|next| self.meet_holder(spec, (dedup_key, next), fingerprint, out)) {
+            None | Some(Met::Nothing) => Met::Ancestor(holder),
+            Some(met) => met,
+        }
+    }
+
+    /// The task as it waits for the holder of its key. Rounds follow each other, so it is no deeper than the holder.
+    fn next_round(&self, spec: &TaskSpec, holder: TaskId) -> TaskSpec {
+        let mut next = spec.clone();
+        next.inputs.push(Input::of(holder));
+        if let (Some(parent), Some(holder)) = (&mut next.parent, self.live.get(&holder)) {
+            parent.depth = holder.spec.depth().max(1);
+        }
+        next
+    }
+
+    fn has_same_key(&self, task: TaskId, other: TaskId) -> bool {
+        let key_of = |task| Some(&self.live.get(&task)?.spec.dedup_key.as_ref()?.key);
+        key_of(task).is_some() && key_of(task) == key_of(other)
+    }
+
+    /// Finds the holders of all keys, after a snapshot was read.
+    pub(super) fn find_key_holders(&mut self) {
+        let holds = |live: &ActiveTask| {
+            let key = live.spec.dedup_key.as_ref()?.key.clone();
+            let waits = live.waits_for().any(|other| self.has_same_key(live.spec.id, other));
+            (!waits).then_some((key, live.spec.id))
+        };
+        self.keys = self.live.values().filter_map(|live| holds(live)).collect();
+    }
+
+    fn meet_holder(
+        &mut self,
+        spec: &TaskSpec,
+        (dedup_key, holder): (&DedupKey, TaskId),
+        fingerprint: u64,
+        out: &mut Vec<Change>,
+    ) -> Met {
         let Some(live) = self.live.get_mut(&holder) else { return Met::Nothing };
         let same_function = live.spec.function.name == spec.function.name;
         match dedup_key.on_duplicate {

@@ -2,12 +2,10 @@
 
 use super::history::TaskHistory;
 use super::messages::{Keep, ids_from_proto, ids_to_proto, keep_arguments};
-use super::steps::{StepResult, Steps};
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::proto as pb;
 use crate::task::TaskSpec;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -35,8 +33,10 @@ pub struct ActiveTask {
     /// The last lines that all attempts printed and logged: see [`super::output`].
     pub(super) output: Bytes,
     pub(super) fingerprint: u64,
-    /// Results of finished steps, for the next attempt: see [`super::steps`].
-    pub(super) steps: Steps,
+    /// Failures that named the time of the next attempt. They do not lengthen the backoff.
+    pub(super) polls: u32,
+    /// True from the end of an attempt that waits for its journal until the next one is assigned.
+    pub is_suspended: bool,
 }
 
 /// The node that holds a live attempt.
@@ -100,7 +100,9 @@ impl ActiveTask {
             reported: self.reported.0,
             output: self.output.clone(),
             fingerprint: self.fingerprint,
-            steps: self.steps_from(0).map(StepResult::to_proto).collect(),
+            steps: Vec::new(),
+            polls: self.polls,
+            is_suspended: self.is_suspended,
         }
     }
 
@@ -111,10 +113,6 @@ impl ActiveTask {
             attempt: holder.attempt,
         };
         let spec = TaskSpec::from_proto(task.task.ok_or("unfinished.task: missing")?);
-        let steps = task.steps.into_iter().map(StepResult::from_proto);
-        let steps = steps.map(|step| step.map(|step| (step.number, step)));
-        let mut steps: BTreeMap<u32, StepResult> = steps.collect::<Result<_, _>>()?;
-        steps.values_mut().for_each(|step| step.value.body = keep(&step.value.body));
         let mut spec = spec.map_err(|(_, text)| text)?;
         keep_arguments(&mut spec, keep);
         Ok(ActiveTask {
@@ -132,13 +130,14 @@ impl ActiveTask {
             reported: FencingToken(task.reported),
             output: keep(&task.output),
             fingerprint: task.fingerprint,
-            steps: (!steps.is_empty()).then(|| Arc::new(steps)),
+            polls: task.polls,
+            is_suspended: task.is_suspended,
         })
     }
 
     /// Bytes counted against the limits.
     pub(super) fn bytes(&self) -> u64 {
-        spec_bytes(&self.spec) + self.output.len() as u64 + self.steps_bytes()
+        spec_bytes(&self.spec) + self.output.len() as u64
     }
 
     /// Token of the main attempt; `FencingToken(0)` while the task is queued.

@@ -6,8 +6,9 @@ use super::command::{
 };
 use super::failures::Failures;
 use super::history::{Step, StepKind};
+use super::journal::table::Journals;
 use super::limits::LimitedKeys;
-use super::retention::Retention;
+use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
 use crate::messages::{Change, Finished};
@@ -32,8 +33,12 @@ pub struct ClusterState {
     pub(super) awaited_by: BTreeMap<TaskId, BTreeSet<TaskId>>,
     /// The unfinished task that holds each key.
     pub(super) keys: BTreeMap<String, TaskId>,
-    /// For each task, its unfinished children: the tasks that it submitted. Derived from `live`.
+    /// For each task, its unfinished children: the tasks that it submitted or adopted. Derived from `live` and
+    /// `adopted`; see `family.rs`.
     pub(super) children: BTreeMap<TaskId, BTreeSet<TaskId>>,
+    /// Unfinished tasks whose parent has finished, each with the ancestor that has taken its place.
+    pub(super) adopted: BTreeMap<TaskId, TaskId>,
+    pub(super) journals: Journals,
     pub(super) retention: Retention,
     pub(super) failures: Failures,
     pub(super) blobs: ValueTable,
@@ -81,19 +86,25 @@ impl ClusterState {
         self.live.contains_key(&task)
             || self.retention.fingerprint(task).is_some()
             || self.retention.alias(task).is_some()
+            || self.journals.has_child(task)
     }
 
     pub fn live(&self) -> &SharedMap<TaskId, Arc<ActiveTask>> {
         &self.live
     }
 
+    /// Bytes of the unfinished tasks and their journals, without large values.
     pub fn live_bytes(&self) -> u64 {
-        self.live_bytes
+        self.live_bytes + self.journals.live_bytes()
+    }
+
+    pub fn journals(&self) -> &Journals {
+        &self.journals
     }
 
     /// Bytes of the unfinished tasks and of the outcomes, without large values.
     pub fn payload_bytes(&self) -> u64 {
-        self.live_bytes + self.retention.bytes()
+        self.live_bytes() + self.retention.bytes()
     }
 
     /// Number of tasks whose outcomes are not kept any more.
@@ -118,7 +129,12 @@ impl ClusterState {
 
     /// The outcome of `task`, while it is kept.
     pub fn outcome(&self, task: TaskId) -> Option<&Arc<Finished>> {
-        self.retention.get(task).map(|done| &done.finished)
+        self.done(task).map(|done| &done.finished)
+    }
+
+    /// A finished task, while its outcome is kept for everybody or for its parent.
+    pub fn done(&self, task: TaskId) -> Option<&Done> {
+        self.retention.get(task).or_else(|| self.journals.done(task).map(|done| &**done))
     }
 
     pub fn functions(&self) -> &BTreeMap<FunctionHash, Arc<Function>> {
@@ -225,9 +241,13 @@ impl ClusterState {
         }
         self.limited_keys.expire(self.clock_ms);
         if let Some(rules) = &self.rules {
-            self.retention.expire(self.clock_ms, rules, &mut self.blobs);
-            self.failures.expire(self.clock_ms, rules, self.live_bytes, &mut self.blobs);
+            let (now_ms, live_bytes) = (self.clock_ms, self.live_bytes());
+            self.retention.expire(now_ms, rules, &mut self.blobs);
+            for spec in self.failures.expire(now_ms, rules, live_bytes, &mut self.blobs) {
+                self.forget_journal(&spec);
+            }
         }
+        self.limit_journals();
         self.evict_values();
         changes.extend(self.blobs.take_changes().into_iter().map(Change::Value));
         changes
@@ -245,7 +265,7 @@ impl ClusterState {
             Command::Complete { task, token, node, report, output } => {
                 self.complete(*task, (*token, *node), report, output, out);
             }
-            Command::StoreStep { task, token, step } => self.store_step(*task, *token, step),
+            Command::Journal { task, change } => self.change_journal(*task, change, out),
             Command::Cancel { task } => {
                 if self.live.contains_key(task) {
                     self.finish(*task, Outcome::Cancelled, out);
@@ -332,7 +352,8 @@ impl ClusterState {
             out.push(Change::AssignmentVoid { task, to });
             return;
         };
-        live.attempt += 1;
+        // A suspended attempt goes on.
+        live.attempt += u32::from(!std::mem::take(&mut live.is_suspended));
         let holder = Some(Holder { node: to, token, attempt: live.attempt });
         let from = match is_copy {
             true => std::mem::replace(&mut live.copy, holder),
@@ -355,6 +376,9 @@ impl ClusterState {
             AssignCause::Copied => self.counters.copies += 1,
         }
         let spec = live.spec.clone();
+        if !is_copy && !self.journals.is_empty() {
+            self.open_journal(&spec);
+        }
         out.push(Change::Assigned { spec, to, from, token, attempt, cause });
     }
 }

@@ -1,7 +1,7 @@
 //! The commands of the replicated log. One entry holds many commands; only `state.rs` applies them.
 
+use super::journal::entry::JournalChange;
 use super::schedules::{Fire, Schedule};
-use super::steps::StepResult;
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::load::Position;
 pub(crate) use crate::task::DedupKey;
@@ -71,12 +71,10 @@ pub enum Command {
         /// The last lines that the attempt printed and logged.
         output: Bytes,
     },
-    /// An attempt finished a step.
-    StoreStep {
+    /// Changes the journal of an unfinished task.
+    Journal {
         task: TaskId,
-        /// Ignored unless this attempt is still live.
-        token: FencingToken,
-        step: StepResult,
+        change: Box<JournalChange>,
     },
     /// Cancels a task.
     Cancel {
@@ -138,12 +136,16 @@ pub enum Command {
 }
 
 impl Command {
+    pub fn journal(task: TaskId, change: JournalChange) -> Self {
+        Command::Journal { task, change: Box::new(change) }
+    }
+
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
         match self {
             Command::Submit { spec, .. } => super::active::spec_bytes(spec) as usize,
             Command::Complete { report, output, .. } => report.size() + output.len() + 48,
-            Command::StoreStep { step, .. } => step.size() + 48,
+            Command::Journal { change, .. } => change.size() + 48,
             Command::Acknowledge { tasks, .. } => tasks.len() * 16 + 24,
             Command::Forget(functions) => functions.len() * 16 + 8,
             Command::Offer(names) => names.iter().map(|name| name.len() + 8).sum::<usize>() + 8,
@@ -234,6 +236,11 @@ pub struct Rules {
     pub blobs_bytes: u64,
     /// The capacity of the smallest voter, to which the limits are fitted.
     pub capacity: Capacity,
+    /// Bytes of children's outcomes and of the journals of failed tasks. This field and the next are 0 below feature
+    /// level 4.
+    pub journal_bytes: u64,
+    /// How long the cleanup of a cancelled task may take.
+    pub cleanup_grace_ms: u64,
 }
 
 /// A function that a node registers or a client sends.

@@ -7,7 +7,7 @@ use super::history::{Step, StepKind};
 use super::{ClusterState, output};
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Change, Finished, RequeueReason};
-use crate::task::Retry;
+use crate::task::{Lineage, Retry};
 use crate::values::table::Use;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ impl ClusterState {
         output: &Bytes,
         out: &mut Vec<Change>,
     ) {
-        let is_listing = self.lists_uploads();
+        let (is_listing, counts_polls) = (self.lists_uploads(), self.has_journals());
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
             out.push(self.stale(repeated, task, node, token));
@@ -89,9 +89,15 @@ impl ClusterState {
                 }
                 self.finish(task, Outcome::Value(payload.clone()), out);
             }
+            Report::Failure(failure) if failure.retry == Retry::Suspended => {
+                self.requeue(task, token, RequeueReason::Suspended, Retry::default(), out);
+            }
             Report::Failure(failure) | Report::NotLoaded(failure) => {
                 live.failures += 1;
-                if live.failures > live.spec.retries || failure.retry == Retry::Never {
+                live.polls += u32::from(counts_polls && matches!(failure.retry, Retry::In(_)));
+                let is_final = live.failures > live.spec.retries || failure.retry == Retry::Never;
+                self.fail_journal(task, token);
+                if is_final {
                     self.decide(task, token);
                     let told = Failure { retry: Retry::default(), ..failure.clone() };
                     self.finish(task, Outcome::Failure(told.into()), out);
@@ -102,7 +108,9 @@ impl ClusterState {
             Report::TimedOut(after_ms) => {
                 live.failures += 1;
                 let retry = live.spec.retry_after_timeout();
-                if live.failures > live.spec.retries || retry == Retry::Never {
+                let is_final = live.failures > live.spec.retries || retry == Retry::Never;
+                self.fail_journal(task, token);
+                if is_final {
                     self.decide(task, token);
                     self.finish(task, Outcome::TimedOut(*after_ms), out);
                 } else {
@@ -214,6 +222,10 @@ impl ClusterState {
             return out.push(Change::Narrowed { spec, from, token, attempt, reason });
         }
         let Some(holder) = live.holder.take() else { return };
+        let spec = live.spec.clone();
+        let wake_ms =
+            if reason == RequeueReason::Suspended { self.suspend_journal(&spec) } else { 0 };
+        let Some(live) = self.live.get_mut(&task) else { return };
         let delay_ms = match reason {
             RequeueReason::Failed | RequeueReason::TimedOut => {
                 self.counters.retries += 1;
@@ -222,6 +234,10 @@ impl ClusterState {
             RequeueReason::Crashed => {
                 self.counters.retries += 1;
                 0
+            }
+            RequeueReason::Suspended => {
+                live.suspend();
+                wake_ms.saturating_sub(now_ms)
             }
             RequeueReason::HandedBack
             | RequeueReason::NodeLost
@@ -250,6 +266,7 @@ impl ClusterState {
             RequeueReason::HandedBack | RequeueReason::Stopped => StepKind::HandedBack,
             RequeueReason::NodeLost => StepKind::NodeLost,
             RequeueReason::NotLoaded => StepKind::NotLoaded,
+            RequeueReason::Suspended => StepKind::Suspended,
         };
         let (node, attempt) = whose(live, token);
         live.story.note(Step { at_ms: self.clock_ms, node, attempt, kind });
@@ -261,46 +278,31 @@ impl ClusterState {
         let mut ending = VecDeque::new();
         let mut next = Some((task, outcome));
         while let Some((task, outcome)) = next {
-            if is_cut_short(&outcome) {
-                let left = self.children.remove(&task).unwrap_or_default();
+            if outcome.is_cut_short()
+                && let Some(live) = self.live.get(&task)
+            {
+                let left = self.children.remove(&live.spec.journal()).unwrap_or_default();
                 ending.extend(left.into_iter().map(|child| (child, Outcome::Cancelled)));
             }
-            let is_awaited = self.awaited_by.contains_key(&task);
-            let told = is_awaited.then(|| outcome.clone());
+            let awaited = self.awaited_by.get(&task).and_then(|_| self.live.get(&task));
+            let told = awaited.map(|live| (live.spec.clone(), outcome.clone()));
             self.finish_one(task, outcome, out);
-            if let Some(outcome) = told {
-                self.end_inputs(task, &outcome, &mut ending, out);
+            if let Some((spec, outcome)) = told {
+                self.end_inputs((task, spec.dedup_key.as_deref()), &outcome, &mut ending, out);
             }
             next = ending.pop_front();
         }
-    }
-
-    pub(super) fn adopt(&mut self, spec: &TaskSpec) {
-        if let Some(parent) = &spec.parent {
-            self.children.entry(parent.task).or_default().insert(spec.id);
-        }
-    }
-
-    /// True if the parent task was cut short before this child was applied.
-    pub(super) fn is_orphan(&self, spec: &TaskSpec) -> bool {
-        let parent = spec.parent.as_ref().and_then(|parent| self.outcome(parent.task));
-        parent.is_some_and(|parent| is_cut_short(&parent.outcome))
     }
 
     fn finish_one(&mut self, task: TaskId, outcome: Outcome, out: &mut Vec<Change>) {
         let Some(live) = self.live.remove(&task) else { return };
         let mut live = Arc::unwrap_or_clone(live);
         self.leave_inputs(&live);
-        if let Some(parent) = &live.spec.parent
-            && let Some(siblings) = self.children.get_mut(&parent.task)
-        {
-            siblings.remove(&task);
-            if siblings.is_empty() {
-                self.children.remove(&parent.task);
-            }
-        }
+        self.leave_family(&live.spec);
         self.live_bytes = self.live_bytes.saturating_sub(live.bytes());
-        if let Some(dedup_key) = &live.spec.dedup_key {
+        if let Some(dedup_key) = &live.spec.dedup_key
+            && self.keys.get(&dedup_key.key) == Some(&task)
+        {
             self.keys.remove(&dedup_key.key);
         }
         match &outcome {
@@ -317,14 +319,15 @@ impl ClusterState {
         let from = live.holder.map(|holder| holder.node);
         let node = from.unwrap_or_default();
         let (attempts, output) = (live.attempt, std::mem::take(&mut live.output));
-        let (held, is_listing): (Vec<_>, _) = (live.blobs().collect(), self.lists_uploads());
+        let (was_suspended, is_listing) = (live.is_suspended, self.lists_uploads());
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
         self.retention.keep(finished.clone(), live, (self.clock_ms, is_listing), &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
         }
-        held.into_iter().for_each(|blob| self.blobs.release(blob, Use::Work));
+        self.close_journal(&spec, (from.is_some(), was_suspended), out);
+        spec.blobs().for_each(|blob| self.blobs.release(blob, Use::Work));
         self.leave_function(function);
         out.push(Change::Finished { finished, session, from, token, loser });
     }
@@ -339,14 +342,26 @@ impl ClusterState {
             false => Arc::new(spec.without_arguments()),
         };
         let function_bytes = self.bytes_of(spec.function.hash);
-        let failed = FailedTask { done, spec, has_arguments, node_name, retried_as: None };
+        let known = spec.limit.as_ref().and_then(|limit| self.limited_keys.get(&limit.key));
+        let limit = known.map(|known| known.limit.clone());
+        let is_resumable = has_arguments && self.has_journals();
+        let failed =
+            FailedTask { done, spec, has_arguments, node_name, retried_as: None, is_resumable };
         self.failures.keep(failed, function_bytes, &mut self.blobs);
+        limit.iter().for_each(|limit| self.failures.note_limit(limit));
     }
 }
 
-/// True if the submitter no longer needs the task, nor the tasks that it submitted.
-fn is_cut_short(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_))
+impl ActiveTask {
+    /// The task has got as far as a wait, so it begins a new crash budget: it may live for months.
+    fn suspend(&mut self) {
+        (self.is_suspended, self.crashes, self.deaths) = (true, 0, Vec::new());
+        let lineage = self.spec.lineage();
+        if !lineage.has_suspended {
+            let lineage = Lineage { has_suspended: true, ..lineage };
+            Arc::make_mut(&mut self.spec).lineage = Some(Box::new(lineage));
+        }
+    }
 }
 
 fn whose(live: &ActiveTask, token: FencingToken) -> (NodeId, u32) {
@@ -356,7 +371,7 @@ fn whose(live: &ActiveTask, token: FencingToken) -> (NodeId, u32) {
 /// The wait before the next attempt, varied by up to 25 %, so that tasks that failed together do not retry together.
 /// The variation is a hash of the task id, because every node must compute the same wait.
 fn backoff_ms(live: &ActiveTask) -> u64 {
-    let whole = live.spec.retry_backoff_ms(live.failures);
+    let whole = live.spec.retry_backoff_ms(live.failures.saturating_sub(live.polls));
     let seed = u64::from(live.failures);
     let chance = xxhash_rust::xxh3::xxh3_64_with_seed(&live.spec.id.to_bytes(), seed) % 1_024;
     whole * 3 / 4 + whole * chance / 2_048

@@ -10,7 +10,7 @@ use super::snapshot::Records;
 use crate::ids::{FunctionHash, TaskId};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
-use crate::task::{TaskSpec, id_bytes, task_id};
+use crate::task::{Limit, TaskSpec, id_bytes, task_id};
 use crate::values::table::{Use as ValueUse, ValueTable};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,8 @@ pub struct FailedTask {
     pub node_name: String,
     /// The task that runs this one again.
     pub retried_as: Option<TaskId>,
+    /// True if its journal is kept, or it had none.
+    pub is_resumable: bool,
 }
 
 /// How many tasks with kept arguments refer to a function of a client, and the bytes of that function.
@@ -51,6 +53,8 @@ pub struct Failures {
     /// The tasks in `complete` whose arguments are large values.
     large: BTreeSet<(u64, TaskId)>,
     functions: BTreeMap<FunctionHash, Use>,
+    /// For each key of a limit: how many failed tasks have it, and what the newest task said.
+    limits: BTreeMap<Arc<str>, (u64, Arc<Limit>)>,
 }
 
 impl FailedTask {
@@ -70,8 +74,10 @@ impl FailedTask {
         self.spec.payload.len() as u64 + self.spec.blobs().map(|blob| blob.size).sum::<u64>()
     }
 
-    fn to_proto(&self) -> pb::KeptFailure {
+    fn to_proto(&self, newest_limit: Option<Arc<Limit>>) -> pb::KeptFailure {
         pb::KeptFailure {
+            is_resumable: self.is_resumable,
+            newest_limit: newest_limit.map(|limit| limit.to_proto()),
             finished: Some(self.done.to_proto()),
             task: Some(self.spec.to_proto()),
             has_arguments: self.has_arguments,
@@ -92,24 +98,30 @@ impl FailedTask {
             has_arguments: kept.has_arguments,
             node_name: kept.node_name,
             retried_as: retried_as.transpose()?,
+            is_resumable: kept.is_resumable,
         })
     }
 }
 
 impl Failures {
     pub(super) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
-        self.tasks.values().try_for_each(|task| records.put(Record::Failed(task.to_proto())))
+        self.tasks.values().try_for_each(|task| {
+            let limit = task.spec.limit.as_ref().map(|limit| self.newest_limit(limit));
+            records.put(Record::Failed(task.to_proto(limit)))
+        })
     }
 
     /// Reads a snapshot. Blobs are separate records there. `function_bytes` returns the size of a function.
     pub(super) fn take(
         &mut self,
-        kept: pb::KeptFailure,
+        mut kept: pb::KeptFailure,
         function_bytes: impl Fn(FunctionHash) -> u64,
     ) -> Result<(), String> {
+        let limit = kept.newest_limit.take().map(Limit::from_proto);
         let task = FailedTask::from_proto(kept)?;
         let bytes = function_bytes(task.spec.function.hash);
         self.insert(task, bytes);
+        limit.into_iter().for_each(|limit| self.note_limit(&Arc::new(limit)));
         Ok(())
     }
 
@@ -131,6 +143,9 @@ impl Failures {
             }
             self.use_function(task.spec.function.hash, function_bytes);
             self.complete.insert(place);
+        }
+        if let Some(limit) = &task.spec.limit {
+            self.limits.entry(limit.key.clone()).or_insert_with(|| (0, limit.clone())).0 += 1;
         }
         self.by_age.insert(place);
         self.tasks.insert(place.1, Arc::new(task));
@@ -171,23 +186,33 @@ impl Failures {
         before.spec.blobs().for_each(|blob| blobs.release(blob, ValueUse::Spare));
     }
 
-    fn forget(&mut self, task: TaskId, blobs: &mut ValueTable) {
+    /// Returns the task that is forgotten.
+    pub(super) fn forget(&mut self, task: TaskId, blobs: &mut ValueTable) -> Option<Arc<TaskSpec>> {
         self.drop_arguments(task, blobs);
-        if let Some(failed) = self.tasks.remove(&task) {
-            self.by_age.remove(&(failed.at_ms(), task));
-            self.bytes -= failed.bytes();
+        let failed = self.tasks.remove(&task)?;
+        self.by_age.remove(&(failed.at_ms(), task));
+        self.bytes -= failed.bytes();
+        if let Some(limit) = &failed.spec.limit
+            && let Some((count, _)) = self.limits.get_mut(&limit.key)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.limits.remove(&limit.key);
+            }
         }
+        Some(failed.spec.clone())
     }
 
     /// Forgets what exceeds the limits. `now_ms` is the time of the current entry; `live_bytes` is the size
-    /// of the unfinished tasks.
+    /// of the unfinished tasks. Returns the tasks that are forgotten.
     pub(super) fn expire(
         &mut self,
         now_ms: u64,
         rules: &Rules,
         live_bytes: u64,
         blobs: &mut ValueTable,
-    ) {
+    ) -> Vec<Arc<TaskSpec>> {
+        let mut forgotten = Vec::new();
         let room = rules.argument_bytes.min(rules.queued_bytes.saturating_sub(live_bytes) / 2);
         for _ in 0..FORGET_PER_ENTRY {
             if self.argument_bytes > room
@@ -196,14 +221,15 @@ impl Failures {
                 self.drop_arguments(oldest, blobs);
                 continue;
             }
-            let Some(&(at_ms, oldest)) = self.by_age.first() else { return };
+            let Some(&(at_ms, oldest)) = self.by_age.first() else { break };
             let crowded = self.tasks.len() as u64 > rules.failures;
             let old = at_ms.saturating_add(rules.failure_ttl_ms) < now_ms;
             if !old && !crowded && self.bytes <= rules.failure_bytes {
-                return;
+                break;
             }
-            self.forget(oldest, blobs);
+            forgotten.extend(self.forget(oldest, blobs));
         }
+        forgotten
     }
 
     /// Drops the oldest large arguments that nothing else needs. Returns false if there are none.
@@ -227,6 +253,25 @@ impl Failures {
         if let Some(failed) = self.tasks.get_mut(&failed) {
             Arc::make_mut(failed).retried_as = Some(task);
         }
+    }
+
+    /// The journal of a failed task was dropped, or has passed to another task.
+    pub(super) fn end_resuming(&mut self, failed: TaskId) {
+        if let Some(failed) = self.tasks.get_mut(&failed) {
+            Arc::make_mut(failed).is_resumable = false;
+        }
+    }
+
+    /// Notes the limit that holds for its key now.
+    pub(super) fn note_limit(&mut self, limit: &Arc<Limit>) {
+        if let Some((_, newest)) = self.limits.get_mut(&limit.key) {
+            *newest = limit.clone();
+        }
+    }
+
+    /// The limit with which a failed task that had `limit` runs again.
+    pub(super) fn newest_limit(&self, limit: &Arc<Limit>) -> Arc<Limit> {
+        self.limits.get(&limit.key).map_or(limit, |(_, newest)| newest).clone()
     }
 
     /// True if a task that can be run again refers to this function.

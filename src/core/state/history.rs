@@ -50,6 +50,8 @@ pub enum StepKind {
     Copied,
     /// The node could not load the function.
     NotLoaded,
+    /// The task gave back its runner to sleep or to wait for a signal.
+    Suspended,
 }
 
 impl StepKind {
@@ -65,6 +67,7 @@ impl StepKind {
             StepKind::Replaced => pb::TaskStepKind::Replaced,
             StepKind::Copied => pb::TaskStepKind::Copied,
             StepKind::NotLoaded => pb::TaskStepKind::NotLoaded,
+            StepKind::Suspended => pb::TaskStepKind::Suspended,
         }
     }
 
@@ -80,6 +83,7 @@ impl StepKind {
             pb::TaskStepKind::Replaced => StepKind::Replaced,
             pb::TaskStepKind::Copied => StepKind::Copied,
             pb::TaskStepKind::NotLoaded => StepKind::NotLoaded,
+            pb::TaskStepKind::Suspended => StepKind::Suspended,
             pb::TaskStepKind::Unspecified => {
                 return Err("a step of a task's history is of a later version".into());
             }
@@ -99,6 +103,7 @@ impl StepKind {
             StepKind::Replaced => "replaced",
             StepKind::Copied => "copied",
             StepKind::NotLoaded => "not_loaded",
+            StepKind::Suspended => "suspended",
         }
     }
 }

@@ -3,7 +3,9 @@
 
 use super::ClusterState;
 use super::active::ActiveTask;
-use super::command::{Codec, Failure, Outcome, Payload, TaskSpec};
+use super::command::{Codec, DedupKey, Failure, Outcome, Payload, TaskSpec};
+use super::journal::Replay;
+use super::retention::End;
 use crate::ids::TaskId;
 use crate::messages::Change;
 use crate::task::Input;
@@ -35,33 +37,57 @@ impl ClusterState {
     /// The first input whose task is unknown or no longer has a value.
     pub(super) fn lost_input(&self, spec: &TaskSpec) -> Option<TaskId> {
         let is_lost = |input: &&Input| {
-            let task = self.stands_for(input.task);
-            let is_over = || self.retention.get(task).is_some();
+            let Some(task) = self.stands_for(spec, input.task) else { return true };
+            let is_over = || self.done(task).is_some();
             let is_known = || input.is_order_only() && self.knows(task);
             !(self.live.contains_key(&task) || is_over() || is_known())
         };
         spec.inputs.iter().filter(|input| !input.has_come).find(is_lost).map(|input| input.task)
     }
 
-    fn stands_for(&self, task: TaskId) -> TaskId {
+    /// The task that an input of `spec` means: the one that it joined, or its latest run. `None`: its parent is about
+    /// to submit it again.
+    fn stands_for(&self, spec: &TaskSpec, input: TaskId) -> Option<TaskId> {
+        match self.replay_sibling(spec, input) {
+            Some(Replay::Known(task)) => Some(task),
+            Some(Replay::Again { .. } | Replay::Refused(_)) => None,
+            None if self.has_journals() => Some(self.latest_run(self.joined_task(input))),
+            None => Some(self.joined_task(input)),
+        }
+    }
+
+    /// The task that a submission joined by its key; else the submission itself.
+    pub fn joined_task(&self, task: TaskId) -> TaskId {
         self.retention.alias(task).map_or(task, |alias| alias.of)
+    }
+
+    /// The outcome of a finished input. If only its end matters, the real one may be dropped already.
+    fn outcome_of_input(&self, input: TaskId) -> Outcome {
+        // Failures are kept longer than other outcomes.
+        let failed = || self.failures.get(input).map(|failed| &*failed.done);
+        if let Some(done) = self.done(input).or_else(failed) {
+            return done.finished.outcome.clone();
+        }
+        match self.end_of(input) {
+            None | Some(End::Succeeded) => no_value(),
+            Some(End::Cancelled) => Outcome::Cancelled,
+            Some(End::Failed) => {
+                let text = format!("task {input} failed; its outcome is not kept any more");
+                Outcome::Failure(Failure::final_error("TaskError", text).into())
+            }
+        }
     }
 
     /// Starts to wait for the inputs of a new task. Inputs that are already finished are taken at once.
     pub(super) fn await_inputs(&mut self, task: TaskId, out: &mut Vec<Change>) {
         let Some(live) = self.live.get(&task) else { return };
         let mut over = Vec::new();
-        let waits_for: Vec<TaskId> = live.waits_for().collect();
-        for asked in waits_for {
-            let parent = self.stands_for(asked);
+        let meant = |asked| (asked, self.stands_for(&live.spec, asked).unwrap_or(asked));
+        for (asked, parent) in live.waits_for().map(meant).collect::<Vec<_>>() {
             if self.live.contains_key(&parent) {
                 self.awaited_by.entry(parent).or_default().insert(task);
             } else {
-                // Failures are kept longer than other outcomes.
-                let failed = || self.failures.get(parent).map(|failed| &*failed.done);
-                let done = self.retention.get(parent).or_else(failed);
-                let finished = done.map(|done| done.finished.clone());
-                over.push((parent, finished));
+                over.push((parent, self.outcome_of_input(parent)));
             }
             if parent != asked
                 && let Some(live) = self.live.get_mut(&task)
@@ -71,10 +97,7 @@ impl ClusterState {
                 same.for_each(|input| input.task = parent);
             }
         }
-        for (parent, finished) in over {
-            // If only the end of the input matters, its outcome may already be dropped.
-            let nothing = || Outcome::Value(Payload::inline(Codec::Json, Bytes::new()));
-            let outcome = finished.map_or_else(nothing, |finished| finished.outcome.clone());
+        for (parent, outcome) in over {
             if let Some(end) = self.give_input(task, parent, &outcome, out) {
                 return self.finish(task, end, out);
             }
@@ -111,16 +134,21 @@ impl ClusterState {
     }
 
     /// Passes the outcome of a finished task to all tasks that wait for it. Tasks that end with it are added to
-    /// `ending`.
+    /// `ending`. The next round of its `key` takes that over, and runs even after a failure.
     pub(super) fn end_inputs(
         &mut self,
-        task: TaskId,
+        (task, key): (TaskId, Option<&DedupKey>),
         outcome: &Outcome,
         ending: &mut VecDeque<(TaskId, Outcome)>,
         out: &mut Vec<Change>,
     ) {
         for child in self.awaited_by.remove(&task).unwrap_or_default() {
-            if let Some(end) = self.give_input(child, task, outcome, out) {
+            let own = self.live.get(&child).and_then(|live| live.spec.dedup_key.as_ref());
+            let taken = key.filter(|key| own.is_some_and(|own| own.key == key.key));
+            if let Some(key) = taken.filter(|_| !outcome.is_cut_short()) {
+                self.keys.insert(key.key.clone(), child);
+                self.give_input(child, task, &no_value(), out);
+            } else if let Some(end) = self.give_input(child, task, outcome, out) {
                 ending.push_back((child, end));
             }
         }
@@ -138,6 +166,11 @@ impl ClusterState {
             }
         }
     }
+}
+
+/// The outcome for a task that waits only for the end of another.
+fn no_value() -> Outcome {
+    Outcome::Value(Payload::inline(Codec::Json, Bytes::new()))
 }
 
 /// The outcome of a task whose input `parent` ended without a value.

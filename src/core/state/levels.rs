@@ -32,6 +32,7 @@ impl ClusterState {
     pub(super) fn raise(&mut self, level: u32) {
         if self.members.values().all(|member| member.knows() >= level) {
             self.raised = self.raised.max(level.saturating_sub(1));
+            self.retention.remembers_ends = self.has_journals();
         }
     }
 }

@@ -203,6 +203,7 @@ impl ClusterState {
     /// Counts a new task. Its limit holds for the key from now on.
     pub(super) fn enter_limit(&mut self, spec: &TaskSpec, out: &mut Vec<Change>) {
         let Some(limit) = &spec.limit else { return };
+        self.failures.note_limit(limit);
         let LimitedKeys { by_key, idle } = &mut self.limited_keys;
         let known = by_key.entry(limit.key.clone()).or_insert_with(|| LimitedKey::new(limit));
         if known.tasks == 0 {

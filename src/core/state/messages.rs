@@ -3,9 +3,10 @@
 use super::command::{
     AssignCause, Batch, Command, ExpireCause, Function, FunctionSource, Member, ReleaseCause, Rules,
 };
+use super::journal;
+use super::journal::entry::{Blame, Entry, JournalChange, Signal};
 use super::needs::{labels_from_proto, labels_to_proto, resources_from_proto, resources_to_proto};
 use super::schedules::{Fire, Schedule};
-use super::steps::StepResult;
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::load::Position;
 use crate::messages::Finished;
@@ -35,11 +36,13 @@ impl Batch {
             Command::PutSchedule { schedule, .. } if schedule.task.has_blobs() => values::LEVEL,
             Command::PutSchedule { schedule, .. } => schedule.task.level().max(2),
             Command::Value(_) => values::LEVEL,
+            Command::Journal { change, .. } => change.level(),
+            Command::FireSchedule(fire) if fire.scheduled_for_ms > 0 => journal::LEVEL,
             Command::DropSchedule { .. }
             | Command::PauseSchedule { .. }
-            | Command::FireSchedule(_)
-            | Command::StoreStep { .. } => 2,
+            | Command::FireSchedule(_) => 2,
             Command::Raise { level } => *level,
+            Command::Adopt(rules) if rules.journal_bytes > 0 => journal::LEVEL,
             Command::Adopt(rules) if rules.blobs_bytes > 0 => values::LEVEL,
             Command::Adopt(rules) if rules.failures > 0 => 2,
             _ => 1,
@@ -83,7 +86,7 @@ impl Batch {
 const COMMAND_KEY: u8 = 2 << 3 | 2;
 
 /// Copies a payload to where it is kept. A slice would keep the whole buffer of its entry in memory.
-pub(crate) type Keep<'a> = &'a dyn Fn(&[u8]) -> Bytes;
+pub type Keep<'a> = &'a dyn Fn(&[u8]) -> Bytes;
 
 /// Copies the arguments of a task out of the buffer that they were decoded from.
 pub(super) fn keep_arguments(spec: &mut TaskSpec, keep: Keep<'_>) {
@@ -123,11 +126,22 @@ impl Command {
                     Ended { task: *task, token: *token, report, output, took: Duration::ZERO };
                 C::Complete(pb::Complete { report: Some(ended.to_proto()), node: node.0 })
             }
-            Command::StoreStep { task, token, step } => C::StoreStep(pb::StoreStep {
-                task_id: id(task),
-                token: token.0,
-                step: Some(step.to_proto()),
-            }),
+            Command::Journal { task, change } => match &**change {
+                JournalChange::Store(token, entry) => C::StoreStep(pb::StoreStep {
+                    task_id: id(task),
+                    token: token.0,
+                    step: Some(entry.to_proto()),
+                }),
+                JournalChange::Blame(token, blame) => C::StoreBlame(pb::StoreBlame {
+                    task_id: id(task),
+                    token: token.0,
+                    blame: Some(blame.to_proto()),
+                }),
+                JournalChange::Signal(signal) => C::StoreSignal(pb::StoreSignal {
+                    task_id: id(task),
+                    signal: Some(signal.to_proto()),
+                }),
+            },
             Command::Cancel { task } => C::Cancel(pb::Cancel { task_id: id(task) }),
             Command::Expire { task, cause } => {
                 let cause = match cause {
@@ -194,10 +208,18 @@ impl Command {
             }
             Some(C::StoreStep(store)) => {
                 let Some(step) = store.step else { return unknown("store_step.step") };
-                let mut step = StepResult::from_proto(step)?;
-                step.value.body = keep(&step.value.body);
-                let (task, token) = (task_id(&store.task_id)?, FencingToken(store.token));
-                Command::StoreStep { task, token, step }
+                let (token, entry) = (FencingToken(store.token), Entry::from_proto(step, keep)?);
+                Command::journal(task_id(&store.task_id)?, JournalChange::Store(token, entry))
+            }
+            Some(C::StoreBlame(store)) => {
+                let Some(blame) = store.blame else { return unknown("store_blame.blame") };
+                let (token, blame) = (FencingToken(store.token), Blame::from_proto(&blame)?);
+                Command::journal(task_id(&store.task_id)?, JournalChange::Blame(token, blame))
+            }
+            Some(C::StoreSignal(store)) => {
+                let Some(signal) = store.signal else { return unknown("store_signal.signal") };
+                let signal = Signal::from_proto(signal, keep)?;
+                Command::journal(task_id(&store.task_id)?, JournalChange::Signal(signal))
             }
             Some(C::Cancel(cancel)) => Command::Cancel { task: task_id(&cancel.task_id)? },
             Some(C::Expire(expire)) => Command::Expire {
@@ -374,6 +396,8 @@ impl Rules {
             queued_bytes: self.queued_bytes,
             blobs_bytes: self.blobs_bytes,
             capacity: self.capacity.to_proto(),
+            journal_bytes: self.journal_bytes,
+            cleanup_grace_ms: self.cleanup_grace_ms,
         }
     }
 
@@ -392,6 +416,8 @@ impl Rules {
             queued_bytes: rules.queued_bytes,
             blobs_bytes: rules.blobs_bytes,
             capacity: Capacity::from_proto(rules.capacity),
+            journal_bytes: rules.journal_bytes,
+            cleanup_grace_ms: rules.cleanup_grace_ms,
         }
     }
 }

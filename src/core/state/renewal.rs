@@ -12,8 +12,14 @@ const MAX_RENEWALS: u64 = 10_000;
 
 impl TaskSpec {
     /// The id in the client's submission.
-    pub(crate) fn asked_as(&self) -> TaskId {
+    pub fn asked_as(&self) -> TaskId {
         self.given_id.as_ref().and_then(|given| given.renews).unwrap_or(self.id)
+    }
+
+    fn renewed_as(&self, id: TaskId) -> Self {
+        let given = self.given_id.as_deref().cloned().unwrap_or_default();
+        let given_id = Some(Box::new(GivenId { renews: Some(self.id), ..given }));
+        TaskSpec { id, given_id, ..self.clone() }
     }
 }
 
@@ -21,14 +27,21 @@ impl ClusterState {
     /// Returns the submission with the id of a later run, if its call runs under another id by now. This is decided
     /// when the log is applied, as the old task may end while the submission is on its way.
     pub(super) fn renewed(&self, spec: &Arc<TaskSpec>) -> Option<Arc<TaskSpec>> {
-        let given = spec.given_id.as_deref().filter(|given| given.renew)?;
+        spec.given_id.as_deref().filter(|given| given.renew)?;
         let is_over = |nth| self.is_over(nth_id(spec.id, nth), spec);
         let is_later_known = |nth| self.knows(nth_id(spec.id, nth + 1));
         let nth = (0..MAX_RENEWALS).find(|nth| !is_over(*nth) && !is_later_known(*nth));
         let id = nth_id(spec.id, nth.unwrap_or(MAX_RENEWALS));
-        let given = GivenId { renews: Some(spec.id), ..given.clone() };
-        let renewed = TaskSpec { id, given_id: Some(Box::new(given)), ..(**spec).clone() };
-        (id != spec.id).then(|| Arc::new(renewed))
+        (id != spec.id).then(|| Arc::new(spec.renewed_as(id)))
+    }
+
+    /// Returns a child that runs again, with the journal of `before`, which ran its call last.
+    pub(super) fn run_again(&self, spec: &TaskSpec, before: TaskId, restarts: bool) -> TaskSpec {
+        let mut again = spec.renewed_as(derived_id(before, !self.applied));
+        if let Some(failed) = self.failures.get(before) {
+            again.lineage = Some(Box::new(self.successor(&failed.spec, again.id, restarts)));
+        }
+        again
     }
 
     /// True if the same call ran under `id` and left no value that is still kept.
@@ -37,11 +50,12 @@ impl ClusterState {
         if self.live().contains_key(&id) {
             return false;
         }
-        if let Some(done) = self.retention().get(id) {
+        if let Some(done) = self.done(id) {
             return !matches!(done.finished.outcome, Outcome::Value(_));
         }
         match self.retention().fingerprint(id) {
             Some(known) => known == fingerprint(spec),
+            None if self.journals.has_child(id) => true,
             None => {
                 let memory_ms = self.rules.map_or(u64::MAX, |rules| rules.id_memory_ms);
                 let oldest_ms = self.clock_ms.saturating_sub(memory_ms);
@@ -52,12 +66,14 @@ impl ClusterState {
     }
 }
 
-/// The id of the `nth` run after the first: a UUIDv8, which contains no time.
+/// The id of the `nth` run after the first.
 fn nth_id(first: TaskId, nth: u64) -> TaskId {
-    if nth == 0 {
-        return first;
-    }
-    let hash = xxhash_rust::xxh3::xxh3_128_with_seed(&first.0.to_be_bytes(), nth);
+    if nth == 0 { first } else { derived_id(first, nth) }
+}
+
+/// An id that follows from another one and a number: a UUIDv8, which contains no time.
+pub(super) fn derived_id(from: TaskId, number: u64) -> TaskId {
+    let hash = xxhash_rust::xxh3::xxh3_128_with_seed(&from.0.to_be_bytes(), number);
     let (version, variant) = (0xf_u128 << 76, 0b11_u128 << 62);
     TaskId((hash & !version & !variant) | (8 << 76) | (0b10 << 62))
 }

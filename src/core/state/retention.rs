@@ -53,6 +53,42 @@ pub struct Retention {
     forgotten_ms: u64,
     /// Submissions that joined another task by its key.
     aliases: BTreeMap<TaskId, Alias>,
+    /// The remembered ids of tasks that did not succeed.
+    unsuccessful: SharedMap<TaskId, End>,
+    /// False below feature level 4, where `unsuccessful` stays empty.
+    pub(super) remembers_ends: bool,
+}
+
+/// How a task ended, without its outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    Succeeded,
+    Failed,
+    Cancelled,
+}
+
+impl End {
+    pub fn of(outcome: &Outcome) -> Self {
+        match outcome {
+            Outcome::Value(_) => End::Succeeded,
+            Outcome::Cancelled => End::Cancelled,
+            _ => End::Failed,
+        }
+    }
+
+    pub(super) fn to_proto(self) -> i32 {
+        let end = match self {
+            End::Succeeded => pb::End::Succeeded,
+            End::Failed => pb::End::Failed,
+            End::Cancelled => pb::End::Cancelled,
+        };
+        end as i32
+    }
+
+    pub(super) fn from_proto(number: i32) -> Option<Self> {
+        let all = [End::Succeeded, End::Failed, End::Cancelled];
+        all.into_iter().find(|end| end.to_proto() == number)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -166,6 +202,8 @@ impl Retention {
         put(Record::Undated, &mut self.undated.iter().map(numbered))?;
         put(Record::UndatedByAge, &mut self.undated_by_age.iter().map(aged))?;
         put(Record::Acknowledged, &mut self.acknowledged.iter().map(|task| (*task, 0)))?;
+        let ended = |(task, end): (&TaskId, &End)| (*task, end.to_proto() as u64);
+        put(Record::Unsuccessful, &mut self.unsuccessful.iter().map(ended))?;
         for (task, Alias { of, fingerprint }) in &self.aliases {
             let (task_id, existing) = (id_bytes(task.to_bytes()), id_bytes(of.to_bytes()));
             let joined = pb::JoinedTask { task_id, existing, fingerprint: *fingerprint };
@@ -191,6 +229,12 @@ impl Retention {
             Record::UndatedByAge(list) => {
                 let pairs = pairs(&list)?.into_iter();
                 self.undated_by_age.extend(pairs.map(|(task, at_ms)| (at_ms, task)));
+            }
+            Record::Unsuccessful(list) => {
+                for (task, end) in pairs(&list)? {
+                    let end = End::from_proto(end as i32).ok_or("an end is of a later version")?;
+                    self.unsuccessful.insert(task, end);
+                }
             }
             Record::Acknowledged(list) => self.acknowledged.extend(ids_from_proto(&list.ids)?),
             Record::Joined(pb::JoinedTask { task_id: task, existing, fingerprint }) => {
@@ -240,6 +284,15 @@ impl Retention {
     pub fn fingerprint(&self, task: TaskId) -> Option<u64> {
         let remembered = || self.dated.get(&task).or_else(|| self.undated.get(&task)).copied();
         self.done.get(&task).map(|done| done.fingerprint).or_else(remembered)
+    }
+
+    /// How a task ended, as long as its id is remembered. Below feature level 4 that is known only with its outcome;
+    /// without it the task counts as succeeded.
+    pub(super) fn end_of(&self, task: TaskId) -> Option<End> {
+        if let Some(done) = self.get(task) {
+            return Some(End::of(&done.finished.outcome));
+        }
+        self.fingerprint(task).map(|_| *self.unsuccessful.get(&task).unwrap_or(&End::Succeeded))
     }
 
     /// The task that this submission joined, if any.
@@ -434,15 +487,19 @@ impl Retention {
         if let Some((blob, kind)) = done.blob() {
             blobs.release(blob, kind);
         }
-        self.remember(task, done.fingerprint, now_ms);
+        let end = End::of(&done.finished.outcome);
+        self.remember(task, (done.fingerprint, end), now_ms);
         for &task in &done.joined {
             if let Some(alias) = self.aliases.remove(&task) {
-                self.remember(task, alias.fingerprint, now_ms);
+                self.remember(task, (alias.fingerprint, end), now_ms);
             }
         }
     }
 
-    fn remember(&mut self, task: TaskId, fingerprint: u64, now_ms: u64) {
+    fn remember(&mut self, task: TaskId, (fingerprint, end): (u64, End), now_ms: u64) {
+        if end != End::Succeeded && self.remembers_ends {
+            self.unsuccessful.insert(task, end);
+        }
         if task.time_ms().is_some() {
             self.dated.insert(task, fingerprint);
         } else {
@@ -462,6 +519,7 @@ impl Retention {
             let made_ms = made_ms.filter(|at| past(*at) || (crowded && dated));
             if let (Some(task), Some(made_ms)) = (first, made_ms) {
                 self.dated.remove(&task);
+                self.unsuccessful.remove(&task);
                 self.forgotten_ms = self.forgotten_ms.max(made_ms);
                 continue;
             }
@@ -469,6 +527,7 @@ impl Retention {
                 Some(&(at_ms, task)) if past(at_ms) || (crowded && !dated) => {
                     self.undated_by_age.pop_front();
                     self.undated.remove(&task);
+                    self.unsuccessful.remove(&task);
                 }
                 _ => return,
             }

@@ -8,7 +8,7 @@ use super::needs::check_word;
 use crate::ids::{FencingToken, SessionId, TaskId};
 use crate::messages::Change;
 use crate::proto as pb;
-use crate::task::{id_bytes, task_id};
+use crate::task::{Lineage, id_bytes, task_id};
 use crate::values::table::Use;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -36,6 +36,8 @@ pub struct Schedule {
     pub overlap: Overlap,
     /// When a node declared the schedule, in milliseconds since 1970; 0: a client created it.
     pub declared_ms: u64,
+    /// The module whose code declares the schedule; empty: unknown.
+    pub module: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +104,8 @@ pub struct Fire {
     pub run: bool,
     /// Id of a run that a client asked for, independent of `due_ms`.
     pub by_hand: Option<TaskId>,
+    /// The time that the run stands for, in milliseconds since 1970; 0 below feature level 4.
+    pub scheduled_for_ms: u64,
 }
 
 impl Schedule {
@@ -110,7 +114,7 @@ impl Schedule {
         let mut task = told.task.ok_or("schedule.task: missing")?;
         task.task_id = id_bytes(PATTERN.to_bytes());
         let task = TaskSpec::from_proto(task).map_err(|(_, text)| text)?;
-        let task = TaskSpec { session: SessionId::default(), ..task };
+        let task = TaskSpec { session: SessionId::default(), lineage: None, ..task };
         let pace = match (told.every_ms, told.cron) {
             (0, pattern) if !pattern.is_empty() => Pace::Cron { pattern, timezone: told.timezone },
             (every_ms, pattern) if every_ms > 0 && pattern.is_empty() => Pace::Every(every_ms),
@@ -131,6 +135,7 @@ impl Schedule {
                 pb::Overlap::Replace => Overlap::Replace,
             },
             declared_ms: told.declared_ms,
+            module: told.module,
         })
     }
 
@@ -162,6 +167,7 @@ impl Schedule {
             catch_up: catch_up as i32,
             overlap: overlap as i32,
             declared_ms: self.declared_ms,
+            module: self.module.clone(),
         }
     }
 
@@ -218,15 +224,15 @@ impl Scheduled {
 
 impl Fire {
     pub(super) fn to_proto(&self) -> pb::FireSchedule {
-        let Fire { name, due_ms, next_ms, run, by_hand } = self.clone();
+        let Fire { name, due_ms, next_ms, run, by_hand, scheduled_for_ms } = self.clone();
         let task_id = by_hand.map_or_else(Bytes::new, |task| id_bytes(task.to_bytes()));
-        pb::FireSchedule { name, due_ms, next_ms, run, task_id }
+        pb::FireSchedule { name, due_ms, next_ms, run, task_id, scheduled_for_ms }
     }
 
     pub(super) fn from_proto(told: pb::FireSchedule) -> Result<Self, String> {
-        let pb::FireSchedule { name, due_ms, next_ms, run, task_id: id } = told;
+        let pb::FireSchedule { name, due_ms, next_ms, run, task_id: id, scheduled_for_ms } = told;
         let by_hand = (!id.is_empty()).then(|| task_id(&id)).transpose()?;
-        Ok(Fire { name, due_ms, next_ms, run, by_hand })
+        Ok(Fire { name, due_ms, next_ms, run, by_hand, scheduled_for_ms })
     }
 }
 
@@ -320,8 +326,10 @@ impl ClusterState {
             }
             self.finish(task, Outcome::Cancelled, out);
         }
-        let spec = Arc::new(TaskSpec { id, ..(*schedule.task).clone() });
-        self.submit(token, &spec, None, out);
+        let mut spec = TaskSpec { id, ..(*schedule.task).clone() };
+        let lineage = Lineage { scheduled_for_ms: fire.scheduled_for_ms, ..spec.lineage() };
+        spec.lineage = (fire.scheduled_for_ms > 0).then(|| Box::new(lineage));
+        self.submit(token, &Arc::new(spec), None, out);
     }
 }
 
@@ -346,7 +354,15 @@ mod tests {
         });
         let (name, pace) = ("report".to_owned(), Pace::Every(60_000));
         let catch_up = CatchUp::Once;
-        Arc::new(Schedule { name, task, pace, catch_up, overlap, declared_ms })
+        Arc::new(Schedule {
+            name,
+            task,
+            pace,
+            catch_up,
+            overlap,
+            declared_ms,
+            module: String::new(),
+        })
     }
 
     fn put(log: &mut Log, schedule: &Arc<Schedule>) {
@@ -356,7 +372,8 @@ mod tests {
 
     fn fire(log: &mut Log, due_ms: u64) -> Vec<Change> {
         let (name, next_ms) = ("report".to_owned(), due_ms + 60_000);
-        log.say(Command::FireSchedule(Fire { name, due_ms, next_ms, run: true, by_hand: None }))
+        let fire = Fire { name, due_ms, next_ms, run: true, by_hand: None, scheduled_for_ms: 0 };
+        log.say(Command::FireSchedule(fire))
     }
 
     #[test]
@@ -416,7 +433,7 @@ mod tests {
         assert_eq!(fire(&mut log, due_ms), []);
         let by_hand = Some(TaskId(77));
         let (name, next_ms) = ("report".to_owned(), 0);
-        let now = Fire { name, due_ms: 0, next_ms, run: true, by_hand };
+        let now = Fire { name, due_ms: 0, next_ms, run: true, by_hand, scheduled_for_ms: 0 };
         assert!(!log.say(Command::FireSchedule(now.clone())).is_empty());
         assert_eq!(log.say(Command::FireSchedule(now)), []);
         log.say(pause(false));

@@ -4,12 +4,13 @@
 use super::ClusterState;
 use super::active::{ActiveTask, Counters};
 use super::command::{Function, Member, Rules};
+use super::journal::entry::{Entry, Key};
 use super::messages::{Keep, LEVEL};
 use super::schedules::Scheduled;
 use crate::ids::{NodeId, TaskId};
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
-use crate::task::{function_hash, function_hash_to_proto};
+use crate::task::{function_hash, function_hash_to_proto, id_bytes, task_id};
 use bytes::Bytes;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -72,8 +73,19 @@ impl ClusterState {
     pub fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut records = Records { out, buffer: Vec::new() };
         records.put(Record::Head(self.head()))?;
+        for (task, ancestor) in &self.adopted {
+            let (task_id, existing) = (id_bytes(task.to_bytes()), id_bytes(ancestor.to_bytes()));
+            records.put(Record::Adopted(pb::JoinedTask { task_id, existing, fingerprint: 0 }))?;
+        }
         for live in self.live.values() {
-            records.put(Record::Unfinished(live.to_proto()))?;
+            // Older releases look for the steps in the record of their task.
+            let journal = self.journal_of(&live.spec).filter(|_| !self.has_journals());
+            let steps = journal.into_iter().flat_map(|journal| journal.entries_from(Key(0)));
+            let steps = steps.map(Entry::to_proto).collect();
+            records.put(Record::Unfinished(pb::UnfinishedTask { steps, ..live.to_proto() }))?;
+        }
+        if self.has_journals() {
+            self.journals.write(&mut records)?;
         }
         self.retention.write(&mut records)?;
         self.blobs.to_proto().try_for_each(|held| records.put(Record::Blob(held)))?;
@@ -108,6 +120,7 @@ impl ClusterState {
             state.take(record, keep)?;
         }
         state.count_references();
+        state.find_key_holders();
         Ok(state)
     }
 
@@ -143,6 +156,7 @@ impl ClusterState {
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);
+        state.retention.remembers_ends = state.has_journals();
         state.blobs.raise_floor(head.value_floor);
         Ok(state)
     }
@@ -150,18 +164,17 @@ impl ClusterState {
     fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
         match record {
             Record::Head(_) => return Err("it has two heads".into()),
-            Record::Unfinished(task) => {
+            Record::Unfinished(mut task) => {
+                let steps = std::mem::take(&mut task.steps);
                 let live = ActiveTask::from_proto(task, keep)?;
                 let id = live.spec.id;
+                self.journals.take_steps(id, steps, keep)?;
                 self.live_bytes += live.bytes();
                 self.use_function(live.spec.function.hash);
-                if let Some(dedup_key) = &live.spec.dedup_key {
-                    self.keys.insert(dedup_key.key.clone(), id);
-                }
                 for parent in live.waits_for() {
                     self.awaited_by.entry(parent).or_default().insert(id);
                 }
-                self.adopt(&live.spec);
+                self.join_family(&live.spec);
                 if let Some(limit) = &live.spec.limit {
                     self.limited_keys.take_task(limit, live.attempts());
                 }
@@ -192,11 +205,17 @@ impl ClusterState {
             Record::LimitedKey(known) => self.limited_keys.take_key(known)?,
             Record::Blob(held) => self.blobs.take(&held)?,
             Record::FreedBlob(_) => {}
+            Record::Journal(journal) => self.journals.take(journal, keep)?,
+            Record::Child(child) => self.journals.take_child(child, keep)?,
+            Record::Adopted(pair) => {
+                self.adopted.insert(task_id(&pair.task_id)?, task_id(&pair.existing)?);
+            }
             Record::Finished(_)
             | Record::Dated(_)
             | Record::Undated(_)
             | Record::Acknowledged(_)
             | Record::UndatedByAge(_)
+            | Record::Unsuccessful(_)
             | Record::Joined(_) => self.retention.take(record, keep)?,
         }
         Ok(())

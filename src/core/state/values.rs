@@ -1,7 +1,6 @@
 //! Applies the commands about large values, and keeps the table of values consistent with what refers to them.
 
 use super::ClusterState;
-use super::active::ActiveTask;
 use super::command::{Command, Failure, FunctionSource, Outcome, Report, TaskSpec};
 use crate::ids::{BlobRef, FunctionHash, TaskId};
 use crate::messages::Change;
@@ -11,13 +10,6 @@ use std::collections::BTreeMap;
 
 /// Values that one entry may evict, so that no entry takes long.
 const EVICT_PER_ENTRY: usize = 4_096;
-
-impl ActiveTask {
-    /// The large values that the task holds: its arguments, its inputs and the results of its steps.
-    pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
-        self.spec.blobs().chain(self.steps_from(0).filter_map(|step| step.value.blob))
-    }
-}
 
 /// The bytes of the distinct values among `blobs`.
 pub(crate) fn distinct_bytes(blobs: impl Iterator<Item = BlobRef>) -> u64 {
@@ -49,7 +41,7 @@ impl ClusterState {
 
     /// Bytes of the values that only this unfinished task needs.
     pub(crate) fn freed_by(&self, task: TaskId) -> u64 {
-        let blobs = self.live.get(&task).into_iter().flat_map(|live| live.blobs());
+        let blobs = self.live.get(&task).into_iter().flat_map(|live| self.blobs_of(live));
         blobs.filter(|blob| self.blobs.has_one_user(*blob)).map(|blob| blob.size).sum()
     }
 
@@ -109,7 +101,7 @@ impl ClusterState {
             Command::Submit { spec, .. } => (Some(spec), None),
             Command::PutSchedule { schedule, .. } => (Some(&schedule.task), None),
             Command::Complete { report: Report::Value(value), .. } => (None, value.blob),
-            Command::StoreStep { step, .. } => (None, step.value.blob),
+            Command::Journal { change, .. } => (None, change.blob()),
             Command::Register(function) => (None, self.blob_of(function.hash)),
             _ => return,
         };
@@ -124,14 +116,15 @@ impl ClusterState {
     }
 
     /// Unlists values whose time is over. While the store is over its limit, evicts read results, then cached values,
-    /// then the arguments of failed tasks.
+    /// then the arguments of failed tasks, then what journals keep.
     pub(super) fn evict_values(&mut self) {
         self.blobs.expire(EVICT_PER_ENTRY);
         for _ in 0..EVICT_PER_ENTRY {
             let evicted = self.must_evict()
                 && (self.retention.evict_read(self.clock_ms, &mut self.blobs)
                     || self.blobs.evict_idle()
-                    || self.failures.evict_arguments(&mut self.blobs));
+                    || self.failures.evict_arguments(&mut self.blobs)
+                    || self.evict_journal_value());
             if !evicted {
                 return;
             }
@@ -141,8 +134,9 @@ impl ClusterState {
     /// Counts the references to all values, after a snapshot was read.
     pub(super) fn count_references(&mut self) {
         self.blobs.begin_entry(self.applied, self.clock_ms);
-        let work = self.live.values().flat_map(|live| live.blobs()).chain(self.standing_blobs());
-        let work = work.map(|blob| (blob, Use::Work));
+        let work = self.live.values().flat_map(|live| live.spec.blobs());
+        let work = work.chain(self.standing_blobs()).map(|blob| (blob, Use::Work));
+        let work = work.chain(self.journals.references());
         let results = self.retention.done().values().filter_map(|done| done.blob());
         let failed = self.failures.latest().flat_map(|failed| failed.spec.blobs());
         let all: Vec<_> =

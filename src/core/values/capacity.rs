@@ -48,6 +48,7 @@ impl Capacity {
             (&mut fitted.failure_bytes, default.failure_bytes, memory / 32),
             (&mut fitted.blob_bytes, default.blob_bytes, memory / 4),
             (&mut fitted.queued_bytes, default.queued_bytes, storage / 16),
+            (&mut fitted.journal_bytes, default.journal_bytes, (storage / 16).min(memory / 8)),
             (&mut fitted.outcome_bytes, default.outcome_bytes, storage / 8),
             (&mut fitted.blobs_bytes, default.blobs_bytes, storage / 4),
         ];

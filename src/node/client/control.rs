@@ -3,12 +3,12 @@
 use super::found::{mark_silent, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
-    Again, Attempt, NOT_ADMITTED, change_refused, from_status, no_quorum, schedule_refused,
+    Again, Attempt, NOT_ADMITTED, change_refused, from_status, no_quorum, refused, schedule_refused,
 };
 use super::table::hash_of;
 use super::{Client, Grpc, Handle, Phase, wire};
 use crate::clock::Clock;
-use crate::net::{address, describe};
+use crate::net::address;
 use crate::platform::lock;
 use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Maximum number of rows in one list.
@@ -24,7 +25,7 @@ pub(crate) const MAX_LISTED: u32 = 100_000;
 /// Number of tasks on one page of a list.
 const PAGE: u32 = 10_000;
 /// Maximum number of failed tasks that one message names.
-const RETRIED: usize = 500;
+const RETRIED: usize = 10_000;
 /// Pause between two attempts of one request.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// While a request waits, the node's status is checked at least this often within the timeout.
@@ -159,20 +160,27 @@ impl Client {
         }
     }
 
-    /// Runs failed tasks again and returns the result for each.
+    /// Runs failed tasks again and returns the result for each. With `resume` they continue their journals.
     pub async fn retry(
         &self,
         filter: proto::FailedFilter,
+        resume: bool,
         timeout: Duration,
     ) -> Result<Vec<proto::Retried>> {
         let clock = Clock::start();
         let began = clock.now();
         let mut retried: Vec<proto::Retried> = Vec::new();
         let mut rest = filter.task_ids.clone();
+        let request_id = wire::id_bytes(lock(&self.shared.identity).task_id());
+        if resume {
+            self.check_journals("resume", timeout).await?;
+        }
         loop {
             let batch = rest.split_off(rest.len().min(RETRIED));
             let request = proto::RetryRequest {
                 filter: Some(proto::FailedFilter { task_ids: rest, ..filter.clone() }),
+                resume,
+                request_id: request_id.clone(),
             };
             rest = batch;
             let left = timeout.saturating_sub(clock.now().since(began));
@@ -332,12 +340,18 @@ impl Client {
         change: proto::change_schedule_request::Change,
         timeout: Duration,
     ) -> Result<()> {
-        let request = self.schedule_request(change);
+        let removes = matches!(change, proto::change_schedule_request::Change::Remove(_));
+        let (request, calls) = (self.schedule_request(change), AtomicU32::new(0));
         let call = |mut grpc: Grpc| {
+            calls.fetch_add(1, Ordering::Relaxed);
             let request = request.clone();
             async move { grpc.change_schedule(request).await }
         };
-        self.ask_or(timeout, "schedule", call, schedule_refused).await.map(drop)
+        match self.ask_or(timeout, "schedule", call, schedule_refused).await {
+            // The leader that was asked first may have removed it before it died.
+            Err(Error::Config { .. }) if removes && calls.into_inner() > 1 => Ok(()),
+            answer => answer.map(drop),
+        }
     }
 
     /// The request for a change, with the function that it needs.
@@ -364,27 +378,6 @@ impl Client {
         };
         let listed = self.ask_or(timeout, "the list of schedules", call, schedule_refused).await;
         listed.map(|listed| listed.schedules)
-    }
-
-    /// Stores the result of a step for an attempt, or reads a part of what is stored. Returns once a majority has it.
-    pub async fn steps(
-        &self,
-        request: proto::StepsRequest,
-        timeout: Duration,
-    ) -> Result<proto::StepsResponse> {
-        let call = |mut grpc: Grpc| {
-            let request = request.clone();
-            async move { grpc.steps(request).await }
-        };
-        let refused = |address: &str, status: &tonic::Status| match status.code() {
-            tonic::Code::Unavailable => Again(format!("{address}: {}", describe(status))).into(),
-            tonic::Code::ResourceExhausted => {
-                let (detail, retry_after) = (describe(status), Duration::from_secs(1));
-                Error::QueueFull { detail, retry_after }.into()
-            }
-            _ => from_status("step", address, status).into(),
-        };
-        self.ask_or(timeout, "the result of a step", call, refused).await
     }
 
     /// Sets or removes faults on the node at `address`.
@@ -445,15 +438,11 @@ impl Client {
         F: Fn(Grpc) -> A,
         A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
-        let refused = |address: &str, status: &tonic::Status| match status.code() {
-            tonic::Code::Unavailable => Again(format!("{address}: {}", describe(status))).into(),
-            _ => from_status(what, address, status).into(),
-        };
-        self.ask_or(timeout, what, call, refused).await
+        self.ask_or(timeout, what, call, |address, status| refused(what, address, status)).await
     }
 
     /// Like [`Client::ask`], but `refused` decides about each error.
-    async fn ask_or<T, F, A>(
+    pub(super) async fn ask_or<T, F, A>(
         &self,
         timeout: Duration,
         what: &str,

@@ -52,6 +52,7 @@ pub fn task(task: &TaskInfo) -> Value {
         "submitted_at": task.submitted_ms as f64 / 1_000.0,
         "finished_at": (task.finished_ms > 0).then_some(task.finished_ms as f64 / 1_000.0),
         "error": text(&task.error),
+        "waits_for": text(&task.waits_for),
     })
 }
 

@@ -21,6 +21,7 @@ mod flush;
 mod found;
 mod handle;
 mod identity;
+mod journal;
 pub mod json;
 mod large_functions;
 mod loopback;

@@ -29,6 +29,27 @@ impl From<Error> for Attempt {
     }
 }
 
+/// True if a request may succeed when it is sent again: the leader has changed, or a connection broke. HTTP/2 reports
+/// the latter with one of several codes.
+fn is_passing(status: &tonic::Status) -> bool {
+    use tonic::Code;
+    match status.code() {
+        Code::Unavailable => true,
+        Code::Unknown | Code::Cancelled | Code::Internal => {
+            distrust_in(&describe(status)).is_none()
+        }
+        _ => false,
+    }
+}
+
+/// Converts the refusal of a request. Temporary refusals are tried again.
+pub(super) fn refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
+    match is_passing(status) {
+        true => Attempt::Again(format!("{address}: {}", describe(status))),
+        false => Attempt::Final(from_status(what, address, status)),
+    }
+}
+
 /// Converts the refusal of a membership change. Temporary refusals are tried again.
 pub(super) fn change_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
     use tonic::Code;
@@ -36,22 +57,20 @@ pub(super) fn change_refused(what: &str, address: &str, status: &tonic::Status) 
     // The status contains the text of our own error, whose prefix is added again here.
     let body = problem.split_once(": ").map_or(problem.as_str(), |(_, body)| body).to_owned();
     Attempt::Final(match status.code() {
-        Code::Unavailable => return Attempt::Again(format!("{address}: {problem}")),
         Code::FailedPrecondition => Error::UnsafeMembershipChange { problem: body },
         Code::Aborted => Error::MembershipChangeInProgress {
             detail: "a voter is being seated or removed".into(),
         },
         Code::NotFound => Error::config("node", body),
-        _ => from_status(what, address, status),
+        _ => return refused(what, address, status),
     })
 }
 
 /// Converts the refusal of a change to a schedule. Temporary refusals are tried again.
 pub(super) fn schedule_refused(address: &str, status: &tonic::Status) -> Attempt {
     match status.code() {
-        tonic::Code::Unavailable => Attempt::Again(format!("{address}: {}", describe(status))),
         tonic::Code::InvalidArgument => Attempt::Final(Error::config("schedule", status.message())),
-        _ => Attempt::Final(from_status("schedule", address, status)),
+        _ => refused("schedule", address, status),
     }
 }
 

@@ -8,6 +8,7 @@ mod attempts;
 pub mod committer;
 mod handle;
 pub mod intake;
+mod journal_writes;
 pub mod leadership;
 pub(crate) mod own_worker;
 mod requests;

@@ -10,7 +10,8 @@ use hustings_core::proto as pb;
 use hustings_core::scheduler::LogClock;
 use hustings_core::scheduler::explanation::{Explanation, explain};
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
-use hustings_core::state::command::{Member, Outcome};
+use hustings_core::state::command::{Command, Member, Outcome};
+use hustings_core::state::journal::entry::JournalChange;
 use tokio::sync::oneshot::{self, Sender};
 
 pub enum Request {
@@ -22,12 +23,16 @@ pub enum Request {
     },
     /// Proposes a change to a schedule. The answer is the reason why it is invalid.
     ChangeSchedule(ScheduleChange, Sender<Result<(), String>>),
+    /// Proposes a change of a task's journal. There is an answer only once it is committed and applied.
+    ChangeJournal(TaskId, Box<JournalChange>, Sender<()>),
     /// The reason why a node may not join, if there is one.
     CheckNewcomer(Member, Sender<Option<Error>>),
     Explain(TaskId, Sender<Explanation>),
     Figures(Sender<Figures>),
     /// The scheduler's term and its clock of the log.
     LogClock(Sender<(Term, LogClock)>),
+    /// The time of that clock, in milliseconds since 1970.
+    LogTime(Sender<u64>),
     /// The members as the leader last sent them.
     Members(Sender<Vec<Member>>),
     Schedules(Sender<Vec<ScheduleRow>>),
@@ -58,6 +63,12 @@ impl TaskLoop {
             Request::ChangeSchedule(change, answer) => {
                 reply(answer, self.engine.change_schedule(now, change, host));
             }
+            Request::ChangeJournal(task, change, answer) => {
+                if scheduler.leads() {
+                    self.journal_writes.add(task, (*change).clone(), answer);
+                    self.engine.propose(Command::Journal { task, change });
+                }
+            }
             Request::CheckNewcomer(member, answer) => {
                 reply(answer, scheduler.refuse_newcomer(&host.state(), &member));
             }
@@ -66,6 +77,7 @@ impl TaskLoop {
             }
             Request::Figures(answer) => reply(answer, views::figures(self)),
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
+            Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
             Request::Members(answer) => reply(answer, self.told_members.clone()),
             Request::Schedules(answer) => reply(answer, scheduler.schedule_rows(&host.state())),
             Request::Status(answer) => reply(answer, views::status(self)),

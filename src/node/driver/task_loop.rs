@@ -4,6 +4,7 @@
 use super::attempts::Attempts;
 use super::committer::{self, Commit};
 use super::handle::{DriverHandle, Input};
+use super::journal_writes::JournalWrites;
 use super::leadership::LeaderTracker;
 use super::sessions::Sessions;
 use super::upstream::{Instructions, Upstream};
@@ -14,6 +15,7 @@ use crate::log::history::History;
 use crate::net::peer_message_bytes;
 use crate::net::succession::LeaderHint;
 use crate::net::worker_transport::WorkerTransport;
+use crate::platform::time_zones::TIME_ZONES;
 use crate::raft::Replica;
 use crate::registry::OwnFunctions;
 use crate::runner::executor::TaskExecutor;
@@ -133,6 +135,7 @@ pub struct TaskLoop {
     pub(super) cancel_answers: BTreeMap<u64, oneshot::Sender<Vec<TaskId>>>,
     /// Uploads that wait until their value is listed.
     pub(super) store_answers: BTreeMap<Stamp, oneshot::Sender<()>>,
+    pub(super) journal_writes: JournalWrites,
 }
 
 impl TaskLoop {
@@ -147,7 +150,8 @@ impl TaskLoop {
             clock: host.clock.clone(),
         };
         let (takes_code, stage) = (host.functions.allows_pickle(), host.executor.stage());
-        let engine = EngineOptions { takes_code, stage, ..EngineOptions::new(config) };
+        let time_zones = TIME_ZONES;
+        let engine = EngineOptions { takes_code, stage, time_zones, ..EngineOptions::new(config) };
         TaskLoop {
             engine: Engine::new(&me, &engine, me.id.0),
             history: options.history,
@@ -161,6 +165,7 @@ impl TaskLoop {
             attempts: Attempts::new(&me.name, host.functions.clone(), host.executor.clone()),
             cancel_answers: BTreeMap::new(),
             store_answers: BTreeMap::new(),
+            journal_writes: JournalWrites::default(),
             me,
             host,
             driver,
@@ -211,6 +216,7 @@ impl TaskLoop {
                 self.handle(Event::LeadershipLost);
                 self.cancel_answers.clear();
                 self.store_answers.clear();
+                self.journal_writes = JournalWrites::default();
                 self.sessions.cut_all(to.map(|to| self.as_clients_know(to)).as_ref());
             }
             Input::SubmitOpened(session, stream, outbox) => {
@@ -251,6 +257,8 @@ impl TaskLoop {
             self.follow_values(*index, changes);
         } else if let Event::AttemptEnded(Ended { report: Report::NotLoaded(why), .. }) = &event {
             self.attempts.log_not_loaded(now, why);
+        } else if let Event::ProposalEnded { commands, is_committed, .. } = &event {
+            self.journal_writes.end(commands, *is_committed);
         }
         let scheduler = self.engine.scheduler();
         for observer in &mut self.observers {

@@ -122,14 +122,18 @@ impl TaskTally {
                 let bytes = spec.blob.map_or(spec.payload.len() as u64, |blob| blob.size);
                 self.payloads.observe(bytes as f64);
             }
-            Change::Assigned { attempt, cause, .. } => match cause {
-                AssignCause::Placed if *attempt == 1 => self.attempts[0] += 1,
+            Change::Assigned { spec, attempt, cause, .. } => match cause {
+                AssignCause::Placed if *attempt == 1 && !spec.lineage().has_suspended => {
+                    self.attempts[0] += 1
+                }
                 // The reason was counted when the task was put back into the queue.
                 AssignCause::Placed => {}
                 AssignCause::Stolen => self.attempts[6] += 1,
                 AssignCause::Copied => self.attempts[7] += 1,
             },
-            Change::Requeued { reason, .. } => self.attempts[again(*reason)] += 1,
+            Change::Requeued { reason, .. } => {
+                again(*reason).into_iter().for_each(|reason| self.attempts[reason] += 1);
+            }
             Change::Finished { finished, .. } => {
                 let ended = ended(&finished.outcome);
                 match state.retention().get(finished.task) {
@@ -151,7 +155,7 @@ impl TaskTally {
             return; // The attempt did not run.
         }
         self.of(&live.spec.function.name).durations.observe(report.took.as_secs_f64());
-        if attempt.attempt == 1 {
+        if attempt.attempt == 1 && !live.spec.lineage().has_suspended {
             let ready_ms = live.story.submitted_ms.saturating_add(live.spec.timing.delay_ms);
             let since_s = log_ms.saturating_sub(ready_ms) as f64 / 1_000.0;
             self.waits.observe((since_s - report.took.as_secs_f64()).max(0.0));
@@ -179,15 +183,17 @@ impl TaskTally {
     }
 }
 
-fn again(reason: RequeueReason) -> usize {
-    match reason {
+/// `None`: the same attempt goes on.
+fn again(reason: RequeueReason) -> Option<usize> {
+    Some(match reason {
+        RequeueReason::Suspended => return None,
         RequeueReason::Failed => 1,
         RequeueReason::TimedOut => 2,
         RequeueReason::Crashed => 3,
         RequeueReason::HandedBack | RequeueReason::Stopped => 4,
         RequeueReason::NodeLost => 5,
         RequeueReason::NotLoaded => 8,
-    }
+    })
 }
 
 #[cfg(test)]

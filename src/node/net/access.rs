@@ -97,6 +97,7 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/ChangeSchedule", SCRIPT),
     row("hustings.v1.ClientService/ListSchedules", SCRIPT),
     row("hustings.v1.ClientService/Steps", SCRIPT),
+    row("hustings.v1.ClientService/SendSignal", SCRIPT),
     row("hustings.v1.ClientService/InjectFaults", OPERATOR_HERE),
     row("grpc.health.v1.Health/Check", MEMBER),
     row("grpc.health.v1.Health/List", MEMBER),

@@ -52,8 +52,8 @@ pub(crate) fn registry_out(registry: &Registry) -> pb::Registry {
         functions: functions.collect(),
         allow_pickle: registry.allows_pickle(),
         schedules: registry.schedules().iter().map(|schedule| schedule.to_proto()).collect(),
-        // Without schedules its bytes would differ from run to run of a simulation for nothing.
-        declared_ms: if registry.schedules().is_empty() { 0 } else { registry.declared_ms() },
+        declared_ms: registry.declared_ms(),
+        modules: registry.modules().iter().cloned().collect(),
     }
 }
 
@@ -78,6 +78,7 @@ pub(crate) fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
     let schedules = schedules.collect::<Result<_, Status>>()?;
     let functions = functions.collect::<Result<_, Status>>()?;
     let known = Registry::new(functions, registry.allow_pickle);
+    let known = known.with_modules(registry.modules.into_iter().collect());
     Ok(known.declaring(schedules, registry.declared_ms).with_options(options))
 }
 
@@ -132,6 +133,15 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             let problem = "has run, and its outcome is not kept any more (limits.outcome_ttl_s, \
                            limits.outcomes, limits.outcome_bytes)";
             (pb::Refusal::IdExpired, format!("task {task} {problem}"))
+        }
+        Refusal::ChildDropped => {
+            let problem = "has run for an earlier attempt of its parent, whose journal does not keep its outcome any \
+                           more (limits.journal_bytes, limits.blobs_bytes)";
+            (pb::Refusal::IdExpired, format!("task {task} {problem}"))
+        }
+        Refusal::JournalDropped => {
+            let text = "its journal was dropped, or another retry has taken it";
+            (pb::Refusal::Invalid, text.to_owned())
         }
         Refusal::Duplicate { existing: holder, detail } => {
             existing = id_bytes(holder.to_bytes());

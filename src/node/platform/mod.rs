@@ -1,10 +1,11 @@
-//! The process that a node runs in: memory, threads, locks and random numbers.
+//! The process that a node runs in: memory, threads, locks, random numbers and time zones.
 
 pub(crate) mod allocator;
 pub(crate) mod async_runtime;
 pub(crate) mod background;
 pub(crate) mod freeze;
 pub mod random;
+pub mod time_zones;
 pub(crate) mod watch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -24,7 +24,7 @@ use hustings_core::task::{Assignment, Retry};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 13;
+pub const PROTOCOL: u16 = 14;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub(crate) const CACHED_FUNCTIONS: usize = 1024;
@@ -408,7 +408,8 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
                 retry: match r.u64("retry")? {
                     0 => Retry::AfterBackoff,
                     1 => Retry::Never,
-                    more => Retry::In(more - 2),
+                    2 => Retry::Suspended,
+                    more => Retry::In(more - 3),
                 },
             },
         },
@@ -486,7 +487,8 @@ impl Writer<'_> {
                 self.u64(match retry {
                     Retry::AfterBackoff => 0,
                     Retry::Never => 1,
-                    Retry::In(ms) => ms.saturating_add(2),
+                    Retry::Suspended => 2,
+                    Retry::In(ms) => ms.saturating_add(3),
                 });
             }
         }

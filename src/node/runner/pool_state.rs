@@ -39,6 +39,8 @@ const MAX_WAITING: usize = 4096;
 /// Time between an attempt's timeout or cancellation and its kill. Meanwhile the runner raises an exception in the
 /// task, which gives a traceback.
 const KILL_AFTER: Duration = Duration::from_secs(1);
+/// After a cancellation, a function may first end by itself for this long; `_runner/alarm.py` has the same time.
+const CANCEL_AFTER: Duration = Duration::from_millis(500);
 /// Longest time to load the function of an attempt with a timeout, including its module or script.
 const LOAD_LIMIT: Duration = Duration::from_secs(600);
 /// Longest time until a runner is ready; a cold disk can be slow.
@@ -506,7 +508,7 @@ impl PoolState {
             Host::Thread(seat) => Act::Interrupt(seat, seq, Interrupt::Cancelled),
         }));
         let number = self.number();
-        self.arm(now.after(KILL_AFTER), number, Timer::Doomed(id), acts);
+        self.arm(now.after(CANCEL_AFTER + KILL_AFTER), number, Timer::Doomed(id), acts);
     }
 
     fn doom(&mut self, id: RunnerId, doom: KillReason, acts: &mut Vec<Act>) {

@@ -4,7 +4,7 @@ use super::client_streams::ClientStreams;
 use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
-use super::{failed, leading, schedules, steps, stream_service, unavailable};
+use super::{failed, journal, leading, schedules, stream_service, unavailable};
 use crate::blobs::Values;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::sessions::{OUTBOX, OUTCOMES_OUTBOX};
@@ -418,8 +418,24 @@ impl ClientService for Client {
         let from = forward::origin(request.metadata());
         let consensus = leading(&self.consensus)?;
         let answer =
-            steps::serve(consensus, &self.driver, &self.config.limits, request.into_inner())
+            journal::serve(consensus, &self.driver, &self.config.limits, request.into_inner())
                 .await?;
+        self.answer(from, answer).await
+    }
+
+    async fn send_signal(
+        &self,
+        request: Request<pb::SendSignalRequest>,
+    ) -> Result<Response<pb::SendSignalResponse>, Status> {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+            let call =
+                |mut leader: Leader, request| async move { leader.send_signal(request).await };
+            return self.forwarder.ask(way, request.into_inner(), call).await;
+        }
+        let from = forward::origin(request.metadata());
+        let (consensus, terms) =
+            (leading(&self.consensus)?, (&self.config.limits, self.allow_pickle));
+        let answer = journal::signal(consensus, &self.driver, terms, request.into_inner()).await?;
         self.answer(from, answer).await
     }
 

@@ -1,7 +1,6 @@
 //! Lists failed tasks and runs them again.
 
 use super::unavailable;
-use crate::clock::Clock;
 use crate::driver::{DriverHandle, Input, Request};
 use crate::net::wire;
 use crate::platform::random::random_u64;
@@ -13,10 +12,10 @@ use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient};
 use hustings_core::proto::Message;
 use hustings_core::scheduler::LogClock;
-use hustings_core::state::ClusterState;
 use hustings_core::state::failures::FailedTask;
-use hustings_core::task::{GivenId, Outcome, TaskSpec, Timing};
-use std::collections::BTreeMap;
+use hustings_core::state::retries::{Plan, RetryRequest};
+use hustings_core::task::{Outcome, TaskSpec};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -25,7 +24,7 @@ use tonic::Status;
 /// Maximum number of tasks in one answer.
 const MAX_LISTED: usize = 10_000;
 /// Maximum number of tasks that one call runs again; the caller repeats the call for more.
-const MAX_RETRIED: usize = 500;
+const MAX_RETRIED: usize = 10_000;
 /// Maximum length of an error message in characters, unless the caller wants all of it.
 const SHORT: usize = 500;
 /// Longest wait until the new tasks are accepted.
@@ -33,14 +32,14 @@ const ACCEPTED: Duration = Duration::from_secs(10);
 
 /// Selects failed tasks.
 struct Filter {
-    ids: Vec<TaskId>,
+    ids: BTreeSet<TaskId>,
     told: pb::FailedFilter,
 }
 
 impl Filter {
     fn new(told: Option<pb::FailedFilter>) -> Result<Self, Status> {
         let told = told.unwrap_or_default();
-        Ok(Filter { ids: wire::task_ids(&told.task_ids)?, told })
+        Ok(Filter { ids: wire::task_ids(&told.task_ids)?.into_iter().collect(), told })
     }
 
     fn fits(&self, clock: LogClock, failed: &FailedTask) -> bool {
@@ -146,43 +145,6 @@ fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTa
     }
 }
 
-/// What to do with one failed task.
-enum Plan {
-    /// Submit this new task.
-    Submit(Arc<TaskSpec>),
-    /// Nothing: this task already runs it again.
-    Runs(TaskId),
-    Refused(&'static str),
-}
-
-fn plan(state: &ClusterState, failed: &FailedTask, session: SessionId) -> Plan {
-    if let Some(task) = failed.retried_as.filter(|task| state.live().contains_key(task)) {
-        return Plan::Runs(task);
-    }
-    if !failed.has_arguments {
-        return Plan::Refused("its arguments are not kept; submit it again from its script");
-    }
-    let spec = &*failed.spec;
-    let given_id = GivenId { renews: Some(spec.id), ..GivenId::default() };
-    Plan::Submit(Arc::new(TaskSpec {
-        id: new_id(),
-        session,
-        timing: Timing { delay_ms: 0, ..spec.timing },
-        trace: None,
-        parent: None,
-        given_id: Some(Box::new(given_id)),
-        ..spec.clone()
-    }))
-}
-
-/// A UUID of version 7.
-fn new_id() -> TaskId {
-    let ms = u128::from(Clock::wall_us() / 1_000) & 0xffff_ffff_ffff;
-    let random = u128::from(random_u64()) << 64 | u128::from(random_u64());
-    let free = random & !(0xffff_ffff_ffff_u128 << 80 | 0xf << 76 | 0b11 << 62);
-    TaskId(ms << 80 | 0x7 << 76 | 0b10 << 62 | free)
-}
-
 /// Runs failed tasks again. Tasks that were retried before are skipped unless the caller names them.
 pub(crate) async fn retry(
     state: &Replica,
@@ -191,44 +153,52 @@ pub(crate) async fn retry(
 ) -> Result<pb::RetryResponse, Status> {
     let filter = Filter::new(request.filter)?;
     let session = SessionId(u128::from(random_u64()) << 64 | u128::from(random_u64()) | 1);
+    let nonce = match request.request_id.is_empty() {
+        true => random_u64(),
+        false => xxhash_rust::xxh3::xxh3_64(&request.request_id),
+    };
+    let (resume, is_named) = (request.resume, !filter.ids.is_empty());
     let (_, clock) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
-    let (plans, unknown, left) = {
+    let (plans, unknown) = {
         let state = state.lock();
+        if resume && !state.has_journals() {
+            let text = "resume needs feature level 4: all nodes must run this release";
+            return Err(Status::invalid_argument(text));
+        }
         let known = |id: &&TaskId| state.failures().get(**id).is_some();
         let unknown: Vec<TaskId> = filter.ids.iter().filter(|id| !known(id)).copied().collect();
-        let is_due =
-            |failed: &&Arc<FailedTask>| !filter.ids.is_empty() || failed.retried_as.is_none();
-        let all = state.failures().latest().filter(|failed| filter.fits(clock, failed));
-        let mut due = all.filter(is_due);
-        let plan = |failed: &Arc<FailedTask>| (failed.spec.id, plan(&state, failed, session));
-        let plans: Vec<(TaskId, Plan)> = due.by_ref().take(MAX_RETRIED).map(plan).collect();
-        (plans, unknown, due.count() as u64)
+        let all = state.failures().latest().map(|failed| &**failed);
+        let chosen: Vec<&FailedTask> = all.filter(|failed| filter.fits(clock, failed)).collect();
+        (state.plan_retries(&chosen, RetryRequest { nonce, session, resume, is_named }), unknown)
     };
     let refused = |id: TaskId, why: &str| pb::Retried {
         task_id: wire::id_bytes(id.to_bytes()),
         refused: why.to_owned(),
         ..Default::default()
     };
-    let mut retried: Vec<pb::Retried> =
-        unknown.iter().map(|id| refused(*id, "no failed task of that id is kept")).collect();
-    let mut specs = Vec::new();
+    let (mut specs, mut others, mut left) = (Vec::new(), Vec::new(), 0);
     for (id, plan) in plans {
         match plan {
+            Plan::Submit(_) if specs.len() == MAX_RETRIED => left += 1,
             Plan::Submit(spec) => specs.push((id, spec)),
-            Plan::Runs(task) => retried.push(retried_as(id, task)),
-            Plan::Refused(why) => retried.push(refused(id, why)),
+            Plan::Runs(task) => others.push(retried_as(id, task)),
+            Plan::Refused(why) => others.push(refused(id, why)),
         }
     }
     let tasks = specs.iter().map(|(_, spec)| spec.clone()).collect();
     let mut answers = submit(driver, session, tasks).await;
-    retried.extend(specs.into_iter().map(|(id, spec)| {
-        let answer = answers.remove(&id).or_else(|| answers.remove(&spec.id));
-        match answer {
-            Some(Ok(task)) => retried_as(id, task),
-            Some(Err(why)) => refused(id, &why),
-            None => refused(id, "nobody has accepted it in time; look whether it runs"),
-        }
-    }));
+    let mut retried = Vec::new();
+    for (id, spec) in specs {
+        // The client repeats the request, at the next leader if there is one.
+        let lost = || Status::unavailable("the new tasks are not accepted yet");
+        let answer = answers.remove(&spec.id).or_else(|| answers.remove(&spec.asked_as()));
+        retried.push(match answer.ok_or_else(lost)? {
+            Ok(task) => retried_as(id, task),
+            Err(why) => refused(id, &why),
+        });
+    }
+    retried.extend(unknown.iter().map(|id| refused(*id, "no failed task of that id is kept")));
+    retried.extend(others.into_iter().take(MAX_RETRIED));
     Ok(pb::RetryResponse { retried, left })
 }
 
@@ -267,6 +237,9 @@ async fn submit(
                 }
             }
             for rejected in answer.rejected {
+                if matches!(rejected.refusal(), pb::Refusal::NotLeader | pb::Refusal::Gathering) {
+                    return;
+                }
                 if let Ok(id) = wire::task_id(&rejected.task_id) {
                     told.insert(id, Err(rejected.message));
                 }

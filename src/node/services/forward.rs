@@ -26,6 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const EXPECTED: Duration = Duration::from_millis(400);
 /// One year; longer than any stream.
 const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
+/// How long a call waits for the answer of a leader that was replaced, as after a handover.
+const LAST_ANSWER: Duration = Duration::from_secs(1);
 /// Connection timeout for a nearby leader.
 const CONNECT: Duration = Duration::from_millis(500);
 
@@ -139,7 +141,16 @@ impl Forwarder {
         if !self.injector.speak(way.node).await {
             return Err(unreachable(&way).await);
         }
-        call(self.client(way.channel), self.mark(message)).await
+        // A frozen leader never answers, and the client sees only that this node is well. Term 0: the way leads to
+        // another node than the leader.
+        let replaced = async {
+            self.leader.wait_newer_leader(way.term, FOR_EVER).await;
+            tokio::time::sleep(LAST_ANSWER).await;
+        };
+        tokio::select! { biased;
+            answer = call(self.client(way.channel), self.mark(message)) => answer,
+            () = replaced, if way.term > 0 => Err(Status::unavailable("the leader was replaced")),
+        }
     }
 
     /// Forwards a Submit stream in both directions until one end closes.

@@ -8,12 +8,12 @@ pub mod enrolment;
 pub(crate) mod failed;
 pub(crate) mod fault_service;
 pub(crate) mod forward;
+pub mod journal;
 pub(crate) mod peer;
 pub(crate) mod runner_socket;
 pub mod schedules;
 pub mod server;
 pub mod status;
-pub mod steps;
 mod stream_service;
 
 use crate::raft::Consensus;

@@ -14,8 +14,8 @@ use hustings_core::task::id_bytes;
 use std::time::Duration;
 use tonic::Status;
 
-/// Longest wait until a change is committed.
-const WRITTEN: Duration = Duration::from_secs(5);
+/// Longest wait until a change is committed. Then the client sends it again, perhaps to the next leader.
+const WRITTEN: Duration = Duration::from_secs(2);
 /// Longest wait until a new cluster reaches the feature level that all its nodes support.
 const RISE: Duration = Duration::from_secs(2);
 /// The feature level of schedules.
@@ -58,7 +58,7 @@ pub async fn change(
     asked.map_err(unavailable)?.map_err(Status::invalid_argument)?;
     match state.wait(WRITTEN, is_written).await {
         true => Ok(()),
-        false => Err(Status::deadline_exceeded("the schedule is not committed yet; look again")),
+        false => Err(Status::unavailable("the change of the schedule is not committed yet")),
     }
 }
 

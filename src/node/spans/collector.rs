@@ -16,6 +16,7 @@ use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::{AssignCause, Outcome, Report, TaskSpec};
 use hustings_core::state::history::StepKind;
+use hustings_core::task::Retry;
 use hustings_core::trace::TraceContext;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -174,6 +175,7 @@ impl Collector {
         let attempt = *attempt;
         let (outcome, kind) = match &report.report {
             Report::Value(_) => ("succeeded", None),
+            Report::Failure(failure) if failure.retry == Retry::Suspended => ("suspended", None),
             Report::Failure(failure) => ("failed", Some(failure.type_name.as_str())),
             Report::NotLoaded(failure) => ("not_loaded", Some(failure.type_name.as_str())),
             Report::Crashed(_) => ("crashed", Some("crashed")),
@@ -203,6 +205,7 @@ impl Collector {
             RequeueReason::NodeLost => Some("node_lost"),
             RequeueReason::NotLoaded => Some("not_loaded"),
             RequeueReason::Stopped => Some("stopped"),
+            RequeueReason::Suspended => Some("suspended"),
             // The attempt never began.
             RequeueReason::HandedBack => None,
         };

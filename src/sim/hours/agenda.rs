@@ -1,9 +1,10 @@
 //! The queue of future events. Simultaneous events keep the order in which they were added.
 
+use super::workflows::Replay;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId, Term};
 use hustings_core::messages::Event;
-use hustings_core::state::command::Report;
+use hustings_core::state::command::{Command, Report};
 use hustings_core::testing::Delivery;
 use std::collections::BTreeMap;
 
@@ -26,6 +27,10 @@ pub(crate) enum Input {
     /// A client, or a machine without a stream, speaks to the leader.
     Asked(Event),
     AttemptEnded((TaskId, FencingToken), Report),
+    /// The attempt of a workflow goes on.
+    Replay(Replay),
+    /// An attempt or a client asks the leader to change a journal.
+    Write(Command),
     Wake,
     /// Ask to join, unless there is a stream.
     Join {
@@ -59,6 +64,9 @@ pub(crate) enum Action {
     /// It sends again what nobody accepted.
     Resend,
     Cancel {
+        task: TaskId,
+    },
+    Signal {
         task: TaskId,
     },
     /// An operator compares the schedules with what they should be.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How long a leader may dispatch after it has lost its majority. No other is elected in this time.
 const LEASE: Duration = Duration::from_millis(250);
-/// One in so many entries about runs and waiting tasks is followed by a fault of its leader within milliseconds.
+/// One in so many entries about runs, waiting tasks and journals is followed by a fault of its leader within milliseconds.
 const STRIKE_ONE_IN: usize = 40;
 
 impl HoursSim {
@@ -133,7 +133,7 @@ impl HoursSim {
                 proposal.replace_commands(batch.commands.iter().flat_map(wrong).collect());
             }
             is_delicate |= proposal.batch.commands.iter().any(|command| match command {
-                Command::FireSchedule(_) => true,
+                Command::FireSchedule(_) | Command::Journal { .. } => true,
                 Command::Submit { spec, .. } => !spec.inputs.is_empty(),
                 _ => false,
             });
@@ -178,6 +178,9 @@ impl HoursSim {
         }
         for problem in self.inputs.read(&entry) {
             self.find(Broken::BeforeInputs, problem);
+        }
+        for problem in self.journals.read(&entry) {
+            self.find(Broken::AgainstJournal, problem);
         }
         for problem in self.limits.read(&entry) {
             self.find(Broken::OverLimit, problem);

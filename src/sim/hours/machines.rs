@@ -1,6 +1,7 @@
 //! Machines: their processes, which may be frozen, their timers, and their attempts.
 
 use super::agenda::{Action, Input};
+use super::workflows::{self, Replay};
 use super::{Broken, EPOCH_MS, HoursSim, workload};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
@@ -104,6 +105,8 @@ impl HoursSim {
             Input::AttemptEnded(attempt, report) => {
                 self.cluster.end_attempt(id, attempt, report);
             }
+            Input::Replay(replay) => self.replay(machine, replay),
+            Input::Write(command) => self.on_write(machine, command),
             Input::Wake => {
                 if self.machines[machine].wakes.take_if(|wakes| *wakes <= now).is_some() {
                     self.cluster.step(id, Event::TimerFired);
@@ -187,6 +190,9 @@ impl HoursSim {
         self.run.attempts += 1;
         if let Some(problem) = self.inputs.start(task) {
             self.find(Broken::BeforeInputs, problem);
+        }
+        if assignment.spec.payload == workflows::PAYLOAD && !assignment.spec.is_cleanup() {
+            return self.tell(machine, Duration::ZERO, Input::Replay(Replay::new(task, token)));
         }
         let took = self.about(workload::mean_of(&assignment.spec.payload));
         let report = match self.rng.below(100) {

@@ -1,4 +1,4 @@
-//! Thousands of virtual hours of schedules and of tasks that wait for others, in minutes.
+//! Thousands of virtual hours of schedules, of workflows and of tasks that wait for others, in minutes.
 //!
 //! It runs a [`TestCluster`] whose log is encoded and restored as nodes do it. An entry is committed while a majority
 //! of voters is together. A leader that loses them goes on for a while; a part of what it had proposed may still enter
@@ -17,11 +17,13 @@ mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod workflows;
 mod workload;
 
 use crate::bugs::Bug;
 use crate::invariants::g17_schedules::{Flaw, Runs, Schedules};
 use crate::invariants::g18_inputs::Inputs;
+use crate::invariants::g20_journals::Journals;
 use agenda::{Action, Agenda};
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
@@ -74,10 +76,12 @@ pub enum Broken {
     Differing,
     /// More attempts of a key were live, or started within a second, than its limit allows.
     OverLimit,
+    /// Something that a journal had recorded was done again, or a sleep ended early.
+    AgainstJournal,
 }
 
 impl Broken {
-    pub const ALL: [Broken; 7] = [
+    pub const ALL: [Broken; 8] = [
         Broken::CreatedTwice,
         Broken::Forgotten,
         Broken::AgainstRule,
@@ -85,6 +89,7 @@ impl Broken {
         Broken::Lost,
         Broken::Differing,
         Broken::OverLimit,
+        Broken::AgainstJournal,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -96,6 +101,7 @@ impl Broken {
             Broken::Lost => "lost",
             Broken::Differing => "differing",
             Broken::OverLimit => "over_limit",
+            Broken::AgainstJournal => "against_journal",
         }
     }
 }
@@ -119,6 +125,8 @@ pub struct HoursRun {
     pub waiting: u64,
     /// Attempts that began.
     pub attempts: u64,
+    /// Those of them that ended in order to wait.
+    pub suspensions: u64,
     pub leaders: u64,
     pub entries: u64,
     /// Faults, by kind.
@@ -147,6 +155,7 @@ pub(super) struct HoursSim {
     schedules: Schedules,
     inputs: Inputs,
     limits: Limits,
+    journals: Journals,
     run: HoursRun,
 }
 
@@ -188,6 +197,7 @@ impl HoursSim {
             schedules: Schedules::default(),
             inputs: Inputs::default(),
             limits: Limits::default(),
+            journals: Journals::default(),
             run: HoursRun::default(),
         };
         sim.reconsider();
@@ -220,6 +230,7 @@ impl HoursSim {
             Action::Order => self.order(),
             Action::Resend => self.resend(),
             Action::Cancel { task } => self.cancel(task),
+            Action::Signal { task } => self.signal(task),
             Action::Operate => self.operate(),
         }
     }

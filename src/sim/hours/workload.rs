@@ -1,8 +1,8 @@
-//! The workload: schedules of every kind, and graphs of tasks that wait for each other.
+//! The workload: schedules of every kind, workflows, and graphs of tasks that wait for each other.
 
 use super::agenda::{Action, Input};
 use super::machines::id_of;
-use super::{Broken, EPOCH_MS, HoursSim};
+use super::{Broken, EPOCH_MS, HoursSim, workflows};
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
@@ -68,13 +68,17 @@ impl Workload {
         }
     }
 
+    pub(crate) fn is_open(&self, task: TaskId) -> bool {
+        self.open.contains_key(&task)
+    }
+
     /// No more orders and schedules.
     pub(crate) fn close(&mut self) {
         self.closed = true;
     }
 }
 
-fn function() -> Arc<Function> {
+pub(super) fn function() -> Arc<Function> {
     let source = FunctionSource::Reference("simulated:work".to_owned());
     Arc::new(Function::new("work".to_owned(), source))
 }
@@ -92,6 +96,7 @@ fn schedule((name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
         catch_up: *catch_up,
         overlap: *overlap,
         declared_ms: 0,
+        module: String::new(),
     }
 }
 
@@ -139,6 +144,19 @@ impl HoursSim {
         id
     }
 
+    /// A new workflow, which gets its signal at any time, and may be cancelled.
+    fn new_workflow(&mut self) {
+        let task = self.new_task(&[]);
+        if let Some(spec) = self.workload.open.get_mut(&task) {
+            Arc::make_mut(spec).payload = workflows::PAYLOAD.into();
+        }
+        let cancel = self.once_in(5).then_some(Action::Cancel { task });
+        for action in cancel.into_iter().chain([Action::Signal { task }]) {
+            let after = self.rng.below(workflows::LONGEST.as_secs() as usize) as u64;
+            self.agenda.add(self.cluster.now.after(Duration::from_secs(after)), action);
+        }
+    }
+
     /// A client wants a graph: one task, some that wait for it, and one that waits for these.
     pub(super) fn order(&mut self) {
         if self.workload.closed {
@@ -153,6 +171,9 @@ impl HoursSim {
         let middle: Vec<TaskId> = (0..width).map(|_| self.new_task(&[root])).collect();
         if !middle.is_empty() {
             self.new_task(&middle);
+        }
+        if self.once_in(4) {
+            self.new_workflow();
         }
         let excess = self.workload.recent.len().saturating_sub(20);
         self.workload.recent.drain(..excess);

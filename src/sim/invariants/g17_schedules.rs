@@ -51,6 +51,8 @@ struct Line {
     due_ms: u64,
     paused: bool,
     last: Option<TaskId>,
+    /// When the last run ended, by the clock of the log.
+    ended_ms: u64,
 }
 
 /// The schedules in the log.
@@ -86,7 +88,7 @@ impl Line {
             Pace::Every(every) => Some(*every),
             Pace::Cron { pattern, .. } => steps(pattern).map(|(_, step)| step),
         };
-        Line { schedule: schedule.clone(), step, due_ms, paused: false, last: None }
+        Line { schedule: schedule.clone(), step, due_ms, paused: false, last: None, ended_ms: 0 }
     }
 
     /// The first run of a new or resumed schedule must be the next one.
@@ -175,7 +177,10 @@ impl Schedules {
             flaws.push((Flaw::Twice, format!("schedule {name:?} runs as {task}, and none is due")));
         }
         for task in &news.ended {
-            self.busy.remove(task);
+            if self.busy.remove(task) {
+                let lines = self.lines.values_mut().filter(|line| line.last == Some(*task));
+                lines.for_each(|line| line.ended_ms = self.log_ms);
+            }
         }
         flaws
     }
@@ -187,7 +192,12 @@ impl Schedules {
                 true => (wall_ms, WALL_PATIENCE_MS),
                 false => (log_ms, PATIENCE_MS),
             };
-            (!line.paused && line.due_ms + patience_ms < now_ms).then(|| {
+            // With `catch_up="all"`, a missed run waits for the one before.
+            let is_held = line.schedule.catch_up == CatchUp::All
+                && line.schedule.overlap != Overlap::Allow
+                && (line.last.is_some_and(|task| self.busy.contains(&task))
+                    || log_ms < line.ended_ms + PATIENCE_MS);
+            (!line.paused && !is_held && line.due_ms + patience_ms < now_ms).then(|| {
                 (
                     Flaw::Forgotten,
                     format!("schedule {name:?} was due {}, now {now_ms}", line.due_ms),
@@ -201,7 +211,9 @@ impl Schedules {
         let mut news = News { created: BTreeMap::new(), ended: BTreeSet::new() };
         for change in changes {
             match change {
-                Change::Submitted { spec } if spec.session == SessionId::default() => {
+                Change::Submitted { spec }
+                    if spec.session == SessionId::default() && !spec.is_cleanup() =>
+                {
                     let mine = |line: &&Line| {
                         let task = &line.schedule.task;
                         task.payload == spec.payload && task.function.name == spec.function.name

@@ -8,9 +8,6 @@ use hustings_core::state::command::{Command, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A cancellation is forgotten after the time for which outcomes are kept. Then it no longer counts for new tasks.
-const KEPT_MS: u64 = 15 * 60_000;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Succeeded,
@@ -25,9 +22,7 @@ pub(crate) struct Inputs {
     waits: BTreeMap<TaskId, Vec<TaskId>>,
     followers: BTreeMap<TaskId, Vec<TaskId>>,
     entered: BTreeSet<TaskId>,
-    /// How each task ended, and when, by the clock of the log.
-    ended: BTreeMap<TaskId, (End, u64)>,
-    log_ms: u64,
+    ended: BTreeMap<TaskId, End>,
 }
 
 fn end_of(outcome: &Outcome) -> End {
@@ -56,13 +51,9 @@ impl Inputs {
         Some(format!("{task} starts, and its input {input} has not succeeded: {state:?}"))
     }
 
-    /// True if the task ended without a value, and the cluster must still know it.
+    /// True if the task ended without a value.
     fn is_bad(&self, task: TaskId) -> bool {
-        match self.ended.get(&task) {
-            None | Some((End::Succeeded, _)) => false,
-            Some((End::Failed, _)) => true,
-            Some((End::Cancelled, at_ms)) => self.log_ms < at_ms + KEPT_MS,
-        }
+        self.ended.get(&task).is_some_and(|end| *end != End::Succeeded)
     }
 
     /// Reads the next entry of the log.
@@ -73,7 +64,6 @@ impl Inputs {
             self.followers.clear();
         }
         self.read = entry.index;
-        self.log_ms = self.log_ms.max(entry.batch.at_ms);
         let (mut flaws, mut doomed) = (Vec::new(), Vec::new());
         for change in entry.changes {
             match change {
@@ -86,7 +76,7 @@ impl Inputs {
                 Change::Assigned { spec, .. } => flaws.extend(self.start(spec.id)),
                 Change::Finished { finished, .. } => {
                     let (task, end) = (finished.task, end_of(&finished.outcome));
-                    if self.ended.insert(task, (end, self.log_ms)).is_some() {
+                    if self.ended.insert(task, end).is_some() {
                         flaws.push(format!("{task} ends twice"));
                     }
                     if end != End::Succeeded {
@@ -105,7 +95,7 @@ impl Inputs {
 
     /// How did the task end whose input has failed or was cancelled?
     fn judge(&self, (task, input): (TaskId, TaskId), entry: &LogEntry<'_>) -> Option<String> {
-        let end_of = |task| self.ended.get(&task).map(|(end, _)| *end);
+        let end_of = |task| self.ended.get(&task).copied();
         let (end, because) = (end_of(task), end_of(input));
         let others = self.waits.get(&task).into_iter().flatten();
         let mut ends = others.filter_map(|input| end_of(*input));

@@ -19,6 +19,7 @@ mod g16_calm;
 pub(crate) mod g17_schedules;
 pub(crate) mod g18_inputs;
 mod g19_values;
+pub(crate) mod g20_journals;
 mod task_facts;
 
 pub(crate) use g19_values::ValueFact;

@@ -145,6 +145,6 @@ def test_time_moves_them_in_tests(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("text", blocks("docs/schedules.md", "python"))
 def test_the_page_is_true(text: str, tmp_path: Path) -> None:
-    script = tmp_path / "block.py"
+    script = tmp_path / "app.py"
     script.write_text(text)
     run(script)

@@ -274,7 +274,7 @@ def test_a_future_of_an_unknown_task_cannot_be_cancelled(cluster: hs.Cluster) ->
         ({"queue_timeout": 0}, ValueError),
         ({"deadline": True}, TypeError),
         ({"deadline": 1e300}, ValueError),
-        ({"backoff": 31 * 86_400}, ValueError),
+        ({"backoff": 367 * 86_400}, ValueError),
         ({"max_backoff": 0, "retries": 1}, ValueError),
         ({"retry_on": ValueError}, hs.ConfigError),
         ({"retry_on": (), "retries": 1}, hs.ConfigError),

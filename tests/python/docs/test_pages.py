@@ -29,6 +29,7 @@ NEEDED = {
     "streams.md": (),
     "tasks.md": (),
     "values.md": (),
+    "waiting.md": (),
     "tracing.md": ("opentelemetry", "opentelemetry.sdk"),
     "integrations/joblib.md": ("joblib", "sklearn"),
     "integrations/dask.md": ("dask", "numpy"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import uuid
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,9 @@ import pytest
 
 import hustings as hs
 import step_tasks as tasks
-from harness import alive, eventually
+from harness import alive, eventually, run_command
+from hustings._runner.journal import calls
+from hustings._runner.journal.matching import Matcher
 
 RUN_IN = pytest.mark.parametrize("run_in", ["process", "thread"])
 
@@ -127,13 +130,59 @@ def test_of_two_attempts_at_once_the_first_result_counts(
 ) -> None:
     job = cluster.submit(tasks.store_beside, log, gate.path)
     attempt = uuid.UUID(str(job.task_id)).bytes, int(eventually(lambda: tasks.read(log))[0])
-    client = cluster._client
-    assert client.steps(*attempt, (0, "note", "json", b'"theirs"', False)) == []
-    (counts,) = client.steps(*attempt, (0, "note", "json", b'"late"', False)) or []
-    assert (counts.number, counts.name, counts.body()) == (0, "note", b'"theirs"')
+    place, _ = Matcher([]).match(calls.of_step(tasks.note, (log, "mine"), {}), "", "")
+
+    def store(body):
+        return cluster._client.journal(*attempt, (place, "returned", ("json", body), None))
+
+    assert store(b'"theirs"') == ("live", [])
+    _, (counts,) = store(b'"late"')
+    assert (counts.key, counts.name, counts.body()) == (place.key, "note", b'"theirs"')
     gate.open()
     assert job.result(60) == "theirs"
-    assert client.steps(*attempt) is None
+    assert cluster._client.journal(*attempt) == ("replaced", [])
+
+
+def test_numbered_steps_of_an_earlier_release_are_replayed(cluster, log, gate):
+    job = cluster.submit(tasks.store_beside, log, gate.path, fails=True)
+    attempt = uuid.UUID(str(job.task_id)).bytes, int(eventually(lambda: tasks.read(log))[0])
+    cluster._client.journal(*attempt, ((b"", 0, "note", 0), "returned", ("json", b'"old"'), None))
+    gate.open()
+    assert job.result(60) == "old"
+
+
+@pytest.mark.parametrize("resume", [True, False])
+def test_a_failed_task_is_resumed_or_begun_again(cluster, log, gate, resume):
+    job = cluster.submit(tasks.pay_and_ship, log, gate.path)
+    assert isinstance(job.exception(60), FileNotFoundError)
+    gate.open()
+    there = ("--connect", cluster.members()[0].address)
+    told = run_command("retry", job.task_id, "--json", *["--resume"] * resume, *there)
+    again = cluster.future(json.loads(told.stdout)[0]["new"])
+    eventually(lambda: again.why().kind == "waiting")
+    assert "address" in run_command("tasks", "--state", "pending", *there).stdout
+    assert run_command("signal", job.task_id, "address", "Oslo", *there).returncode == 2
+    assert run_command("signal", job.task_id, "address", '"Oslo"', *there).returncode == 0
+    assert again.result(60) == (job.task_id, "Oslo")
+    assert tasks.read(log) == ["paid"] * (1 if resume else 2)
+
+
+@RUN_IN
+@pytest.mark.parametrize("has_slept", [False, True])
+def test_a_cancelled_task_runs_its_finally_block_once(cluster, log, run_in, has_slept):
+    job = cluster.options(run_in=run_in).submit(tasks.work_until_cancelled, log, has_slept)
+    eventually(lambda: "was note" in job.why().sentence)
+    assert job.cancel(kill=True)
+    eventually(lambda: "released" in tasks.read(log))
+    cluster.wait_idle(60)
+    assert tasks.read(log) == ["reserved", "released"]
+
+
+def test_a_task_that_cannot_be_suspended_waits_in_its_process(cluster, log):
+    job = cluster.submit(tasks.wait_beside_work, log)
+    eventually(lambda: "slept" in tasks.read(log))
+    cluster.signal(job, "word", bytes(300_000))
+    assert (job.result(60), tasks.read(log)) == (bytes(300_000), ["begun", "slept"])
 
 
 @pytest.mark.parametrize(

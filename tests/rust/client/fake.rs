@@ -326,6 +326,13 @@ impl ClientService for Service {
         Ok(Response::new(ListSchedulesResponse::default()))
     }
 
+    async fn send_signal(
+        &self,
+        _: Request<SendSignalRequest>,
+    ) -> Result<Response<SendSignalResponse>, Status> {
+        Ok(Response::new(SendSignalResponse::default()))
+    }
+
     async fn steps(&self, _: Request<StepsRequest>) -> Result<Response<StepsResponse>, Status> {
         Ok(Response::new(StepsResponse::default()))
     }

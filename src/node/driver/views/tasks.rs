@@ -5,6 +5,7 @@ use crate::net::wire;
 use hustings_core::ids::TaskId;
 use hustings_core::proto as pb;
 use hustings_core::scheduler::Scheduler;
+use hustings_core::scheduler::explanation::suspension;
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::Outcome;
@@ -25,6 +26,7 @@ pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResp
     let state = task_loop.host.state.lock();
     let (live, done) = (state.live(), state.retention().done());
     let leader = task_loop.engine.scheduler();
+    let log_ms = leader.log_ms(task_loop.host.clock.now());
     let chosen =
         |info: &pb::TaskInfo| filter == pb::TaskState::Unspecified || info.state == filter as i32;
     let total = (live.len() + done.len()) as u64;
@@ -35,13 +37,14 @@ pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResp
             Some((task, false)) => (next(task), TaskId(0)),
             Some((task, true)) => (TaskId(u128::MAX), next(task)),
         };
-        let live = live.range(live_from..).map(|(_, live)| live_out(&state, leader, live));
+        let live =
+            live.range(live_from..).map(|(_, live)| live_out(&state, (leader, log_ms), live));
         let done = done.range(done_from..).map(|(_, done)| done_out(&state, leader, done));
         live.chain(done).filter(chosen).take(limit).collect()
     } else {
         let find = |id: &TaskId| {
             live.get(id)
-                .map(|live| live_out(&state, leader, live))
+                .map(|live| live_out(&state, (leader, log_ms), live))
                 .or_else(|| done.get(id).map(|done| done_out(&state, leader, done)))
         };
         wanted.iter().filter_map(find).filter(chosen).take(limit).collect()
@@ -49,7 +52,11 @@ pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResp
     pb::ListTasksResponse { tasks, total }
 }
 
-fn live_out(state: &ClusterState, leader: &Scheduler, live: &ActiveTask) -> pb::TaskInfo {
+fn live_out(
+    state: &ClusterState,
+    (leader, log_ms): (&Scheduler, u64),
+    live: &ActiveTask,
+) -> pb::TaskInfo {
     let holder = live.holder.and_then(|holder| state.members().get(&holder.node));
     let begun = |holder: Holder| {
         let held = leader.workers().get(&holder.node)?.holds.get(live.spec.id)?;
@@ -78,6 +85,7 @@ fn live_out(state: &ClusterState, leader: &Scheduler, live: &ActiveTask) -> pb::
         submitted_ms: leader.on_the_wall(live.story.submitted_ms),
         finished_ms: 0,
         error: String::new(),
+        waits_for: suspension(state, live, log_ms).map(|why| why.sentence).unwrap_or_default(),
     }
 }
 
@@ -105,5 +113,6 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         submitted_ms: leader.on_the_wall(done.story.submitted_ms),
         finished_ms: leader.on_the_wall(done.finished_ms),
         error: done.finished.outcome.error().unwrap_or_default(),
+        waits_for: String::new(),
     }
 }

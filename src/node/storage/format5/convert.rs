@@ -320,7 +320,7 @@ impl From<old::Live> for pb::UnfinishedTask {
             reported: live.reported,
             output: live.output,
             fingerprint: live.fingerprint,
-            steps: Vec::new(),
+            ..Default::default()
         }
     }
 }

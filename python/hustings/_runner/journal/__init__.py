@@ -1,0 +1,6 @@
+"""The journal of a task as its attempt uses it. ``docs/journal.md`` has the rules.
+
+``calls`` identifies a call, ``matching`` finds its entry, ``storage`` talks to the cluster, and
+``failures`` decides which exceptions stay. ``attempt`` combines them for functions, and
+``coroutines`` for ``await``.
+"""

@@ -1,0 +1,124 @@
+"""What the methods of ``TaskContext`` do with the journal."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import math
+import threading
+import uuid
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from ..._durations import MAX_S, as_seconds, show
+from ...names import unwrap
+from ...options import check_key
+from .. import branches, children, running
+from . import calls
+from .attempt import Journal
+from .coroutines import Coroutines
+
+if TYPE_CHECKING:
+    from ..._core import JournalEntry, _Written
+    from .matching import Place
+
+
+def step(
+    attempt: running.Running,
+    call: calls.Call,
+    fn: Callable[..., Any],
+    args: tuple[Any, ...],
+    kwargs: Mapping[str, Any],
+) -> Any:
+    """Run or replay a step. Return a coroutine if ``fn`` is an ``async def`` function."""
+    journal = _journal_of(attempt)
+    place, entry = journal.match(call)
+    run = functools.partial(fn, *args, **kwargs)
+    if inspect.iscoroutinefunction(unwrap(fn)):
+        return _await_step(journal, place, entry, run)
+    with attempt.in_this_thread():
+        return journal.run_step(call.kind, place, entry, run)
+
+
+def named_call(name: str, fn: object) -> calls.Call:
+    """Check the arguments of ``named_step``, and return its call."""
+    if not isinstance(name, str) or not callable(fn):
+        raise TypeError("ctx.named_step: give a name and a function, named_step(name, fn, *args)")
+    check_key("ctx.named_step: name", name)
+    return calls.by_name("named", name)
+
+
+def sleep(attempt: running.Running, seconds: object) -> Any:
+    """Sleep. Return a coroutine if the caller is one."""
+    return _wait(attempt, calls.by_name("sleep", "sleep"), _milliseconds("seconds", seconds))
+
+
+def wait_for(attempt: running.Running, name: str, timeout: object) -> Any:
+    """Wait for a signal. Return a coroutine if the caller is one."""
+    if not isinstance(name, str):
+        raise TypeError(f"ctx.wait_for: {show('name', name)}: give the name of a signal")
+    check_key("ctx.wait_for: name", name)
+    ms = None if timeout is None else _milliseconds("timeout", timeout)
+    return _wait(attempt, calls.by_name("wait", name), ms)
+
+
+def send_signal(name: str, receiver: tuple[str, bytes], send: Callable[[bytes], bool]) -> bool:
+    """Send a signal from the running task, once. Return False if its receiver has ended.
+
+    ``receiver`` is the id that the task asked for, and the one that a child which runs again has
+    now. ``send`` takes the id of the signal. If an earlier attempt may have sent it, the receiver
+    may have ended because of that, which is no error.
+    """
+    attempt = running.find()
+    if attempt is None:
+        return send(uuid.uuid4().bytes)
+    if branches.enclosing_step.get() is not None:
+        return send(children.signal_id()) or attempt.info["attempt"] > 1
+
+    def once(task: bytes, fn: Callable[[], Any]) -> Any:
+        call = calls.by_name("named", f"signal {name}"[: calls.MAX_NAME], task, name.encode())
+        return step(attempt, call, fn, (), {})
+
+    new_id = uuid.uuid4().hex
+    signal_id = once(receiver[0].encode(), lambda: new_id)
+    return bool(once(receiver[1], lambda: send(bytes.fromhex(signal_id)) or signal_id != new_id))
+
+
+def _milliseconds(name: str, duration: object) -> int:
+    """A time that is computed from the clock is negative in a replay, so that is no error."""
+    seconds = as_seconds(name, duration)
+    if not seconds <= MAX_S:
+        raise ValueError(f"{show(name, duration)}: give at most 366 days")
+    return math.ceil(max(seconds, 0) * 1000)
+
+
+def _wait(attempt: running.Running, call: calls.Call, ms: int | None) -> Any:
+    journal = _journal_of(attempt)
+    place, entry = journal.match(call)
+    opening = place, "sleeping" if call.kind == "sleep" else "waiting", None, ms
+    if journal.current_task() is not None:
+        return _await_wait(journal, place, entry, opening)
+    with attempt.in_this_thread():
+        return journal.wait(place, entry, opening)
+
+
+async def _await_step(
+    journal: Journal, place: Place, entry: JournalEntry | None, run: Callable[[], Any]
+) -> Any:
+    return await Coroutines.of(journal).step(place, entry, run)
+
+
+async def _await_wait(
+    journal: Journal, place: Place, entry: JournalEntry | None, opening: _Written
+) -> Any:
+    return await Coroutines.of(journal).wait(place, entry, opening)
+
+
+def _journal_of(attempt: running.Running) -> Journal:
+    info = attempt.info
+    if "journal" not in info:
+        with info.setdefault("journal_lock", threading.Lock()), attempt.in_this_thread():
+            if "journal" not in info:
+                info["journal"] = Journal(attempt)
+    journal: Journal = info["journal"]
+    return journal

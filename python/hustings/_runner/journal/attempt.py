@@ -1,0 +1,276 @@
+"""The steps, sleeps and waits of one attempt, and what they make of its end."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any
+
+from ..._core import JournalEntry
+from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
+from .. import branches, execution
+from ..running import Running
+from . import storage
+from .calls import Call
+from .failures import Failures, chain
+from .matching import Matcher, Place
+
+if TYPE_CHECKING:
+    from ..._core import _Written
+
+OPEN = ("sleeping", "waiting")
+"""The states of an entry that has not ended."""
+
+
+class Suspended(BaseException):
+    """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
+
+
+class Journal:
+    """The journal as one attempt sees it."""
+
+    def __init__(self, running: Running) -> None:
+        self._attempt = attempt = running.info
+        self._running = running
+        self.storage = storage.Storage(attempt)
+        has_entries = attempt["attempt"] > 1 or attempt.get("is_replay")
+        self._matcher = Matcher(self.storage.ask() if has_entries else ())
+        self.failures = Failures(attempt.setdefault("failed_children", []))
+        self._main = branches.Branch()
+        self._lock = threading.Lock()
+        self._unnamed: str | None = None
+        """The step without a name that a thread runs."""
+        self.is_suspended = False
+        self.per_loop: dict[asyncio.AbstractEventLoop, Any] = {}
+        """The state of ``coroutines`` for each event loop."""
+
+    # --- calls
+
+    def current_task(self) -> asyncio.Task[Any] | None:
+        """Return the asyncio task of this attempt that runs now, if one does."""
+        task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
+        return None if task is self._attempt.get("outer_task") else task
+
+    def match(self, call: Call) -> tuple[Place, JournalEntry | None]:
+        """Return the place of the next call, and its entry if it has one."""
+        self.check()
+        enclosing = branches.enclosing_step.get()
+        running = enclosing[1] if enclosing else self._unnamed if call.kind != "named" else None
+        if running is not None:
+            raise StepError(
+                f"{call.name!r} was called while step {running!r} runs. A step has no steps, "
+                "sleeps or waits inside; threads that run steps at once use ctx.named_step"
+            )
+        handled = sys.exc_info()[1]
+        handled = None if handled is self._attempt.get("outer_error") else handled
+        task = self.current_task()
+        branch = "" if task is None else branches.find(task, self._main).path()
+        with self._lock:
+            place, entry = self._matcher.match(call, branch, _class_name(handled))
+            self.failures.note_call(place, branch, handled, task)
+        if entry is None and self._is_own_cancellation(handled):
+            self._attempt["knows_cancel"] = True
+        return place, entry
+
+    def run_step(
+        self, kind: str, place: Place, entry: JournalEntry | None, run: Callable[[], Any]
+    ) -> Any:
+        """Return the stored result of a step, or that of ``run`` once it is stored."""
+        if entry is not None and entry.state != "cancelled":
+            return self.read(place, entry)
+        self._admit()
+        if kind == "step":
+            self._unnamed = place.name
+        try:
+            with self.inside(place):
+                value = run()
+            if isinstance(value, CoroutineType):
+                value.close()
+                raise TypeError(
+                    f"step {place.name!r} returned a coroutine; give the async function itself: "
+                    "await ctx.step(fetch, url)"
+                )
+            result, unencodable = self.encode(place, value)
+            return self.result(place, value, unencodable, self.storage.ask(result))
+        finally:
+            if kind == "step":
+                self._unnamed = None
+
+    def wait(self, place: Place, entry: JournalEntry | None, opening: _Written) -> Any:
+        """Return the end of a sleep or wait, or suspend the task."""
+        if entry is None or entry.state == "cancelled":
+            self._admit()
+            entry = self.opened(self.storage.ask(opening))
+        if entry.state in OPEN:
+            self.suspend()
+            raise Suspended
+        return self.end_wait(place, entry, opening)
+
+    def before_child(self) -> bool:
+        """Prepare for a child. Return True if it is part of the cleanup of a cancelled task."""
+        self.check()
+        self._store_failures()
+        return self._attempt.get("knows_cancel") or self._is_own_cancellation(sys.exc_info()[1])
+
+    # --- the parts of a call, also for coroutines
+
+    def check(self) -> None:
+        """Raise if the attempt may do nothing more."""
+        if self.is_suspended:
+            raise Suspended
+        if self._matcher.wrong is not None:
+            raise self._matcher.wrong
+        if self.storage.status == "replaced":
+            # No `except Exception` catches it: nobody wants what this attempt would do next.
+            raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
+
+    def must_ask_status(self) -> bool:
+        """Return True if only the cluster knows whether the steps of a cleanup may run here."""
+        return self.storage.status == "live" and self._running.is_cancelled()
+
+    def is_cancellation_due(self) -> bool:
+        """Return True if the task is cancelled, and this attempt has not been told."""
+        is_cancelled = self._attempt.get("cleanup_of") or self.storage.status == "cleans_up"
+        return bool(is_cancelled) and not self._attempt.get("knows_cancel")
+
+    def cancellation(self) -> asyncio.CancelledError:
+        """Return the exception that tells the attempt."""
+        self._attempt["knows_cancel"] = True
+        return asyncio.CancelledError("the task was cancelled")
+
+    @contextlib.contextmanager
+    def inside(self, place: Place) -> Iterator[None]:
+        """Surround the function of a step, and note its exception."""
+        token = branches.enclosing_step.set((place.key, place.name))
+        try:
+            yield
+        except Exception as error:
+            if not (isinstance(error, TaskTimeoutError) and self._running.is_interrupted()):
+                self.failures.note(place, error, self.current_task())
+            raise
+        finally:
+            branches.enclosing_step.reset(token)
+
+    def note_cancelled(self, place: Place, error: BaseException, *, is_stored: bool) -> None:
+        """A coroutine was cancelled in a call. That is stored if the task itself did it."""
+        if not (
+            self.is_suspended or self._running.is_interrupted() or self._attempt.get("knows_cancel")
+        ):
+            ms = max(1, round((time.time() - self._running.started_at) * 1000))
+            task = self.current_task()
+            self.failures.note(place, error, task, is_stored=is_stored, cancelled_ms=ms)
+
+    def encode(self, place: Place, value: Any) -> tuple[_Written, Exception | None]:
+        """Return the entry of a step that returned, and the error if its result cannot be stored.
+        That error is stored in its place, because the work is done."""
+        codec = self._attempt["codec"]
+        try:
+            body = execution.encode_result(codec, value, f"the result of step {place.name!r}")
+        except TaskTimeoutError:
+            raise
+        except Exception as error:
+            return storage.encode_exception(place, error, is_final=True), error
+        return (place, "returned", (codec, body), None), None
+
+    def result(
+        self, place: Place, value: Any, unencodable: Exception | None, first: list[JournalEntry]
+    ) -> Any:
+        """Return the result of a step that was stored. ``first``: that of a faster attempt."""
+        if self.storage.status == "replaced":
+            self.check()
+        if first:
+            return self.read(place, first[0])
+        if unencodable is not None:
+            self.failures.note_final(unencodable)
+            raise unencodable
+        return value
+
+    def read(self, place: Place, entry: JournalEntry) -> Any:
+        """Return or raise what a stored step did."""
+        if entry.state != "raised":
+            return storage.decode_value(entry)
+        error, is_final = storage.decode_exception(entry)
+        if is_final:
+            self.failures.note_final(error)
+        else:
+            self.failures.note(place, error, self.current_task(), is_stored=True)
+        raise error
+
+    def opened(self, answer: list[JournalEntry]) -> JournalEntry:
+        """Return the entry of a sleep or wait from the cluster's answer."""
+        if not answer:
+            self.check()
+            raise self.cancellation()
+        return answer[0]
+
+    def end_wait(self, place: Place, entry: JournalEntry, opening: _Written) -> Any:
+        """Return or raise what a sleep or wait has ended with."""
+        if entry.state == "signalled":
+            return storage.decode_value(entry)
+        if opening[1] == "sleeping":
+            return None
+        error = WaitTimeoutError(f"no signal {place.name!r} came within its timeout")
+        self.failures.note(place, error, self.current_task(), is_stored=True)
+        raise error
+
+    def suspend(self) -> None:
+        """From now on the attempt changes nothing, and it ends without an outcome."""
+        self._store_failures()
+        self.is_suspended = True
+        self.storage.client.ignore_cancels(True)
+
+    def _admit(self) -> None:
+        """Prepare for a call that has no result yet."""
+        if self.must_ask_status():
+            self.storage.ask()
+        self._store_failures()
+        self.check()
+        if self.is_cancellation_due():
+            raise self.cancellation()
+
+    def _store_failures(self) -> None:
+        for entry in self.failures.take_unstored():
+            self.storage.ask(entry)
+
+    def _is_own_cancellation(self, handled: BaseException | None) -> bool:
+        """A cancelled task may learn of it from a child, which was cancelled with it."""
+        is_cancelled = self.is_cancellation_due() or self._running.is_cancelled()
+        return is_cancelled and any(map(execution.is_cancellation, chain(handled).values()))
+
+    # --- the end of the attempt
+
+    def finish(self, error: BaseException | None) -> execution.Answer | None:
+        """End the attempt, which raised ``error`` or returned. Return its answer, if the journal
+        decides that."""
+        codec = self._attempt["codec"]
+        self.storage.close()
+        if self.is_suspended:
+            # The iterator of a `map` cancels its calls when it is dropped.
+            for raised in chain(error).values():
+                traceback.clear_frames(raised.__traceback__)
+            self.storage.client.ignore_cancels(False)
+            execution.finish_children(self._attempt)
+            return False, codec, b"", "", "", "", (), execution.SUSPENDED
+        if self._matcher.wrong is not None:
+            return execution.describe_failure(self._matcher.wrong, codec, is_final=True)
+        if error is None:
+            return None
+        if (blame := self.failures.blame(error)) is not None:
+            with contextlib.suppress(HustingsError):  # the task's own exception says more
+                self.storage.ask(blame=blame)
+        if self.failures.is_final(error):
+            return execution.describe_failure(error, codec, is_final=True)
+        return None
+
+
+def _class_name(error: BaseException | None) -> str:
+    """Return the same name for an exception and for its replay, whose class may be missing."""
+    if isinstance(error, RemoteTaskError):
+        return error.type_name.rpartition(".")[2]
+    return "" if error is None else type(error).__name__

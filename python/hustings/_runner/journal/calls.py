@@ -1,0 +1,93 @@
+"""What identifies a step, a sleep or a wait: equal calls are equal in every process."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from typing import Any, Literal, NamedTuple
+
+from ..._capture import digest
+from ..._core import Future
+from ...names import unwrap
+
+MAX_NAME = 60
+"""Characters of a function's name that count."""
+FUNCTION_BYTES, ARGUMENT_BYTES = 4, 9
+"""The first two parts of a key. The rest counts equal calls."""
+
+Kind = Literal["step", "named", "sleep", "wait"]
+
+
+class Call(NamedTuple):
+    """A call of the task, before it is matched with an entry."""
+
+    kind: Kind
+    name: str
+    function: bytes
+    arguments: bytes
+
+
+def of_step(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Call:
+    """Identify a step by its function and arguments."""
+    while isinstance(fn, functools.partial):
+        fn, args, kwargs = fn.func, (*fn.args, *args), {**fn.keywords, **kwargs}
+    if not callable(fn):
+        raise TypeError(f"ctx.step({fn!r}): give a function and its arguments, ctx.step(fn, *args)")
+    fn, digester = unwrap(fn), _Digester()
+    name = str(getattr(fn, "__qualname__", type(fn).__qualname__))[-MAX_NAME:]
+    code = [digester.of(fn.__code__)] if _is_lambda(fn) else []
+    parts = [digester.of(fn), *map(digester.of_argument, args)]
+    parts += (digest.hash_of(k, [digester.of_argument(kwargs[k])]) for k in sorted(kwargs))
+    return _call("step", name, code, parts)
+
+
+def by_name(kind: Kind, name: str, *details: bytes) -> Call:
+    """Identify a call by its name."""
+    return _call(kind, name, [], list(details))
+
+
+def _call(kind: Kind, name: str, code: list[bytes], parts: list[bytes]) -> Call:
+    function = digest.hash_of(f"{kind} {name}", code)
+    # Keys that fit into 32 bits are the numbers of steps of earlier releases.
+    function = bytes([function[0] | 0x80]) + function[1:FUNCTION_BYTES]
+    return Call(kind, name, function, digest.hash_of(name, [*code, *parts])[:ARGUMENT_BYTES])
+
+
+def _is_lambda(fn: Any) -> bool:
+    return type(fn) is FunctionType and fn.__code__.co_name == "<lambda>"
+
+
+def _is_constant(value: Any) -> bool:
+    """Return True for a task's context and for a cluster."""
+    return getattr(type(value), "_is_same_in_replays", None) is True
+
+
+class _Digester(digest.Digester):
+    """Leaves out what differs between the attempts of a task by design."""
+
+    def of_argument(self, value: Any) -> bytes:
+        """Return the digest of an argument; that of a large one is taken from its pickle."""
+        if value is None or isinstance(value, (int, float, str, bytes)) or _is_constant(value):
+            return self.of(value)
+        found, _, is_enough = digest.whole(value)
+        return found if is_enough else self.of(value)
+
+    def _of_compound(self, value: Any) -> bytes:
+        kind = type(value)
+        if _is_constant(value):
+            return digest.hash_of("context", [])
+        if kind is Future:
+            return digest.hash_of("future", [self.of(value._asked_id)])
+        if kind is BuiltinFunctionType and not isinstance(value.__self__, (ModuleType, type(None))):
+            return digest.hash_of(value.__qualname__, [self.of_argument(value.__self__)])
+        if kind is MethodType:
+            return digest.hash_of("method", map(self.of_argument, (value.__func__, value.__self__)))
+        return super()._of_compound(value)
+
+    def _of_function(self, fn: FunctionType) -> bytes:
+        """A function with a name counts by that name, so that its code can be corrected."""
+        known_by = self.of(fn.__code__) if _is_lambda(fn) else digest.name_of(fn)
+        cells = map(digest.contents_of, fn.__closure__ or ())
+        held = map(self.of_argument, (fn.__defaults__, fn.__kwdefaults__, *cells))
+        return digest.hash_of("function", [known_by, *held])

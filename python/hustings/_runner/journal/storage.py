@@ -1,0 +1,102 @@
+"""Reads and writes the journal of an attempt in the cluster, and encodes its entries."""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any
+
+from ... import _core
+from ..._client import current
+from ..._room import RoomInTask
+from ...codec import rebuild
+from ...errors import NoTaskError, QueueFullError
+from ...exceptions import DATA
+from .. import execution
+from ..limits import here, pickle_allowed
+from .matching import Place
+
+if TYPE_CHECKING:
+    from ..._core import _Blame, _Written
+
+MAX_PICKLED = 64 << 10
+"""Largest pickled exception, in bytes; of a larger one the texts are kept."""
+_MAX_TEXTS = execution.MAX_MESSAGE_BYTES + execution.MAX_TRACEBACK_BYTES
+
+
+class Storage:
+    """The requests of one attempt. They are made one at a time, so the journal has the results in
+    the order in which the task saw them."""
+
+    def __init__(self, attempt: dict[str, Any]) -> None:
+        self.client = _find_client()
+        self.status = "live"
+        """Or ``replaced``; or ``cleans_up`` if the task was cancelled while this attempt ran."""
+        self._attempt = uuid.UUID(attempt["task_id"]).bytes, attempt["fencing_token"]
+        self._thread: ThreadPoolExecutor | None = None
+
+    def ask(
+        self, entry: _Written | None = None, blame: _Blame | None = None
+    ) -> list[_core.JournalEntry]:
+        """Write an entry or the blame, or read all entries; see ``Client.journal``."""
+        if self._thread is None:
+            return self._ask(entry, blame)
+        return self._thread.submit(self._ask, entry, blame).result()
+
+    def ask_async(self, entry: _Written | None = None) -> asyncio.Future[list[_core.JournalEntry]]:
+        """Like ``ask``. The request is made even if the caller is cancelled."""
+        if self._thread is None:
+            self._thread = ThreadPoolExecutor(1, "hustings-journal")
+        return asyncio.shield(asyncio.wrap_future(self._thread.submit(self._ask, entry, None)))
+
+    def close(self) -> None:
+        """Wait for the requests that are under way."""
+        thread, self._thread = self._thread, None
+        if thread is not None:
+            thread.shutdown()
+
+    def _ask(self, entry: _Written | None, blame: _Blame | None) -> list[_core.JournalEntry]:
+        room = RoomInTask()
+        while self.status == "live":
+            try:
+                self.status, entries = self.client.journal(*self._attempt, entry, blame)
+            except QueueFullError as full:
+                if "limits.blobs_bytes" not in str(full):
+                    raise
+                room.wait(full, full.retry_after_s)
+            else:
+                return entries
+        return []
+
+
+def encode_exception(place: Place, error: BaseException, *, is_final: bool = False) -> _Written:
+    """Return the entry of a step that raised. ``is_final``: the step must not run again."""
+    pickled, *texts = execution.describe_failure(error, "safe")[2:6]
+    fields = [pickled if len(pickled) <= MAX_PICKLED else b"", *texts, *[True] * is_final]
+    body = _core.safe_dumps(fields, "an exception", 2 * (MAX_PICKLED + _MAX_TEXTS))
+    return place, "raised", ("safe", body), None
+
+
+def decode_exception(entry: _core.JournalEntry) -> tuple[BaseException, bool]:
+    """Return the exception of a step, and whether it is final."""
+    pickled, type_name, message, traceback, *is_final = decode_value(entry)
+    if not (pickle_allowed() or pickled.startswith(DATA)):
+        pickled = b""
+    failure = {"pickled": pickled, "type_name": type_name, "message": message}
+    return rebuild({"kind": "failure", "traceback": traceback, **failure}), bool(is_final)
+
+
+def decode_value(entry: _core.JournalEntry) -> Any:
+    """Return the result of a step, or the value of a signal."""
+    return execution.decode_value(entry.codec, entry.body())
+
+
+def _find_client() -> _core.Client:
+    own: _core.Client | None = getattr(here.seat, "client", None)  # that of hustings.testing
+    if own is not None:
+        return own
+    cluster = current.find_task_cluster()
+    if cluster is None:
+        raise NoTaskError("ctx: no task runs here; call it where the task itself runs")
+    return cluster._client

@@ -1,0 +1,84 @@
+//! Who submitted whom, so that a cancellation reaches all descendants. A parent is known by the id of its journal,
+//! which stays the same when it runs again.
+
+use super::ClusterState;
+use super::retention::End;
+use crate::ids::TaskId;
+use crate::task::TaskSpec;
+
+impl ClusterState {
+    /// The parent of an unfinished task, or the ancestor that has taken its place.
+    fn ancestor_of(&self, spec: &TaskSpec) -> Option<TaskId> {
+        let parent = spec.parent.as_ref()?;
+        Some(self.adopted.get(&spec.id).copied().unwrap_or(parent.journal))
+    }
+
+    pub(super) fn join_family(&mut self, spec: &TaskSpec) {
+        if let Some(ancestor) = self.ancestor_of(spec) {
+            self.children.entry(ancestor).or_default().insert(spec.id);
+        }
+    }
+
+    /// Removes a finished task. Its ancestor adopts the children that go on.
+    pub(super) fn leave_family(&mut self, spec: &TaskSpec) {
+        let Some(ancestor) = self.ancestor_of(spec) else { return };
+        self.adopted.remove(&spec.id);
+        self.detach(spec.id, ancestor);
+        if self.has_journals()
+            && let Some(children) = self.children.remove(&spec.journal())
+        {
+            self.adopted.extend(children.iter().map(|child| (*child, ancestor)));
+            self.children.entry(ancestor).or_default().extend(children);
+        }
+    }
+
+    /// Returns an adopted task to its parent, which runs again.
+    pub(super) fn return_child(&mut self, child: TaskId, journal: TaskId) {
+        let parent = self.live.get(&child).and_then(|live| live.spec.parent.as_ref());
+        if parent.is_some_and(|parent| parent.journal == journal)
+            && let Some(ancestor) = self.adopted.remove(&child)
+        {
+            self.detach(child, ancestor);
+            self.children.entry(journal).or_default().insert(child);
+        }
+    }
+
+    fn detach(&mut self, child: TaskId, ancestor: TaskId) {
+        if let Some(siblings) = self.children.get_mut(&ancestor) {
+            siblings.remove(&child);
+            if siblings.is_empty() {
+                self.children.remove(&ancestor);
+            }
+        }
+    }
+
+    /// True if the parent task was cut short before this child was applied, or has succeeded: a parent waits until its
+    /// children are accepted, so this one is of an attempt that was replaced, and may have run before.
+    pub(super) fn is_orphan(&self, spec: &TaskSpec) -> bool {
+        let Some(parent) = &spec.parent else { return false };
+        if parent.survives && self.has_journals() {
+            return false;
+        }
+        if let Some(live) = self.live.get(&parent.task) {
+            return live.spec.is_cleanup();
+        }
+        let latest = self.latest_run(parent.task);
+        let may_go_on = self.live.contains_key(&latest) || self.end_of(latest) == Some(End::Failed);
+        self.outcome(parent.task).is_some_and(|parent| parent.outcome.is_cut_short())
+            || (self.has_journals() && parent.key.is_some() && !may_go_on)
+    }
+
+    /// True if `task` is unfinished and has submitted `spec`, itself or through others.
+    pub fn descends_from(&self, spec: &TaskSpec, task: TaskId) -> bool {
+        let Some(wanted) = self.live.get(&task).map(|live| live.spec.journal()) else {
+            return false;
+        };
+        let above = |journal: &TaskId| {
+            let owner = self.journals.get(*journal).map_or(*journal, |journal| journal.owner());
+            self.ancestor_of(&self.live.get(&owner)?.spec)
+        };
+        let ancestors = std::iter::successors(self.ancestor_of(spec), above);
+        // A client chooses the parent, so the chain may be a cycle.
+        ancestors.take(spec.depth() as usize).any(|journal| journal == wanted)
+    }
+}

@@ -1,0 +1,95 @@
+//! Decides whether a task that an attempt submits is one that its journal already has.
+
+use super::entry::Key;
+use super::{Child, Journal};
+use crate::ids::TaskId;
+use crate::messages::Refusal;
+use crate::state::ClusterState;
+use crate::state::retention::End;
+use crate::task::TaskSpec;
+
+/// What a journal says about a call that it has seen before.
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::state) enum Replay {
+    /// The call is this task, which runs or has its outcome.
+    Known(TaskId),
+    /// The call runs again; this task ran it last. With `restarts` it begins with its first step.
+    Again {
+        before: TaskId,
+        restarts: bool,
+    },
+    Refused(Refusal),
+}
+
+impl ClusterState {
+    /// The journal of the task's parent, and its entry for the call with this key.
+    fn child_of(&self, spec: &TaskSpec, key: Key) -> Option<(&Journal, &Child)> {
+        let journal = self.journals.get(spec.parent.as_ref()?.journal)?;
+        Some((journal, journal.children.get(&key)?))
+    }
+
+    /// True if the parent's journal has this call.
+    pub(crate) fn is_replayed(&self, spec: &TaskSpec) -> bool {
+        let key = spec.parent.as_ref().and_then(|parent| parent.key);
+        key.is_some_and(|key| self.child_of(spec, key).is_some())
+    }
+
+    /// `None`: the call is new, or has no parent.
+    pub(in crate::state) fn replay_child(&self, spec: &TaskSpec, print: u64) -> Option<Replay> {
+        let (journal, child) = self.child_of(spec, spec.parent.as_ref()?.key?)?;
+        if child.fingerprint != print {
+            return Some(Replay::Refused(Refusal::Conflict));
+        }
+        Some(match self.replay(journal, child) {
+            Replay::Known(task) if !self.live.contains_key(&task) && self.done(task).is_none() => {
+                Replay::Refused(Refusal::ChildDropped)
+            }
+            replay => replay,
+        })
+    }
+
+    /// The same for an input of `spec` that is another child of its parent, named by the id that was asked for.
+    pub(in crate::state) fn replay_sibling(&self, spec: &TaskSpec, id: TaskId) -> Option<Replay> {
+        self.child_of(spec, Key(id.0)).map(|(journal, child)| self.replay(journal, child))
+    }
+
+    fn replay(&self, journal: &Journal, child: &Child) -> Replay {
+        let restarts = child.round < journal.restart_round;
+        let runs_again = match self.journals.end_of(child.task) {
+            None => false,
+            Some(End::Succeeded) => restarts,
+            Some(End::Failed | End::Cancelled) => {
+                child.round < journal.round && !journal.caught.contains(&child.task)
+            }
+        };
+        if !runs_again {
+            return Replay::Known(child.task);
+        }
+        // An operator may have run it again already.
+        let latest = self.latest_run(child.task);
+        let is_good =
+            self.live.contains_key(&latest) || self.end_of(latest) == Some(End::Succeeded);
+        match latest != child.task && is_good {
+            true => Replay::Known(latest),
+            false => Replay::Again { before: latest, restarts },
+        }
+    }
+
+    /// Records in the parent's journal that the call of `spec` is `task`.
+    pub(in crate::state) fn record_child(&mut self, spec: &TaskSpec, print: u64, task: TaskId) {
+        let Some(parent) = spec.parent.as_deref().filter(|_| self.has_journals()) else { return };
+        let Some(key) = parent.key else { return };
+        if self.live.get(&parent.task).is_some_and(|live| live.spec.journal() == parent.journal) {
+            self.journals.begin(parent.journal, parent.task);
+        }
+        let record = |journal: &mut Journal| {
+            journal.children.insert(key, Child { task, fingerprint: print, round: journal.round })
+        };
+        let Some(before) = self.journals.change(parent.journal, record) else { return };
+        let done = self.retention.done().get(&task).cloned();
+        self.journals.hold_child(task, done, &mut self.blobs);
+        if let Some(before) = before {
+            self.journals.release_child(before.task, &mut self.blobs);
+        }
+    }
+}

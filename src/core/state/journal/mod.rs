@@ -1,0 +1,297 @@
+//! The journal of a task: what its attempts have done and must not do again. `docs/journal.md` has the rules.
+//!
+//! ```text
+//!   attempt ── Store, Blame ──▶ journal ◀── Signal ── client
+//!           ── Submit ────────▶    └─ children ──▶ their outcomes, shared by all journals (table.rs)
+//! ```
+//!
+//! A journal has the id of the task that began it. It belongs to one task at a time: that task, then its failure
+//! record, then the task that runs it again; or the cleanup of a cancelled task.
+
+mod children;
+pub mod entry;
+mod lifecycle;
+mod records;
+pub mod table;
+#[cfg(test)]
+mod tests;
+
+pub(super) use children::Replay;
+
+use crate::ids::{BlobRef, FencingToken, TaskId};
+use crate::values::table::{Use, ValueTable};
+use entry::{Blame, Entry, EntryState, Key, Signal};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// The feature level of everything in a journal but numbered steps.
+pub const LEVEL: u32 = 4;
+/// Steps, sleeps and waits of one task.
+pub const MAX_STEPS: u32 = 10_000;
+/// Signals that one task receives.
+pub const MAX_SIGNALS: usize = 10_000;
+/// Bytes that a child, and the id of a signal, count for.
+const CHILD_BYTES: u64 = 96;
+const SIGNAL_ID_BYTES: u64 = 32;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Journal {
+    owner: TaskId,
+    /// When the owner failed; `None`: it is unfinished.
+    failed_ms: Option<u64>,
+    entries: BTreeMap<Key, Arc<Entry>>,
+    /// The open sleeps and waits with their ends, oldest first. Derived from `entries`.
+    open: Vec<(u64, Key)>,
+    /// Signals that no wait has taken, oldest first.
+    signals: VecDeque<Signal>,
+    signal_ids: BTreeSet<Key>,
+    children: BTreeMap<Key, Child>,
+    /// Failed children that do not run again.
+    caught: BTreeSet<TaskId>,
+    next_order: u32,
+    /// `next_order` when the task was suspended last.
+    suspended_order: u32,
+    /// True once the task has begun a sleep or wait. Its code is then written to be replayed.
+    has_waited: bool,
+    /// True if a sleep or wait has ended since the attempt was assigned. The attempt may not know it.
+    has_news: bool,
+    /// Counts the failed attempts. A failed child runs again in a later round.
+    round: u32,
+    /// Children of earlier rounds run again even if they succeeded.
+    restart_round: u32,
+    blame: Option<Box<(FencingToken, Blame)>>,
+    /// Bytes of the entries and signals, and of their large values. Both are derived.
+    inline_bytes: u64,
+    blob_bytes: u64,
+}
+
+/// A call that submitted a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Child {
+    /// The task that the call became or joined.
+    task: TaskId,
+    fingerprint: u64,
+    /// The round in which the call was made last.
+    round: u32,
+}
+
+impl Journal {
+    pub(super) fn owner(&self) -> TaskId {
+        self.owner
+    }
+
+    pub fn get(&self, key: Key) -> Option<&Entry> {
+        self.entries.get(&key).map(|entry| &**entry)
+    }
+
+    /// The entries in the order of their keys.
+    pub fn entries_from(&self, key: Key) -> impl Iterator<Item = &Entry> {
+        self.entries.range(key..).map(|(_, entry)| &**entry)
+    }
+
+    pub fn entry_count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The sleeps and waits that have not ended, oldest first.
+    pub fn open(&self) -> impl Iterator<Item = &Entry> {
+        self.open.iter().filter_map(|(_, key)| self.get(*key))
+    }
+
+    pub fn has_signal(&self, id: Key) -> bool {
+        self.signal_ids.contains(&id)
+    }
+
+    pub fn signal_count(&self) -> usize {
+        self.signal_ids.len()
+    }
+
+    pub(super) fn has_caught(&self, child: TaskId) -> bool {
+        self.caught.contains(&child)
+    }
+
+    /// The large values of its entries and signals.
+    pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
+        let signals = self.signals.iter().filter_map(|signal| signal.value.blob);
+        self.entries.values().filter_map(|entry| entry.blob()).chain(signals)
+    }
+
+    /// Bytes without large values.
+    fn bytes(&self) -> u64 {
+        self.inline_bytes
+            + self.children.len() as u64 * CHILD_BYTES
+            + self.signal_ids.len() as u64 * SIGNAL_ID_BYTES
+    }
+
+    fn kind_of_use(&self) -> Use {
+        if self.failed_ms.is_some() { Use::Spare } else { Use::Work }
+    }
+
+    fn hold(&mut self, size: usize, blob: Option<BlobRef>, blobs: &mut ValueTable) {
+        self.inline_bytes += size as u64;
+        if let Some(blob) = blob {
+            self.blob_bytes += blob.size;
+            blobs.hold(blob, self.kind_of_use());
+        }
+    }
+
+    fn release(&mut self, size: usize, blob: Option<BlobRef>, blobs: &mut ValueTable) {
+        self.inline_bytes -= size as u64;
+        if let Some(blob) = blob {
+            self.blob_bytes -= blob.size;
+            blobs.release(blob, self.kind_of_use());
+        }
+    }
+
+    /// Adds or replaces an entry.
+    fn put(&mut self, entry: Entry, blobs: &mut ValueTable) {
+        self.hold(entry.size(), entry.blob(), blobs);
+        self.remove(entry.key, blobs);
+        self.open.extend(entry.state.until_ms().map(|until_ms| (until_ms, entry.key)));
+        self.entries.insert(entry.key, Arc::new(entry));
+    }
+
+    /// Like `put`, as the latest entry. Older releases know no order, so numbered steps have none.
+    fn put_last(&mut self, entry: Entry, blobs: &mut ValueTable) {
+        let order = if entry.key.is_number() { 0 } else { self.next_order };
+        self.next_order += u32::from(!entry.key.is_number());
+        self.put(Entry { order, ..entry }, blobs);
+    }
+
+    fn remove(&mut self, key: Key, blobs: &mut ValueTable) {
+        let Some(entry) = self.entries.remove(&key) else { return };
+        if entry.state.until_ms().is_some() {
+            self.open.retain(|(_, open)| *open != key);
+        }
+        self.release(entry.size(), entry.blob(), blobs);
+    }
+
+    /// Stores an entry of an attempt. Of two results for one call, the first counts.
+    fn store(&mut self, entry: &Entry, now_ms: u64, blobs: &mut ValueTable) {
+        match self.entries.get(&entry.key).cloned() {
+            Some(known) if entry.state == EntryState::Cancelled => {
+                self.withdraw(&known, entry.cancelled_ms, blobs);
+            }
+            Some(known) if known.state != EntryState::Cancelled => {}
+            _ => {
+                self.has_waited |= entry.state.until_ms().is_some();
+                self.put_last(entry.clone(), blobs);
+                if matches!(entry.state, EntryState::Waiting { .. }) {
+                    self.deliver(&entry.name, blobs);
+                }
+            }
+        }
+        self.elapse(now_ms, blobs);
+    }
+
+    /// The task no longer waits for a call. A step keeps its result; a signal goes to the next wait.
+    fn withdraw(&mut self, known: &Entry, cancelled_ms: u64, blobs: &mut ValueTable) {
+        if let EntryState::Signalled(value) = &known.state {
+            let signal = Signal { id: known.key, name: known.name.clone(), value: value.clone() };
+            self.hold(signal.size(), value.blob, blobs);
+            self.signals.push_front(signal);
+        }
+        let state = if known.state.is_step() { known.state.clone() } else { EntryState::Cancelled };
+        self.put(Entry { state, cancelled_ms, ..known.clone() }, blobs);
+        self.deliver(&known.name, blobs);
+    }
+
+    fn receive(&mut self, signal: &Signal, now_ms: u64, blobs: &mut ValueTable) {
+        if self.signal_ids.insert(signal.id) {
+            self.elapse(now_ms, blobs);
+            self.hold(signal.size(), signal.value.blob, blobs);
+            self.signals.push_back(signal.clone());
+            self.deliver(&signal.name, blobs);
+        }
+    }
+
+    /// Gives the oldest signal of this name to the oldest wait for it.
+    fn deliver(&mut self, name: &str, blobs: &mut ValueTable) {
+        let Some(at) = self.signals.iter().position(|signal| signal.name == name) else { return };
+        let waits =
+            |open: &&Entry| matches!(open.state, EntryState::Waiting { .. }) && open.name == name;
+        let Some(wait) = self.open().find(waits).cloned() else { return };
+        let Some(signal) = self.signals.remove(at) else { return };
+        self.end_wait(wait, EntryState::Signalled(signal.value.clone()), blobs);
+        self.release(signal.size(), signal.value.blob, blobs);
+    }
+
+    /// Ends the sleeps and waits whose time is over, the earliest first.
+    fn elapse(&mut self, now_ms: u64, blobs: &mut ValueTable) {
+        let is_due = |(until_ms, _): &&(u64, Key)| *until_ms <= now_ms;
+        let mut due: Vec<(u64, Key)> = self.open.iter().filter(is_due).copied().collect();
+        due.sort_by_key(|(until_ms, _)| *until_ms);
+        for (_, key) in due {
+            if let Some(wait) = self.get(key).cloned() {
+                self.end_wait(wait, EntryState::Elapsed, blobs);
+            }
+        }
+    }
+
+    fn end_wait(&mut self, wait: Entry, state: EntryState, blobs: &mut ValueTable) {
+        self.has_news = true;
+        self.put_last(Entry { state, ..wait }, blobs);
+    }
+
+    /// When a suspended task has something to do; [`entry::NEVER_MS`]: only after a signal.
+    fn wake_ms(&self) -> u64 {
+        let first = self.open.iter().map(|(until_ms, _)| *until_ms).min();
+        first.filter(|_| !self.has_news).unwrap_or(0)
+    }
+
+    /// Removes the exceptions that ended a failed attempt, so that their calls run again.
+    fn end_round(&mut self, token: FencingToken, blobs: &mut ValueTable) {
+        self.round += 1;
+        let Some((_, blame)) = self.blame.take_if(|blame| blame.0 == token).map(|blame| *blame)
+        else {
+            return;
+        };
+        for key in blame.entries {
+            match self.entries.get(&key).cloned() {
+                Some(known) if known.cancelled_ms > 0 && known.state.is_step() => {
+                    self.put(Entry { cancelled_ms: 0, ..(*known).clone() }, blobs);
+                }
+                Some(known) if known.cancelled_ms == 0 && is_success(&known.state) => {}
+                _ => self.remove(key, blobs),
+            }
+        }
+        self.caught.extend(blame.caught_children);
+        for child in &blame.blamed_children {
+            self.caught.remove(child);
+        }
+    }
+
+    /// Marks where a replay finds the task cancelled: at the waits that it was not seen to get past.
+    fn cancel_waits(&mut self, is_suspended: bool, blobs: &mut ValueTable) {
+        let unseen = if is_suspended { self.suspended_order } else { u32::MAX };
+        let is_unseen = |entry: &&Arc<Entry>| {
+            !entry.state.is_step() && (entry.state.until_ms().is_some() || entry.order >= unseen)
+        };
+        for wait in self.entries.values().filter(is_unseen).cloned().collect::<Vec<_>>() {
+            self.put(Entry { state: EntryState::Cancelled, ..(*wait).clone() }, blobs);
+        }
+    }
+
+    /// Forgets all but the children, for a task that begins again.
+    fn restart(&mut self, blobs: &mut ValueTable) {
+        self.blobs().for_each(|blob| blobs.release(blob, self.kind_of_use()));
+        let (children, round) = (std::mem::take(&mut self.children), self.round);
+        let Journal { owner, failed_ms, .. } = *self;
+        *self =
+            Journal { owner, failed_ms, children, round, restart_round: round, ..Self::default() };
+    }
+
+    /// Passes the journal to a task, or to its failure record.
+    fn pass_to(&mut self, owner: TaskId, failed_ms: Option<u64>, blobs: &mut ValueTable) {
+        let before = self.kind_of_use();
+        (self.owner, self.failed_ms, self.blame) = (owner, failed_ms, None);
+        for blob in self.blobs() {
+            blobs.hold(blob, self.kind_of_use());
+            blobs.release(blob, before);
+        }
+    }
+}
+
+fn is_success(state: &EntryState) -> bool {
+    matches!(state, EntryState::Returned(_) | EntryState::Signalled(_))
+}

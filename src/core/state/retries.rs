@@ -1,0 +1,197 @@
+//! Plans how failed tasks run again, so that no call runs twice and each gets the new runs of its inputs.
+
+use super::ClusterState;
+use super::failures::FailedTask;
+use super::renewal::derived_id;
+use super::retention::End;
+use crate::ids::{SessionId, TaskId};
+use crate::task::{GivenId, Lineage, Parent, TaskSpec, Timing};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// One request to run failed tasks again.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryRequest {
+    /// The ids of the new tasks follow from it, so a request that is sent again makes no second task.
+    pub nonce: u64,
+    pub session: SessionId,
+    /// Continue the journals instead of beginning with the first step.
+    pub resume: bool,
+    /// The caller named the tasks. They run again even if an earlier retry has finished.
+    pub is_named: bool,
+}
+
+/// What to do with one failed task.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Plan {
+    Submit(Arc<TaskSpec>),
+    /// Nothing: this task runs it again, or submits it again.
+    Runs(TaskId),
+    Refused(&'static str),
+}
+
+const NO_ARGUMENTS: &str = "its arguments are not kept; submit it again from its script";
+const NO_JOURNAL: &str =
+    "its journal is not kept (limits.journal_bytes), so it cannot resume; retry it without resume";
+const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
+
+impl RetryRequest {
+    fn new_id(self, failed: TaskId) -> TaskId {
+        derived_id(failed, self.nonce)
+    }
+}
+
+impl ClusterState {
+    /// The last task in the chain of retries that begins with `task`.
+    pub fn latest_run(&self, task: TaskId) -> TaskId {
+        let next = |task: &TaskId| self.failures.get(*task)?.retried_as;
+        // An id that was forgotten may be used again, so the chain may be a cycle.
+        std::iter::successors(Some(task), next).take(self.failures.len() + 1).last().unwrap_or(task)
+    }
+
+    /// Returns a plan for each of the tasks that needs one. Inputs come before the tasks that wait for them.
+    pub fn plan_retries(
+        &self,
+        chosen: &[&FailedTask],
+        request: RetryRequest,
+    ) -> Vec<(TaskId, Plan)> {
+        let own = |failed: &&FailedTask| Some((failed.spec.id, self.plan_retry(failed, request)?));
+        let plans: BTreeMap<TaskId, Plan> = chosen.iter().filter_map(own).collect();
+        let mut submitted = BTreeSet::new();
+        let mut plan = |failed: &FailedTask| {
+            let plan = match plans.get(&failed.spec.id)? {
+                Plan::Runs(task) => Plan::Runs(*task),
+                own => match self.retried_ancestor(failed, &plans, request) {
+                    // The caller has heard of an earlier retry when it was made.
+                    Some((_, false)) if !request.is_named => return None,
+                    Some((task, _)) => Plan::Runs(task),
+                    None => own.clone(),
+                },
+            };
+            Some(match plan {
+                // Two records of one chain resume the same journal.
+                Plan::Submit(spec) if !submitted.insert(spec.id) => Plan::Runs(spec.id),
+                plan => plan,
+            })
+        };
+        inputs_first(chosen).filter_map(|failed| Some((failed.spec.id, plan(failed)?))).collect()
+    }
+
+    fn plan_retry(&self, failed: &FailedTask, request: RetryRequest) -> Option<Plan> {
+        let spec = &*failed.spec;
+        let renews = spec.given_id.as_ref().and_then(|given| given.renews);
+        if renews.is_some_and(|before| request.new_id(before) == spec.id) {
+            return None;
+        }
+        let chain = std::iter::successors(Some(failed), |run| self.failures.get(run.retried_as?));
+        let made =
+            |run: &FailedTask| run.retried_as.filter(|id| *id == request.new_id(run.spec.id));
+        if let Some(task) = chain.take(self.failures.len()).find_map(made) {
+            return Some(Plan::Runs(task));
+        }
+        if failed.retried_as.is_some() && !request.is_named {
+            return None;
+        }
+        let latest = self.latest_run(spec.id);
+        if self.live.contains_key(&latest) {
+            return Some(Plan::Runs(latest));
+        }
+        // A cleanup makes no sense without the journal of its task.
+        let resume = request.resume || spec.is_cleanup();
+        let from = if resume { self.failures.get(latest) } else { Some(failed) };
+        Some(match from {
+            None => Plan::Refused(RAN_AGAIN),
+            Some(from) if !from.has_arguments => Plan::Refused(NO_ARGUMENTS),
+            Some(from) if resume && !from.is_resumable => Plan::Refused(NO_JOURNAL),
+            Some(from) => Plan::Submit(Arc::new(self.retry_of(from, !resume, request))),
+        })
+    }
+
+    /// The retry of the highest ancestor that will submit this task again, and whether this request makes it.
+    fn retried_ancestor(
+        &self,
+        failed: &FailedTask,
+        plans: &BTreeMap<TaskId, Plan>,
+        request: RetryRequest,
+    ) -> Option<(TaskId, bool)> {
+        let (mut child, mut found) = (failed, None);
+        for _ in 0..failed.spec.depth() {
+            let parent = child.spec.parent.as_deref();
+            let Some(parent) = parent.and_then(|parent| self.failures.get(parent.task)) else {
+                break;
+            };
+            let journal = self.journals.get(parent.spec.journal());
+            if request.resume && journal.is_some_and(|journal| journal.has_caught(child.spec.id)) {
+                break;
+            }
+            let is_due = |task: &TaskId| !request.is_named || self.live.contains_key(task);
+            let earlier = parent.retried_as.map(|task| self.latest_run(task)).filter(is_due);
+            found = match plans.get(&parent.spec.id) {
+                Some(Plan::Submit(spec)) => Some((spec.id, true)),
+                Some(Plan::Runs(task)) => Some((*task, true)),
+                Some(Plan::Refused(_)) | None => earlier.map(|task| (task, false)).or(found),
+            };
+            child = parent;
+        }
+        found
+    }
+
+    fn retry_of(&self, failed: &FailedTask, restarts: bool, request: RetryRequest) -> TaskSpec {
+        let (spec, id) = (&*failed.spec, request.new_id(failed.spec.id));
+        let given_id = GivenId { renews: Some(spec.id), ..GivenId::default() };
+        // The parent's journal keeps the outcome, under a key that no call has.
+        let key = Some(super::journal::entry::Key(id.0));
+        let parent = spec.parent.as_deref().filter(|_| self.has_journals());
+        TaskSpec {
+            id,
+            session: request.session,
+            timing: Timing { delay_ms: 0, ..spec.timing },
+            trace: None,
+            parent: parent.map(|parent| Box::new(Parent { key, survives: true, ..*parent })),
+            given_id: Some(Box::new(given_id)),
+            limit: spec.limit.as_ref().map(|limit| self.failures.newest_limit(limit)),
+            lineage: self.has_journals().then(|| Box::new(self.successor(spec, id, restarts))),
+            ..spec.clone()
+        }
+    }
+
+    /// The lineage of task `id`, which runs a failed task again.
+    pub(super) fn successor(&self, failed: &TaskSpec, id: TaskId, restarts: bool) -> Lineage {
+        let journal = if self.journal_of(failed).is_some() { failed.journal() } else { id };
+        Lineage { journal, restarts, has_suspended: false, ..failed.lineage() }
+    }
+
+    /// True if the task is to continue a journal that was dropped or taken since its retry was planned.
+    pub(super) fn lacks_journal(&self, spec: &TaskSpec) -> bool {
+        let owner = self.journals.get(spec.journal()).map(|journal| journal.owner());
+        let has_failed = |owner| self.failures.get(owner).is_some_and(|failed| failed.is_resumable);
+        spec.journal() != spec.id && !owner.is_some_and(has_failed)
+    }
+
+    /// How a finished task ended, as long as its id is remembered.
+    pub(super) fn end_of(&self, task: TaskId) -> Option<End> {
+        let failed = || self.failures.get(task).map(|_| End::Failed);
+        self.journals.end_of(task).or_else(failed).or_else(|| self.retention.end_of(task))
+    }
+}
+
+/// Sorts failed tasks by their submission, and puts each after those that it waited for.
+fn inputs_first<'f>(chosen: &[&'f FailedTask]) -> impl Iterator<Item = &'f FailedTask> {
+    let mut unseen: BTreeMap<TaskId, &FailedTask> =
+        chosen.iter().map(|f| (f.spec.id, *f)).collect();
+    let mut stack: Vec<(&FailedTask, bool)> = chosen.iter().map(|f| (*f, false)).collect();
+    stack.sort_by_key(|(f, _)| std::cmp::Reverse((f.done.story.submitted_ms, f.spec.id)));
+    std::iter::from_fn(move || {
+        loop {
+            let (failed, has_inputs) = stack.pop()?;
+            if has_inputs {
+                return Some(failed);
+            }
+            if unseen.remove(&failed.spec.id).is_some() {
+                stack.push((failed, true));
+                let inputs = failed.spec.inputs.iter().filter_map(|input| unseen.get(&input.task));
+                stack.extend(inputs.map(|input| (*input, false)));
+            }
+        }
+    })
+}

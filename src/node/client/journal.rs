@@ -1,0 +1,82 @@
+//! Requests about the journals of tasks: those of an attempt, and signals.
+
+use super::refused::{Attempt, refused};
+use super::{Client, Grpc, wire};
+use crate::net::describe;
+use crate::platform::lock;
+use crate::proto;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::TaskId;
+use hustings_core::state::journal::LEVEL;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+/// An attempt waits for a leader as long as it takes: an outage is no error of its task.
+const FOR_EVER: Duration = Duration::from_secs(30 * 365 * 86_400);
+/// When a caller may try again if the journals have no room.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Writes to the journal of an attempt, or reads a part of it. Returns once a majority has the change.
+    pub async fn journal(&self, request: proto::StepsRequest) -> Result<proto::StepsResponse> {
+        let call = |mut grpc: Grpc| {
+            let request = request.clone();
+            async move { grpc.steps(request).await }
+        };
+        let refused =
+            |address: &str, status: &tonic::Status| write_refused("step", address, status);
+        self.ask_or(FOR_EVER, "the journal", call, refused).await
+    }
+
+    /// Sends a signal to a task, after this client's own submission of that task. `finished` in the answer is true only
+    /// if the signal certainly came too late.
+    pub async fn signal(
+        &self,
+        task: TaskId,
+        signal: proto::Signal,
+        timeout: Duration,
+    ) -> Result<proto::SendSignalResponse> {
+        let handle = lock(&self.shared.table).entries.get(&task).map(|entry| entry.handle.clone());
+        if let Some(handle) = &handle {
+            let what = || format!("the acceptance of task {task}");
+            let answered = tokio::time::timeout(timeout, self.answered(handle)).await;
+            answered.map_err(|_| Error::WaitTimeout { what: what(), waited: timeout })??;
+        }
+        let task_id = wire::id_bytes(handle.map_or(task, |handle| handle.task()));
+        let request = proto::SendSignalRequest { task_id, signal: Some(signal) };
+        let calls = AtomicU32::new(0);
+        let call = |mut grpc: Grpc| {
+            calls.fetch_add(1, Ordering::Relaxed);
+            let request = request.clone();
+            async move { grpc.send_signal(request).await }
+        };
+        let refused =
+            |address: &str, status: &tonic::Status| write_refused("signal", address, status);
+        let answer = self.ask_or(timeout, "the signal", call, refused).await?;
+        // The leader that was asked first may have stored it before it died.
+        let finished = answer.finished && calls.into_inner() == 1;
+        Ok(proto::SendSignalResponse { finished, ..answer })
+    }
+
+    /// Fails below the feature level of journals, where a leader of an older release would ignore `what`.
+    pub(super) async fn check_journals(&self, what: &str, timeout: Duration) -> Result<()> {
+        match self.wait_leader(timeout).await?.feature_level {
+            LEVEL.. => Ok(()),
+            _ => Err(below_level(what)),
+        }
+    }
+}
+
+fn below_level(what: &str) -> Error {
+    Error::config(what, format!("it needs feature level {LEVEL}: all nodes must run this release"))
+}
+
+fn write_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
+    match status.code() {
+        tonic::Code::Unimplemented => below_level(what).into(),
+        tonic::Code::ResourceExhausted => {
+            Error::QueueFull { detail: describe(status), retry_after: RETRY_AFTER }.into()
+        }
+        _ => refused(what, address, status),
+    }
+}

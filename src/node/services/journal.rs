@@ -1,0 +1,322 @@
+//! Writes to the journals of tasks for their attempts and for senders of signals, and reads them. Runs on the leader.
+
+use super::schedules::await_level;
+use super::unavailable;
+use crate::driver::{DriverHandle, Request};
+use crate::net::wire;
+use crate::proto as pb;
+use crate::raft::Consensus;
+use bytes::Bytes;
+use hustings_core::config::Limits;
+use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::state::ClusterState;
+use hustings_core::state::active::ActiveTask;
+use hustings_core::state::command::{Codec, Payload};
+use hustings_core::state::journal::entry::{Blame, Entry, EntryState, JournalChange, Key, Signal};
+use hustings_core::state::journal::{Journal, LEVEL, MAX_SIGNALS, MAX_STEPS};
+use hustings_core::state::needs::check_word;
+use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY};
+use std::sync::Arc;
+use tonic::Status;
+
+/// The feature level of steps.
+const STEPS_LEVEL: u32 = 2;
+/// Clients of feature level 2 send results up to this size in the log, whatever `limits.payload_bytes` is.
+const LEGACY_INLINE: u64 = 64 << 10;
+
+/// The request of an attempt.
+pub struct AttemptRequest {
+    task: TaskId,
+    token: FencingToken,
+    /// `None`: the attempt only reads, from the key `from` on.
+    change: Option<JournalChange>,
+    from: Key,
+}
+
+impl AttemptRequest {
+    /// Reads and checks a request. `log_ms` is the time of the log's clock, from which a wait counts.
+    pub fn new(
+        request: pb::StepsRequest,
+        state: &ClusterState,
+        log_ms: u64,
+    ) -> Result<Self, Status> {
+        let (task, token) = (wire::task_id(&request.task_id)?, FencingToken(request.token));
+        let change = match (request.store, request.blame) {
+            (Some(entry), _) => entry_in(entry, state, log_ms)
+                .map(|entry| entry.map(|entry| JournalChange::Store(token, entry))),
+            (None, Some(blame)) if state.has_journals() => {
+                Blame::from_proto(&blame).map(|blame| Some(JournalChange::Blame(token, blame)))
+            }
+            (None, _) => Ok(None),
+        };
+        let from = match request.after_key.is_empty() {
+            true => Ok(Key(request.from.into())),
+            false => Key::from_bytes(&request.after_key).map(|key| Key(key.0.saturating_add(1))),
+        };
+        let (change, from) = (change.map_err(invalid)?, from.map_err(invalid)?);
+        Ok(AttemptRequest { task, token, change, from })
+    }
+
+    fn live<'s>(&self, state: &'s ClusterState) -> Option<&'s ActiveTask> {
+        let live = state.live().get(&self.task)?;
+        live.attempt_of(self.token).map(|_| &**live)
+    }
+
+    fn journal<'s>(&self, state: &'s ClusterState) -> Option<&'s Journal> {
+        state.journal_of(&self.live(state)?.spec)
+    }
+
+    /// The change to propose. `None` for a read, and for a question about a wait that the log would not change.
+    pub fn change(
+        &self,
+        state: &ClusterState,
+        limits: &Limits,
+        log_ms: u64,
+    ) -> Result<Option<(TaskId, JournalChange)>, Status> {
+        if let Some(JournalChange::Store(_, entry)) = &self.change {
+            let journal = self.journal(state);
+            match journal.and_then(|journal| journal.get(entry.key)) {
+                Some(known) if entry.state.until_ms().is_some() && !is_due(known, log_ms) => {
+                    return Ok(None);
+                }
+                None if journal.map_or(0, Journal::entry_count) >= MAX_STEPS as usize => {
+                    return Err(invalid(too_many_steps()));
+                }
+                Some(_) | None => {}
+            }
+            check_room(state, limits, &entry.name, entry.state.value())?;
+        }
+        Ok(self.change.clone().map(|change| (self.task, change)))
+    }
+
+    /// The answer after the change was applied, with about `room` bytes at most.
+    pub fn answer(&self, state: &ClusterState, log_ms: u64, room: usize) -> pb::StepsResponse {
+        let mut response = pb::StepsResponse::default();
+        if self.live(state).is_none() {
+            let cleans_up = state.cleans_up(self.task, self.token);
+            return pb::StepsResponse { replaced: true, cleans_up, ..response };
+        }
+        let journal = self.journal(state);
+        match &self.change {
+            Some(JournalChange::Store(_, entry)) => {
+                let is_stored = |known: &&Entry| {
+                    known.state != EntryState::Cancelled || entry.state == EntryState::Cancelled
+                };
+                match journal.and_then(|journal| journal.get(entry.key)).filter(is_stored) {
+                    None => response.missing_blob = true,
+                    Some(known) if known.state == entry.state && known.state.is_step() => {}
+                    Some(known) => response.steps.push(entry_out(known, log_ms)),
+                }
+            }
+            Some(JournalChange::Blame(..) | JournalChange::Signal(_)) => {}
+            None => {
+                let mut bytes = 0;
+                for entry in journal.into_iter().flat_map(|j| j.entries_from(self.from)) {
+                    bytes += entry.size();
+                    if bytes > room && !response.steps.is_empty() {
+                        return pb::StepsResponse { more: true, ..response };
+                    }
+                    response.steps.push(entry_out(entry, log_ms));
+                }
+            }
+        }
+        response
+    }
+}
+
+/// True if the log would end this wait or open it again.
+fn is_due(wait: &Entry, log_ms: u64) -> bool {
+    wait.state == EntryState::Cancelled || wait.state.until_ms().is_some_and(|end| end <= log_ms)
+}
+
+fn invalid(problem: String) -> Status {
+    Status::invalid_argument(problem)
+}
+
+fn too_many_steps() -> String {
+    format!("a task has at most {MAX_STEPS} steps, sleeps and waits; do more in each step")
+}
+
+fn below_level(what: &str, level: u32) -> String {
+    format!("{what} need feature level {level}: all nodes must run this release")
+}
+
+/// Reads an entry of an attempt. `None`: a cancellation that the cluster cannot store at its feature level.
+fn entry_in(
+    mut entry: pb::StepResult,
+    state: &ClusterState,
+    log_ms: u64,
+) -> Result<Option<Entry>, String> {
+    check_word("name", &entry.name)?;
+    if state.level() < STEPS_LEVEL {
+        return Err(below_level("steps", STEPS_LEVEL));
+    }
+    if entry.number >= MAX_STEPS {
+        return Err(too_many_steps());
+    }
+    if entry.until_ms.is_some_and(|ms| ms > MAX_TIME_MS) {
+        return Err(format!("until_ms: it exceeds {MAX_TIME_MS}, a year"));
+    }
+    // The clock counts whole milliseconds, and no wait may end early.
+    entry.until_ms = entry.until_ms.map(|ms| log_ms + ms + u64::from(ms > 0));
+    if !state.has_journals() {
+        match entry.state() {
+            pb::EntryState::Unspecified => {}
+            pb::EntryState::Cancelled => return Ok(None),
+            _ => return Err(below_level("sleeps and waits", LEVEL)),
+        }
+        (entry.key, entry.position, entry.cancelled_ms) = (Bytes::new(), 0, 0);
+    }
+    let entry = Entry::from_proto(entry, &Bytes::copy_from_slice)?;
+    match entry.state {
+        EntryState::Elapsed | EntryState::Signalled(_) => Err("state: nodes set this one".into()),
+        _ if entry.key.is_number() && !entry.state.is_step() => Err("key: missing".into()),
+        _ => Ok(Some(Entry { order: 0, ..entry })),
+    }
+}
+
+fn entry_out(entry: &Entry, log_ms: u64) -> pb::StepResult {
+    let entry = entry.to_proto();
+    pb::StepResult { until_ms: entry.until_ms.map(|ms| ms.saturating_sub(log_ms)), ..entry }
+}
+
+/// Journals are measured without the waiting tasks, so that a full queue fails no task that has begun.
+fn check_room(
+    state: &ClusterState,
+    limits: &Limits,
+    name: &str,
+    value: Option<&Payload>,
+) -> Result<(), Status> {
+    let size = value.map_or(0, |value| value.body.len() as u64);
+    let inline = limits.payload_bytes.max(LEGACY_INLINE);
+    if size > inline {
+        return Err(invalid(format!("a value of more than {inline} bytes must be sent as a blob")));
+    }
+    let most = state.rules().map_or(limits.queued_bytes, |rules| rules.queued_bytes);
+    let taken = state.journals().live_bytes();
+    if taken + size > most {
+        return Err(Status::resource_exhausted(format!(
+            "no room for the value of {name:?}: the journals of unfinished tasks take {taken} bytes, the limit is \
+             {most} (limits.queued_bytes); raise it, or return less from steps"
+        )));
+    }
+    Ok(())
+}
+
+/// A signal of a client.
+pub struct SignalRequest {
+    task: TaskId,
+    signal: Signal,
+}
+
+impl SignalRequest {
+    /// Reads and checks a request. The signal goes to the task that the named one joined, or that runs it again.
+    pub fn new(
+        request: pb::SendSignalRequest,
+        state: &ClusterState,
+        allow_pickle: bool,
+    ) -> Result<Self, Status> {
+        let task = state.latest_run(state.joined_task(wire::task_id(&request.task_id)?));
+        let signal = request.signal.ok_or_else(|| invalid("signal: missing".into()))?;
+        let signal = Signal::from_proto(signal, &Bytes::copy_from_slice).map_err(invalid)?;
+        check_word("name", &signal.name).map_err(invalid)?;
+        if signal.value.codec == Codec::Pickle && !allow_pickle {
+            return Err(invalid(PICKLE_REMEDY.to_owned()));
+        }
+        if !state.has_journals() {
+            return Err(invalid(below_level("signals", LEVEL)));
+        }
+        Ok(SignalRequest { task, signal })
+    }
+
+    /// The change to propose; `None` if the task is not unfinished.
+    pub fn change(
+        &self,
+        state: &ClusterState,
+        limits: &Limits,
+    ) -> Result<Option<(TaskId, JournalChange)>, Status> {
+        let Some(live) = state.live().get(&self.task) else { return Ok(None) };
+        let journal = state.journal_of(&live.spec).filter(|j| !j.has_signal(self.signal.id));
+        if journal.is_some_and(|journal| journal.signal_count() >= MAX_SIGNALS) {
+            return Err(invalid(format!("a task receives at most {MAX_SIGNALS} signals")));
+        }
+        check_room(state, limits, &self.signal.name, Some(&self.signal.value))?;
+        Ok(Some((self.task, JournalChange::Signal(self.signal.clone()))))
+    }
+
+    /// The answer after the change was applied. A task that has ended since may have ended because of it.
+    pub fn answer(&self, state: &ClusterState, was_proposed: bool) -> pb::SendSignalResponse {
+        let has_come = |live: &Arc<ActiveTask>| {
+            state.journal_of(&live.spec).is_some_and(|journal| journal.has_signal(self.signal.id))
+        };
+        let live = state.live().get(&self.task);
+        let is_known = state.knows(self.task) || state.failures().get(self.task).is_some();
+        pb::SendSignalResponse {
+            unknown: !was_proposed && !is_known,
+            finished: !was_proposed && is_known && live.is_none(),
+            missing_blob: live.is_some_and(|live| !has_come(live)),
+        }
+    }
+}
+
+/// Serves the request of an attempt on this node, which leads. Returns once a majority has stored its change.
+pub(super) async fn serve(
+    consensus: &Arc<Consensus>,
+    driver: &DriverHandle,
+    limits: &Limits,
+    request: pb::StepsRequest,
+) -> Result<pb::StepsResponse, Status> {
+    let state = consensus.state();
+    let is_read = request.store.is_none();
+    if !is_read {
+        // Whether the level suffices is checked with the request.
+        let _ = await_level(&state, STEPS_LEVEL).await;
+    }
+    let is_step = request.store.as_ref().is_some_and(|entry| entry.value.is_some());
+    let log_ms = match is_step {
+        true => 0,
+        false => driver.ask(Request::LogTime).await.map_err(unavailable)?,
+    };
+    let (request, change) = {
+        let state = state.lock();
+        let request = AttemptRequest::new(request, &state, log_ms)?;
+        let change = request.change(&state, limits, log_ms)?;
+        (request, change)
+    };
+    match change {
+        Some(change) => commit(driver, change).await?,
+        None if is_read => consensus.confirm().await.map_err(unavailable)?,
+        None => {}
+    }
+    let answer = request.answer(&state.lock(), log_ms, limits.message_bytes as usize / 2);
+    Ok(answer)
+}
+
+/// Serves a signal on this node, which leads. Returns once a majority has stored it.
+pub(super) async fn signal(
+    consensus: &Arc<Consensus>,
+    driver: &DriverHandle,
+    (limits, allow_pickle): (&Limits, bool),
+    request: pb::SendSignalRequest,
+) -> Result<pb::SendSignalResponse, Status> {
+    let state = consensus.state();
+    let _ = await_level(&state, STEPS_LEVEL).await;
+    // A leader that was replaced may not know the task.
+    consensus.confirm().await.map_err(unavailable)?;
+    let request = SignalRequest::new(request, &state.lock(), allow_pickle)?;
+    let change = request.change(&state.lock(), limits)?;
+    let was_proposed = change.is_some();
+    if let Some(change) = change {
+        commit(driver, change).await?;
+    }
+    let answer = request.answer(&state.lock(), was_proposed);
+    Ok(answer)
+}
+
+async fn commit(
+    driver: &DriverHandle,
+    (task, change): (TaskId, JournalChange),
+) -> Result<(), Status> {
+    let committed = driver.ask(|answer| Request::ChangeJournal(task, change.into(), answer)).await;
+    committed.map_err(|_| Status::unavailable("this node does not lead (any more)"))
+}

@@ -1,0 +1,227 @@
+//! The journal of a task for Python: its entries, and signals.
+
+use super::arguments::parse_codec;
+use super::client::{Home, prepare_blob, put_blob};
+use super::errors;
+use super::runner::codec_name;
+use super::runtime::process;
+use bytes::Bytes;
+use hustings_core::error::Error;
+use hustings_core::ids::{BlobRef, TaskId};
+use hustings_core::proto::{self as pb, EntryState, StepsRequest};
+use hustings_core::task::{Codec, id_bytes};
+use hustings_core::values::uploads::Purpose;
+use hustings_node::client::Upload;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyString};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The states of an entry by their names in Python. Steps that have ended are `returned` or `raised`.
+const STATES: [(&str, EntryState); 5] = [
+    ("sleeping", EntryState::Sleeping),
+    ("waiting", EntryState::Waiting),
+    ("elapsed", EntryState::Elapsed),
+    ("signalled", EntryState::Signalled),
+    ("cancelled", EntryState::Cancelled),
+];
+
+/// A codec and a value in it.
+pub(super) type Encoded<'py> = (String, Bound<'py, PyBytes>);
+/// Key, number, name and position of a call; its state; its value; and in milliseconds the length of a sleep or wait,
+/// or when the call was cancelled.
+pub(super) type Written<'py> =
+    ((Bytes, u32, String, u64), String, Option<Encoded<'py>>, Option<u64>);
+/// The fields of `Blame` in `proto/`.
+pub(super) type Blamed = (Bytes, Bytes, Bytes);
+/// `live`, `replaced` or `cleans_up`, as the attempt stands; and entries.
+pub(super) type Answer = (&'static str, Vec<JournalEntry>);
+
+/// A step, a sleep or a wait, as the cluster has it.
+#[pyclass(frozen, module = "hustings._core")]
+pub(super) struct JournalEntry {
+    home: Arc<Home>,
+    task: TaskId,
+    entry: pb::StepResult,
+}
+
+impl JournalEntry {
+    fn value(&self, py: Python<'_>) -> PyResult<&pb::Payload> {
+        let missing = || errors::raise(py, Error::config("step", "the answer has no value"));
+        self.entry.value.as_ref().ok_or_else(missing)
+    }
+}
+
+#[pymethods]
+impl JournalEntry {
+    /// Empty for a step that is known by its number.
+    #[getter]
+    fn key(&self) -> &[u8] {
+        &self.entry.key
+    }
+
+    #[getter]
+    fn number(&self) -> u32 {
+        self.entry.number
+    }
+
+    #[getter]
+    fn name(&self) -> &str {
+        &self.entry.name
+    }
+
+    #[getter]
+    fn position(&self) -> u64 {
+        self.entry.position
+    }
+
+    #[getter]
+    fn order(&self) -> u32 {
+        self.entry.order
+    }
+
+    #[getter]
+    fn cancelled_ms(&self) -> u64 {
+        self.entry.cancelled_ms
+    }
+
+    /// The time that is left of an open sleep or wait.
+    #[getter]
+    fn left_ms(&self) -> Option<u64> {
+        self.entry.until_ms
+    }
+
+    #[getter]
+    fn state(&self) -> &'static str {
+        let step = if self.entry.raised { "raised" } else { "returned" };
+        STATES.iter().find(|(_, state)| *state == self.entry.state()).map_or(step, |(name, _)| name)
+    }
+
+    #[getter]
+    fn codec<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
+        let codec = Codec::from_proto(self.value(py)?.codec);
+        let codec = codec.map_err(|text| errors::raise(py, Error::config("step", text)))?;
+        Ok(codec_name(py, codec).clone())
+    }
+
+    /// The encoded value; downloaded if it is large.
+    fn body<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        let value = self.value(py)?;
+        let Some(blob) = &value.blob else { return Ok(PyBytes::new(py, &value.body)) };
+        let blob = BlobRef::from_proto(blob);
+        let blob = blob.map_err(|text| errors::raise(py, Error::config("step", text)))?;
+        if let Some(inline) = &self.home.inline {
+            return Ok(PyBytes::new(py, &inline.blob(blob)));
+        }
+        let (home, task) = (self.home.clone(), self.task);
+        let body =
+            process(py)?.block_on(py, async move { home.client.get_blob(blob, task).await })?;
+        Ok(PyBytes::new(py, &body))
+    }
+}
+
+/// Writes an entry or the blame of an attempt; without either, reads all entries.
+pub(super) fn ask(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    (task, token): (TaskId, u64),
+    (entry, blame): (Option<Written<'_>>, Option<Blamed>),
+) -> PyResult<Answer> {
+    let (store, upload) = entry.map(|entry| to_proto(py, home, entry)).transpose()?.unzip();
+    let blame = blame.map(|(entries, caught_children, blamed_children)| pb::Blame {
+        entries,
+        caught_children,
+        blamed_children,
+    });
+    let task_id = id_bytes(task.to_bytes());
+    let mut request = StepsRequest { task_id, token, store, blame, ..StepsRequest::default() };
+    let mut entries = Vec::new();
+    loop {
+        if let Some(Some(upload)) = &upload {
+            put_blob(py, home, upload.clone(), Purpose::Result(None))?;
+        }
+        let answer = match &home.inline {
+            Some(inline) => {
+                inline.journal(request.clone()).map_err(|error| errors::raise(py, error))?
+            }
+            None => {
+                let (home, request) = (home.clone(), request.clone());
+                process(py)?.block_on(py, async move { home.client.journal(request).await })?
+            }
+        };
+        if answer.missing_blob {
+            continue;
+        }
+        if answer.replaced {
+            return Ok((if answer.cleans_up { "cleans_up" } else { "replaced" }, Vec::new()));
+        }
+        let stored = answer.steps.into_iter();
+        entries.extend(stored.map(|entry| JournalEntry { home: home.clone(), task, entry }));
+        let Some(last) = entries.last().filter(|_| answer.more) else {
+            return Ok(("live", entries));
+        };
+        (request.from, request.after_key) = (last.entry.number + 1, last.entry.key.clone());
+    }
+}
+
+/// Sends a signal. Returns false if its task has ended.
+pub(super) fn signal(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    task: TaskId,
+    (signal_id, name, value): (Bytes, String, Encoded<'_>),
+    timeout: Duration,
+) -> PyResult<bool> {
+    let (value, upload) = payload(py, home, value)?;
+    let signal = pb::Signal { signal_id, name, value: Some(value) };
+    loop {
+        if let Some(upload) = &upload {
+            put_blob(py, home, upload.clone(), Purpose::Argument)?;
+        }
+        let (own, signal) = (home.clone(), signal.clone());
+        let answer = match &home.inline {
+            Some(inline) => inline.signal(py, &home.client, task, signal)?,
+            None => process(py)?
+                .block_on(py, async move { own.client.signal(task, signal, timeout).await })?,
+        };
+        if answer.unknown {
+            return Err(errors::raise(py, Error::TaskNotFound { task: task.to_string() }));
+        }
+        if !answer.missing_blob {
+            return Ok(!answer.finished);
+        }
+    }
+}
+
+fn to_proto(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    ((key, number, name, position), state, value, ms): Written<'_>,
+) -> PyResult<(pb::StepResult, Option<Upload>)> {
+    let (value, upload) = value.map(|value| payload(py, home, value)).transpose()?.unzip();
+    let mut entry = pb::StepResult { key, number, name, position, value, ..Default::default() };
+    match STATES.iter().find(|(name, _)| *name == state).map(|(_, state)| *state) {
+        None => entry.raised = state == "raised",
+        Some(state @ EntryState::Cancelled) => {
+            (entry.state, entry.cancelled_ms) = (state.into(), ms.unwrap_or_default());
+        }
+        Some(state) => (entry.state, entry.until_ms) = (state.into(), ms),
+    }
+    Ok((entry, upload.flatten()))
+}
+
+fn payload(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    (codec, body): Encoded<'_>,
+) -> PyResult<(pb::Payload, Option<Upload>)> {
+    let codec = parse_codec(py, &codec)?.to_proto();
+    let mut value = pb::Payload { codec, ..Default::default() };
+    let is_large = body.as_bytes().len() > home.client.payload_limit();
+    let upload = if is_large { Some(prepare_blob(py, home, body.extract()?)) } else { None };
+    match &upload {
+        Some(upload) => value.blob = Some(upload.blob.to_proto()),
+        None => value.body = Bytes::copy_from_slice(body.as_bytes()),
+    }
+    Ok((value, upload))
+}

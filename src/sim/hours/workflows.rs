@@ -1,0 +1,191 @@
+//! Tasks with a journal. Each attempt replays [`SCRIPT`], as a runner does, and writes through the leader.
+
+use super::agenda::{Action, Input};
+use super::machines::id_of;
+use super::workload::function;
+use super::{Broken, HoursSim};
+use bytes::Bytes;
+use hustings_core::ids::{FencingToken, SessionId, TaskId};
+use hustings_core::messages::{Event, FromClient};
+use hustings_core::state::command::{Codec, Command, Failure, Payload, Report, TaskSpec};
+use hustings_core::state::journal::entry::{
+    Entry, EntryState, JournalChange, Key, NEVER_MS, Signal,
+};
+use hustings_core::task::{GivenId, Parent, Retry};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The arguments of a workflow.
+pub(super) const PAYLOAD: &[u8] = b"workflow";
+const SIGNAL: &str = "approved";
+/// Longest sleep, and latest signal. Outcomes expire sooner.
+pub(super) const LONGEST: Duration = Duration::from_secs(80 * 60);
+/// The session of the attempts that submit children.
+const SESSION: SessionId = SessionId(2);
+/// Time between two requests of an attempt, and until one is repeated.
+const NEXT: Duration = Duration::from_millis(30);
+const AGAIN: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+enum Call {
+    Step,
+    Child,
+    Sleep,
+    Wait,
+}
+
+const SCRIPT: [Call; 6] =
+    [Call::Step, Call::Child, Call::Sleep, Call::Step, Call::Wait, Call::Step];
+
+/// An attempt of a workflow, and how far it is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Replay {
+    task: TaskId,
+    token: FencingToken,
+    next: usize,
+    /// How often it has sent the request for that call.
+    sent: u32,
+}
+
+enum Progress {
+    Done,
+    Sent,
+    Suspended,
+}
+
+impl Replay {
+    pub(super) fn new(task: TaskId, token: FencingToken) -> Self {
+        Replay { task, token, next: 0, sent: 0 }
+    }
+
+    fn key(self) -> Key {
+        Key((1 << 127) + self.next as u128)
+    }
+}
+
+impl HoursSim {
+    /// The attempt makes its next call, or ends.
+    pub(super) fn replay(&mut self, machine: usize, replay: Replay) {
+        let Replay { task, token, next, sent } = replay;
+        let reaches =
+            |leader: &usize| self.are_linked(*leader, machine) && self.has_majority(*leader);
+        let Some(leader) = self.leader().filter(reaches) else {
+            return self.tell(machine, AGAIN, Input::Replay(replay));
+        };
+        let live = self.cluster.state().live().get(&task);
+        let report = match SCRIPT.get(next) {
+            _ if live.is_none_or(|live| live.attempt_of(token).is_none()) => Report::Stopped,
+            _ if self.once_in(150) => Report::Crashed("simulated".to_owned()),
+            None => Report::Value(value(token)),
+            Some(call) => match self.make_call(leader, replay, *call) {
+                Progress::Done => {
+                    let replay = Replay { next: next + 1, sent: 0, ..replay };
+                    return self.tell(machine, NEXT, Input::Replay(replay));
+                }
+                Progress::Sent => {
+                    let (pause, sent) = (if sent == 0 { NEXT } else { AGAIN }, sent + 1);
+                    return self.tell(machine, pause, Input::Replay(Replay { sent, ..replay }));
+                }
+                Progress::Suspended => {
+                    self.run.suspensions += 1;
+                    Report::Failure(Failure {
+                        type_name: String::new(),
+                        message: String::new(),
+                        traceback: String::new(),
+                        pickled: Bytes::new(),
+                        retry: Retry::Suspended,
+                    })
+                }
+            },
+        };
+        self.tell(machine, NEXT, Input::AttemptEnded((task, token), report));
+    }
+
+    fn make_call(&mut self, leader: usize, replay: Replay, call: Call) -> Progress {
+        let (task, key) = (replay.task, replay.key());
+        let journal = self.cluster.state().journals().get(task);
+        let found = journal.and_then(|journal| journal.get(key)).map(|entry| entry.state.clone());
+        let flaw = match (call, &found) {
+            (Call::Step, _) => {
+                self.journals.step(task, key, found.as_ref().and_then(|s| s.value()))
+            }
+            (Call::Sleep, Some(EntryState::Elapsed)) => self.journals.end_sleep(task),
+            _ => None,
+        };
+        flaw.into_iter().for_each(|problem| self.find(Broken::AgainstJournal, problem));
+        let state = match (call, found) {
+            (Call::Child, _) => return self.await_child(leader, replay),
+            (_, Some(open)) if open.until_ms().is_some() => return Progress::Suspended,
+            (_, Some(_)) => return Progress::Done,
+            (Call::Step, None) => EntryState::Returned(value(replay.token)),
+            (Call::Wait, None) => EntryState::Waiting { until_ms: NEVER_MS },
+            (Call::Sleep, None) => {
+                let now_ms = self.node(leader).engine.scheduler().log_ms(self.cluster.now);
+                let until_ms = now_ms + self.rng.below(LONGEST.as_millis() as usize) as u64;
+                self.journals.begin_sleep(task, until_ms);
+                EntryState::Sleeping { until_ms }
+            }
+        };
+        self.write(
+            leader,
+            task,
+            JournalChange::Store(replay.token, Entry::new(key, SIGNAL, state)),
+        );
+        Progress::Sent
+    }
+
+    /// Every attempt submits the child.
+    fn await_child(&mut self, leader: usize, replay: Replay) -> Progress {
+        let parent = replay.task;
+        if replay.sent > 1 && self.journals.has_child_ended(parent) {
+            return Progress::Done;
+        }
+        // As the id of a real child, it is of version 8 and has no time.
+        let id = TaskId(parent.0 ^ (0xf << 76));
+        let key = Some(Key(id.0));
+        let parent = Parent { task: parent, depth: 1, journal: parent, key, survives: false };
+        let child = TaskSpec {
+            parent: Some(Box::new(parent)),
+            given_id: Some(Box::new(GivenId { renew: true, ..GivenId::default() })),
+            ..TaskSpec::new(id, SESSION, function().to_ref())
+        };
+        let message =
+            FromClient::Submit { functions: vec![function()], tasks: vec![Arc::new(child)] };
+        self.tell(
+            leader,
+            Duration::ZERO,
+            Input::Asked(Event::FromClient { session: SESSION, message }),
+        );
+        Progress::Sent
+    }
+
+    /// A client sends the signal of a workflow until the cluster has it.
+    pub(super) fn signal(&mut self, task: TaskId) {
+        let (state, id) = (self.cluster.state(), Key(task.0));
+        let is_due = state.live().contains_key(&task) || self.workload.is_open(task);
+        if !is_due || state.journals().get(task).is_some_and(|journal| journal.has_signal(id)) {
+            return;
+        }
+        if let Some(leader) = self.leader() {
+            let signal = Signal { id, name: SIGNAL.to_owned(), value: value(FencingToken(0)) };
+            self.write(leader, task, JournalChange::Signal(signal));
+        }
+        self.agenda.add(self.cluster.now.after(AGAIN), Action::Signal { task });
+    }
+
+    fn write(&mut self, leader: usize, task: TaskId, change: JournalChange) {
+        let latency = self.latency();
+        self.tell(leader, latency, Input::Write(Command::journal(task, change)));
+    }
+
+    /// The leader on this machine receives a change of a journal.
+    pub(super) fn on_write(&mut self, machine: usize, command: Command) {
+        if self.node(machine).leads() && self.cluster.state_of(id_of(machine)).has_journals() {
+            self.cluster.propose(id_of(machine), command);
+        }
+    }
+}
+
+fn value(token: FencingToken) -> Payload {
+    Payload::inline(Codec::Json, token.0.to_string().into())
+}

@@ -1,0 +1,409 @@
+"""The rules of ``docs/journal.md`` and ``docs/waiting.md``, on the inline cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+
+import pytest
+
+import hustings as hs
+from hustings.errors import HustingsWarning
+from hustings.options import TaskOptions
+
+ran = []
+DAY = 86_400
+
+
+@pytest.fixture(autouse=True)
+def inline():
+    ran.clear()
+    with hs.testing.inline() as cluster:
+        yield cluster
+
+
+def note(word, *_ignored):
+    ran.append(word)
+    return word
+
+
+def fail_once(word):
+    ran.append(word)
+    if ran.count(word) == 1:
+        raise ConnectionError(word)
+    return word
+
+
+async def later(fn, *args):
+    await asyncio.sleep(0)
+    return fn(*args)
+
+
+def run(fn, *args, retries=0):
+    return hs.current_cluster().options(retries=retries).submit(fn, *args).result()
+
+
+def call_in_order(orders, style):
+    ctx, results = hs.get_context(), {}
+    for word in orders[ctx.attempt - 1]:
+        if style == "named":
+            results[word] = ctx.named_step(word, note, word, ctx.attempt)
+        elif style == "lambda":
+            results[word] = ctx.step(lambda: note(word))  # noqa: B023
+        else:
+            results[word] = ctx.step(note, word)
+    if ctx.attempt < len(orders):
+        raise hs.Retry
+    return results
+
+
+@pytest.mark.parametrize("style", ["plain", "lambda", "named"])
+def test_a_call_takes_its_own_entry_in_any_order(style):
+    assert run(call_in_order, ["abc", "cabd"], style, retries=1) == {x: x for x in "abcd"}
+    assert ran == list("abcd")
+
+
+@pytest.mark.parametrize("style", ["plain", "lambda"])
+def test_an_entry_that_was_taken_from_its_owner_fails_the_task_without_a_retry(style):
+    with pytest.warns(HustingsWarning, match="named_step") as warned, pytest.raises(hs.StepError):
+        run(call_in_order, ["a", "ba", "ab"], style, retries=5)
+    assert (ran, warned[0].filename) == (["a"], __file__)
+
+
+def test_named_steps_need_no_order():
+    assert run(call_in_order, ["a", "ba"], "named", retries=1) == {"a": "a", "b": "b"}
+
+
+def other_lambda():
+    ctx = hs.get_context()
+    ctx.step((lambda: 1 + len(ran)) if ctx.attempt == 1 else (lambda: 1 - len(ran)))
+    raise hs.Retry
+
+
+def test_a_lambda_never_gets_the_result_of_another():
+    with pytest.raises(hs.StepError, match="was another lambda"):
+        run(other_lambda, retries=1)
+
+
+def with_timestamp():
+    ctx = hs.get_context()
+    ctx.step(note, "with the context", ctx, hs.current_cluster(), threading.Lock())
+    ctx.step(note, "with a timestamp", uuid.uuid4())
+    ctx.step(fail_once, "fragile")
+
+
+def test_a_step_with_other_arguments_is_matched_by_its_position():
+    with pytest.warns(HustingsWarning, match="other arguments") as warned:
+        run(with_timestamp, retries=1)
+    assert (len(warned), ran) == (1, ["with the context", "with a timestamp", *["fragile"] * 2])
+
+
+def in_threads():
+    ctx, barrier = hs.get_context(), threading.Barrier(3)
+    ctx.step(note, "first")
+
+    def step(word):
+        return ctx.named_step(word, lambda: (barrier.wait(30), note(word))[1])
+
+    with ThreadPoolExecutor(3) as pool:
+        words = list(pool.map(step, "abc"))
+    ctx.sleep(1)
+    return words
+
+
+def test_named_steps_run_in_threads_at_once():
+    assert (run(in_threads), sorted(ran)) == (["a", "b", "c"], ["a", "b", "c", "first"])
+
+
+def wrap(how):
+    ctx, error = hs.get_context(), None
+    try:
+        ctx.step(fail_once, "charge")
+        return ctx.step(note, "ship")
+    except ConnectionError as caught:
+        error = caught
+        if how == "chained":
+            ctx.step(note, "audit")
+            raise RuntimeError("wrapped") from None
+    ctx.step(fail_once if how == "unrelated" else len, "fallback")
+    if how == "later":
+        raise error
+    return "fell back"
+
+
+@pytest.mark.parametrize(
+    ("how", "result", "steps"),
+    [
+        ("chained", "ship", ["charge", "audit", "charge", "ship"]),
+        ("later", "ship", ["charge", "charge", "ship"]),
+        ("unrelated", "fell back", ["charge", "fallback", "fallback"]),
+    ],
+)
+def test_an_exception_stays_unless_it_ends_the_attempt(how, result, steps):
+    assert (run(wrap, how, retries=1), ran) == (result, steps)
+
+
+async def gather_and_audit(return_exceptions):
+    ctx = hs.get_context()
+    try:
+        steps = [ctx.step(later, fail_once, word) for word in "abc"]
+        results = await asyncio.gather(*steps, return_exceptions=return_exceptions)
+        if isinstance(results[-1], Exception):
+            raise results[-1]
+        return results
+    finally:
+        await ctx.step(later, note, "audit")
+
+
+@pytest.mark.parametrize("return_exceptions", [False, True])
+def test_all_failures_of_a_gather_cost_one_retry(return_exceptions):
+    assert run(gather_and_audit, return_exceptions, retries=1) == ["a", "b", "c"]
+    assert ran.count("audit") == 1
+
+
+async def first_of_two():
+    ctx, is_b_done = hs.get_context(), asyncio.Event()
+
+    async def a():
+        await is_b_done.wait()
+        return "a"
+
+    async def b():
+        return "b"
+
+    order = []
+    for step in asyncio.as_completed([ctx.step(a), ctx.step(b)]):
+        order.append(await step)
+        is_b_done.set()
+    ran.append(order)
+    await ctx.sleep(1)
+
+
+def test_a_replay_ends_concurrent_steps_in_their_first_order():
+    run(first_of_two)
+    assert ran == [["b", "a"]] * 2
+
+
+def in_own_loop():
+    ctx = hs.get_context()
+
+    async def branch(word):
+        await ctx.step(later, note, word)
+        await ctx.sleep("1h")
+        return await ctx.step(later, note, word.upper())
+
+    async def both():
+        return await asyncio.gather(branch("a"), branch("b"))
+
+    return asyncio.run(both())
+
+
+def test_a_function_may_run_its_own_event_loop():
+    assert (run(in_own_loop), sorted(ran)) == (["A", "B"], ["A", "B", "a", "b"])
+
+
+def equal_children_in_steps():
+    ctx, cluster = hs.get_context(), hs.current_cluster()
+    for _ in range(2):
+        ctx.step(lambda: cluster.submit(note, "child").result())
+        ctx.sleep(1)
+
+
+def test_each_step_has_its_own_children():
+    run(equal_children_in_steps)
+    assert ran == ["child", "child"]
+
+
+def children_fail_together():
+    try:
+        return hs.gather(*(hs.current_cluster().submit(fail_once, word) for word in "ab"))
+    finally:
+        hs.get_context().step(note, "audit")
+
+
+def test_failed_children_run_again_together():
+    assert run(children_fail_together, retries=1) == ["a", "b"]
+
+
+def sleep_with_cleanup():
+    ctx, cluster = hs.get_context(), hs.current_cluster()
+    child = cluster.options(delay="2d").submit(note, "child")
+    try:
+        ctx.sleep(timedelta(days=1))
+        return child.result(), ctx.attempt
+    except Exception:
+        note("caught")
+    finally:
+        child.cancel()
+        ctx.step(note, "finally")
+
+
+def test_a_suspension_is_no_error_and_runs_no_cleanup(inline):
+    future = inline.submit(sleep_with_cleanup)
+    inline.advance(DAY - 1)
+    assert (future.why().kind, ran) == ("sleeping", [])
+    assert (future.result(), ran) == (("child", 1), ["child", "finally"])
+
+
+def sleep_in_map():
+    total = 0
+    for word in (
+        hs.current_cluster().options(delay=1, limit=hs.Limit("a", per_second=0.01)).map(note, "abc")
+    ):
+        hs.get_context().sleep(1)
+        total += len(word)
+    return total
+
+
+def test_a_suspension_does_not_cancel_the_rest_of_a_map():
+    assert (run(sleep_in_map), sorted(ran)) == (3, ["a", "b", "c"])
+
+
+def listen(count, timeout=None):
+    return [hs.get_context().wait_for("word", timeout) for _ in range(count)]
+
+
+def test_signals_are_kept_until_they_are_waited_for(inline):
+    future = inline.options(delay=5).submit(listen, 3)
+    inline.signal(future, "word", "early")
+    inline.signal(future.task_id, "word", bytes(100_000))
+    inline.advance("300d")
+    assert (future.why().kind, "word" in future.why().sentence) == ("waiting", True)
+    inline.signal(future, "word")
+    assert future.result() == ["early", bytes(100_000), None]
+    with pytest.raises(hs.TaskNotFoundError, match="has ended"):
+        inline.signal(future, "word")
+    with pytest.raises(hs.TaskNotFoundError):
+        inline.signal(uuid.uuid4(), "word")
+
+
+def test_a_timeout_that_ended_the_attempt_begins_anew(inline):
+    future = inline.options(retries=1).submit(listen, 1, "1h")
+    inline.advance("90m")
+    inline.signal(future, "word", "late")
+    assert future.result() == ["late"]
+    with pytest.raises(hs.WaitTimeoutError, match="no signal 'word'"):
+        run(listen, 1, "1h")
+
+
+def tell(task_id):
+    hs.current_cluster().signal(task_id, "word", "told")
+    hs.get_context().sleep(1)
+
+
+def test_a_task_sends_its_signal_once(inline):
+    future = inline.submit(listen, 2)
+    run(tell, future.task_id)
+    inline.signal(future, "word", "second")
+    assert future.result() == ["told", "second"]
+
+
+async def signal_or_sleep():
+    ctx = hs.get_context()
+    waits = [asyncio.ensure_future(ctx.wait_for("word")), asyncio.ensure_future(ctx.sleep("1h"))]
+    done, (loser,) = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    loser.cancel()
+    return done.pop().result(), await ctx.wait_for("word")
+
+
+def test_a_cancelled_wait_takes_no_signal(inline):
+    future = inline.submit(signal_or_sleep)
+    inline.advance("2h")
+    inline.signal(future, "word", "late")
+    assert future.result() == (None, "late")
+
+
+def hold(word, below):
+    ctx = hs.get_context()
+    try:
+        if below:
+            hs.current_cluster().submit(hold_async, below)
+        ctx.wait_for("never")
+    finally:
+        ctx.step(fail_once, word)
+        ctx.sleep(5)
+        hs.current_cluster().submit(note, ctx.task_id)
+
+
+async def hold_async(word):
+    ctx = hs.get_context()
+    try:
+        await asyncio.gather(ctx.sleep("300d"), ctx.wait_for("never"))
+    except asyncio.CancelledError:
+        await ctx.step(later, note, word)
+        raise
+
+
+@pytest.mark.parametrize("deadline", [None, "1h"])
+def test_a_suspended_task_and_its_descendants_clean_up(inline, deadline):
+    future = inline.options(retries=1, deadline=deadline).submit(hold, "parent", "child")
+    assert deadline or future.cancel()
+    inline.advance("2h")
+    with pytest.raises(hs.TaskTimeoutError if deadline else hs.CancelledError):
+        future.result()
+    assert sorted(ran) == sorted(["parent", "parent", "child", future.task_id])
+
+
+def misuse(call):
+    ctx = hs.get_context()
+    eval(call, {"ctx": ctx, "timedelta": timedelta})
+
+
+@pytest.mark.parametrize(
+    ("call", "error", "words"),
+    [
+        ("ctx.sleep('367d')", ValueError, "at most 366 days"),
+        ("ctx.sleep(float('nan'))", ValueError, "at most 366 days"),
+        ("ctx.sleep('1' * 10**6)", TypeError, "^.{,200}$"),
+        ("ctx.sleep(None)", TypeError, "a timedelta"),
+        ("ctx.wait_for('')", hs.ConfigError, "printable text"),
+        ("ctx.wait_for(3)", TypeError, "the name of a signal"),
+        ("ctx.named_step(len, 'a')", TypeError, "a name and a function"),
+        ("ctx.step(lambda: ctx.sleep(1))", hs.StepError, "no steps, sleeps or waits inside"),
+    ],
+)
+def test_bad_input(call, error, words):
+    with pytest.raises(error, match=words):
+        run(misuse, call)
+
+
+@pytest.mark.parametrize("duration", [5_400, "90m", "1h 30m", timedelta(minutes=90)])
+def test_a_duration_has_three_forms(duration):
+    options = TaskOptions(timeout=duration, delay=duration, keep=duration)
+    assert (options.timeout, options.delay, options.keep) == (5_400, 5_400, 5_400)
+    assert hs.Retry(in_=duration).in_ms == 5_400_000
+    assert hs.current_cluster().submit(abs, -1).result(duration) == 1
+
+
+def note_time():
+    ran.append(hs.get_context().scheduled_for)
+
+
+def test_a_run_knows_its_time(inline):
+    first = inline.schedule(note_time, cron="0 3 * * *").next_run
+    inline.advance(first - datetime.now(timezone.utc) + timedelta(days=1, hours=1))
+    run(note_time)
+    assert ran == [first, first + timedelta(days=1), None]
+
+
+def test_a_schedule_that_replaces_one_with_other_arguments_warns(inline):
+    inline.schedule(note, "north", every="1h")
+    inline.schedule(note, "north", every="2h")
+    inline.schedule(note, "south", every="1h", name="south")
+    with pytest.warns(HustingsWarning, match="other arguments"):
+        inline.schedule(note, "south", every="1h")
+
+
+def test_a_periodic_task_of_a_script_warns(monkeypatch):
+    def report(): ...
+
+    report.__module__ = "__main__"
+    monkeypatch.setattr(sys.modules["__main__"], "report", hs.task(every=60)(report), raising=False)
+    with pytest.warns(HustingsWarning, match="only counts in a module"):
+        cluster = hs.Cluster.local(1)
+    with cluster, pytest.warns(HustingsWarning, match="only counts in a module"):
+        hs.task(every=60)(report)
