@@ -55,7 +55,7 @@ unoptimised = --config profile.quick.package.$(1).opt-level=0 --package $(1)
 RUST_SUITES = "--package hustings --package hustings-core --lib --test instructions" \
 	"$(call unoptimised,hustings) --test integration" "$(call unoptimised,hustings-node)" "$(call unoptimised,hustings-sim)"
 
-.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners footprint sim sim-hours sim-values notebooks soak netns fuzz clean
+.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -103,6 +103,9 @@ test-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes a
 	@# Left out: tests that write gRPC messages by hand, with arguments of more than 16 bytes in them.
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile --no-loadscope-reorder \
 	$(patsubst %,--ignore tests/python/%.py,client/test_bad_tasks node/test_grpc)
+
+test-workflows: $(VENV)/.installed  ## 10 000 generated workflows under faults, 1 000 of them on real processes; SEED=7
+	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED)
 
 test-otel:  ## the build with the cargo feature otel: lints, and spans of real nodes reach a collector
 	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings
@@ -156,6 +159,11 @@ bench-makespan: $(VENV)/.fast  ## how near assignment and stealing come to the o
 
 bench-runners: $(VENV)/.fast  ## seven ways to take a runner down: heartbeats, outcomes, replacement; wants root
 	$(BIN)/python benches/runner_deaths.py --out $(OUT)
+
+bench-workflows: $(VENV)/.fast  ## steps a second beside DBOS; the memory of 100 000 sleeping tasks; wants PostgreSQL
+	test -x target/peers/dbos/bin/dbos || { $(PYTHON) -m venv target/peers/dbos && target/peers/dbos/bin/pip install --quiet dbos; }
+	$(BIN)/python benches/workflows.py steps --dbos target/peers/dbos/bin/python
+	$(BIN)/python benches/workflows.py sleeping
 
 footprint: $(VENV)/.fast $(VENV)/.zig  ## size of the wheel, import, --help, first result, idle memory and processor
 	version=$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_python_version())'); \

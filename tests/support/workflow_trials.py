@@ -1,0 +1,220 @@
+"""Runs generated workflows under faults, and compares them with their interpreter."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import signal
+import threading
+import time
+import warnings
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import hustings as hs
+import workflow_tasks as tasks
+from hustings import _core
+from hustings.testing import InlineCluster
+from workflow_programs import SIGNAL_OFFSET, generate, interpret, retries
+
+SETTINGS = {"outcome_ttl_s": 1, "crash_budget": 1000}
+MAX_CRASHES = 6
+"""Of one simulated program."""
+PATIENCE_S = 120
+
+
+def judge(program, world, outcome, kills):
+    """Returns what is wrong with a run that ended with ``outcome``, a value or an exception."""
+    expected, runs, stored, wrong = interpret(program), Counter(), set(), []
+    for what, name, _ in world.lines():
+        if what == "stored":
+            stored.add(name)
+        elif what == "ran":
+            runs[name] += 1
+            if name in stored:
+                wrong.append(f"{name} ran after it was stored")
+    # The steps of an unordered loop without names are either right or refused.
+    has_plain_loop = any(op.style == "plain" for op in program.ops("loop"))
+    is_refused = isinstance(outcome, hs.StepError) and kills and has_plain_loop
+    if is_refused and "named_step" in str(outcome):
+        return wrong
+    if isinstance(outcome, hs.CancelledError) and program.is_cancelled:
+        outcome = None
+    if outcome != expected.value:
+        wrong.append(f"the outcome is {outcome!r}, not {expected.value}")
+    for name in sorted({*runs, *expected.runs}):
+        least = expected.runs[name]
+        if not least <= runs[name] <= (least + kills if least else 0):
+            wrong.append(f"{name} ran {runs[name]} times, not {least}, with {kills} kills")
+    return wrong
+
+
+def _begin(folder, program, pause):
+    world = tasks.World(str(Path(folder, str(program.seed))), pause)
+    Path(world.path).write_text("")
+    signals = [
+        (str(op.id), (SIGNAL_OFFSET + op.id, bytes(op.size))) for op in program.ops("signal")
+    ]
+    return world, random.Random(program.seed).sample(signals, len(signals))
+
+
+def _is_held(program, world):
+    return program.is_cancelled and all(world.count("ran", op.id) for op in program.ops("hold"))
+
+
+def _outcome(future):
+    try:
+        return future.result(0)[0]
+    except Exception as error:
+        return error
+
+
+# --- simulated
+
+
+class _Crashed(BaseException):
+    pass
+
+
+class FaultyCluster(InlineCluster):
+    """An inline cluster whose attempts crash and whose leader changes, next to side effects."""
+
+    def __init__(self, seed):
+        super().__init__(tasks=["workflow_tasks"])
+        self._native.drive_by(None)
+        settings = {f"limits.{name}": value for name, value in SETTINGS.items()}
+        self._native = _core.InlineCluster({}, True, settings)
+        self._native.drive_by(self)
+        self._client = self._native.client()
+        self.random, self.kills = random.Random(seed), 0
+        self._rate = self.random.choice((0, 0.02, 0.1))
+        self._tokens, self._crashed = [], set()
+
+    def _call(self, begun):
+        self._tokens.append(begun[0])
+        try:
+            return super()._call(begun)
+        finally:
+            self._tokens.pop()
+
+    def inject(self):
+        if self.random.random() < self._rate:
+            self._native.replace_leader()
+        victim = self.random.choice(self._tokens)
+        if self.random.random() < self._rate and self.kills < MAX_CRASHES:
+            self.kills += victim not in self._crashed
+            self._crashed.add(victim)
+            self._native.crash(victim)
+        if self._tokens[-1] in self._crashed:
+            raise _Crashed
+
+
+def simulate(seed, folder):
+    """Runs one program in this process with a simulated clock; returns what is wrong."""
+    program = generate(seed)
+    world, signals = _begin(folder, program, pause=100)
+    with FaultyCluster(seed) as cluster, warnings.catch_warnings():
+        warnings.filterwarnings("ignore", tasks.EXPECTED_WARNING)
+        tasks.before_and_after_effects.append(cluster.inject)
+        try:
+            future = tasks.submit(cluster, world, program.root, seed)
+            for _ in range(500):
+                if future.done() and cluster._native.is_empty():
+                    return judge(program, world, _outcome(future), cluster.kills)
+                if signals and cluster.random.random() < 0.5 and not future.done():
+                    cluster.signal(future, *signals.pop())
+                elif _is_held(program, world) and not future.done():
+                    future.cancel(kill=True)
+                else:
+                    cluster.advance(60)
+            return [f"it does not end: {future.why()}"]
+        finally:
+            tasks.before_and_after_effects.clear()
+
+
+# --- real
+
+
+class Killer(threading.Thread):
+    """Kills runners and nodes, the leader too, until it is stopped."""
+
+    def __init__(self, cluster, seed, every_s):
+        super().__init__()
+        self.cluster, self.random, self.every_s = cluster, random.Random(seed), every_s
+        self.begun, self.ended = 0, 0
+        self.kinds, self.stop = Counter(), threading.Event()
+
+    def run(self):
+        while not self.stop.wait(self.random.uniform(0, 2 * self.every_s)):
+            kind = self.random.choice(("runner", "runner", "node", "leader"))
+            leader, node = self.cluster.wait_leader(60), self.random.choice(self.cluster.nodes)
+            self.begun += 1
+            if kind == "runner":
+                self._kill_runner(node)
+            else:
+                self.cluster.restart(self.cluster.kill(leader.name if kind == "leader" else node))
+            self.kinds[kind] += 1
+            self.ended += 1
+
+    def _kill_runner(self, node):
+        with contextlib.suppress(OSError, IndexError):
+            lists = Path(f"/proc/{node.pid}/task").glob("*/children")
+            runners = [int(pid) for path in lists for pid in path.read_text().split()]
+            os.kill(self.random.choice(runners), signal.SIGKILL)
+
+
+def _drive(cluster, killer, seed, folder):
+    program, rng = generate(seed), random.Random(seed)
+    world, signals = _begin(folder, program, pause=rng.choice((0.01, 0.01, 0.2, 1.5)))
+    # Some programs get their retries from an operator.
+    resumes = retries(program.root) if seed % 3 == 0 else 0
+    kills_before, end = killer.ended, time.monotonic() + PATIENCE_S
+    options = {"retries": 0} if resumes else {}
+    future = tasks.submit(cluster, world, program.root, seed, **options)
+    while time.monotonic() < end:
+        if hs.wait([future], rng.uniform(0.01, 0.2)).done:
+            outcome = _outcome(future)
+            if resumes and isinstance(outcome, (tasks.TransientError, hs.Retry)):
+                (future,), resumes = cluster.retry(future, resume=True), resumes - 1
+                continue
+            return program, world, outcome, kills_before
+        if signals:
+            with contextlib.suppress(hs.TaskNotFoundError):  # it has failed, and will be resumed
+                cluster.signal(future, *signals[-1])
+                signals.pop()
+        elif _is_held(program, world):
+            future.cancel(kill=True)
+    return program, world, TimeoutError(f"it does not end: {future.why()}"), kills_before
+
+
+def run_on_processes(seeds, folder, *, kill_every_s=1.0, at_once=12):
+    """Runs programs on three nodes under kills. Returns what is wrong by seed, and the kills."""
+    config = hs.Config.ci(limits=hs.Limits(**SETTINGS))
+    options = {"isolated": True, "slots": 2, "config": config, "on_exit": "cancel"}
+    data_dir, seeds, wrong = Path(folder, "data"), list(seeds), {}
+    with hs.Cluster.local(3, tasks=["workflow_tasks"], data_dir=data_dir, **options) as cluster:
+        killer = Killer(cluster, seeds[0], kill_every_s)
+
+        def drive(seed):
+            program, world, outcome, kills_before = _drive(cluster, killer, seed, folder)
+            # Cleanups and next rounds go on after the outcome.
+            end = time.monotonic() + PATIENCE_S / 4
+            while judge(program, world, outcome, killer.begun - kills_before):
+                if time.monotonic() > end:
+                    break
+                time.sleep(0.1)
+            return program, world, outcome, killer.begun - kills_before
+
+        killer.start()
+        try:
+            with ThreadPoolExecutor(at_once) as pool:
+                runs = list(pool.map(drive, seeds))
+        finally:
+            killer.stop.set()
+            killer.join()
+        for program, *run in runs:
+            if found := judge(program, *run):
+                wrong[program.seed] = found
+    return wrong, killer.kinds
