@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import functools
 import getpass
 import shutil
 import socket
@@ -21,7 +22,7 @@ from pathlib import Path
 
 import hustings as hs
 
-STEPS = {1: 1_000, 32: 200}
+STEPS = {1: 500, 32: 100}
 """Steps of each workflow, by the number of workflows at once."""
 DBOS_SIDE = Path(__file__).with_name("peers") / "peer_dbos.py"
 
@@ -50,21 +51,22 @@ def sleep_a_day(number: int) -> int:
     return number
 
 
-@contextlib.contextmanager
-def hustings(folder: Path, voters: int) -> Iterator[Round]:
+def start_voters(folder: Path, voters: int) -> hs.Cluster:
     """Nodes in processes of their own, with a slot for each workflow."""
-    slots = -(-max(STEPS) // voters)
-    with hs.Cluster.local(
-        voters, name=f"of {voters}", isolated=True, slots=slots, data_dir=folder / str(voters)
-    ) as cluster:
+    options = {
+        "isolated": True,
+        "slots": -(-max(STEPS) // voters),
+        "data_dir": folder / str(voters),
+    }
+    return hs.Cluster.local(voters, name=f"of {voters}", **options)
 
-        def run(workflows: int, steps: int) -> float:
-            began = time.perf_counter()
-            futures = [cluster.submit(count, steps) for _ in range(workflows)]
-            assert hs.gather(*futures) == [steps] * workflows
-            return time.perf_counter() - began
 
-        yield run
+def run_on(cluster: hs.Cluster, run_in: str, workflows: int, steps: int) -> float:
+    """One round of hustings."""
+    began = time.perf_counter()
+    futures = [cluster.options(run_in=run_in).submit(count, steps) for _ in range(workflows)]
+    assert hs.gather(*futures) == [steps] * workflows
+    return time.perf_counter() - began
 
 
 @contextlib.contextmanager
@@ -109,10 +111,13 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
     with (
         postgres(folder) as url,
         dbos(python, url) as peer,
-        hustings(folder, 1) as one,
-        hustings(folder, 3) as three,
+        start_voters(folder, 1) as one,
+        start_voters(folder, 3) as three,
     ):
-        systems = {"DBOS": peer, "1 voter": one, "3 voters": three}
+        systems = {"DBOS": peer}
+        for name, cluster in (("1 voter", one), ("3 voters", three)):
+            for run_in in ("thread", "process"):
+                systems[f"{name}, {run_in}"] = functools.partial(run_on, cluster, run_in)
         for workflows, steps in STEPS.items():
             rates: dict[str, list[float]] = {name: [] for name in systems}
             for _ in range(rounds + 1):
@@ -121,7 +126,7 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
             for name, (_, *seen) in rates.items():
                 ratios = [a / b for a, b in zip(seen, rates["DBOS"][1:], strict=True)]
                 print(
-                    f"{workflows:2} at once, {name:8}: {statistics.median(seen):6.0f} steps a "
+                    f"{workflows:2} at once, {name:17}: {statistics.median(seen):6.0f} steps a "
                     f"second, {statistics.median(ratios):.1f}x ({min(ratios):.1f} to "
                     f"{max(ratios):.1f})"
                 )
