@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
 
 from . import alarm, execution
 from .limits import here
+
+R = TypeVar("R")
 
 
 class Running(NamedTuple):
@@ -28,14 +29,14 @@ class Running(NamedTuple):
         is_timed_out = alarm.has_fired() if self.seat is None else self.seat.is_timed_out
         return is_timed_out or self.is_cancelled()
 
-    @contextlib.contextmanager
-    def in_this_thread(self) -> Iterator[None]:
-        """Let a thread that the attempt has started act for it."""
+    def call(self, fn: Callable[..., R], *args: Any) -> R:
+        """Call ``fn`` as this attempt, also in a thread that the attempt has started."""
+        if self.seat is None:
+            return fn(*args)
         before = here.info, here.seat, here.started_at
-        if self.seat is not None:
-            here.info, here.seat, here.started_at = self
+        here.info, here.seat, here.started_at = self
         try:
-            yield
+            return fn(*args)
         finally:
             here.info, here.seat, here.started_at = before
 

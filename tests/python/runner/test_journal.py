@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import sys
 import threading
 import uuid
@@ -100,6 +101,29 @@ def test_a_step_with_other_arguments_is_matched_by_its_position():
     with pytest.warns(HustingsWarning, match="other arguments") as warned:
         run(with_timestamp, retries=1)
     assert (len(warned), ran) == (1, ["with the context", "with a timestamp", *["fragile"] * 2])
+
+
+@dataclasses.dataclass(frozen=True)
+class FrozenError(Exception):
+    code: int
+
+
+def unusual_values():
+    ctx, nested = hs.get_context(), [threading.Lock()]
+    for _ in range(5_000):
+        nested = [nested]
+
+    def refuse(_nested):
+        raise FrozenError(note(7))
+
+    try:
+        ctx.step(refuse, nested)
+    except FrozenError as error:
+        return error.code
+
+
+def test_a_deep_argument_and_a_frozen_exception():
+    assert run(unusual_values) == 7
 
 
 def in_threads():

@@ -36,8 +36,7 @@ def step(
     run = functools.partial(fn, *args, **kwargs)
     if inspect.iscoroutinefunction(unwrap(fn)):
         return _await_step(journal, place, entry, run)
-    with attempt.in_this_thread():
-        return journal.run_step(call.kind, place, entry, run)
+    return attempt.call(journal.run_step, call.kind, place, entry, run)
 
 
 def named_call(name: str, fn: object) -> calls.Call:
@@ -98,27 +97,28 @@ def _wait(attempt: running.Running, call: calls.Call, ms: int | None) -> Any:
     opening = place, "sleeping" if call.kind == "sleep" else "waiting", None, ms
     if journal.current_task() is not None:
         return _await_wait(journal, place, entry, opening)
-    with attempt.in_this_thread():
-        return journal.wait(place, entry, opening)
+    return attempt.call(journal.wait, place, entry, opening)
 
 
 async def _await_step(
     journal: Journal, place: Place, entry: JournalEntry | None, run: Callable[[], Any]
 ) -> Any:
-    return await Coroutines.of(journal).step(place, entry, run)
+    coroutines = Coroutines.of(journal)
+    return await coroutines.note_cancellation(place, entry, coroutines.step(place, entry, run))
 
 
 async def _await_wait(
     journal: Journal, place: Place, entry: JournalEntry | None, opening: _Written
 ) -> Any:
-    return await Coroutines.of(journal).wait(place, entry, opening)
+    coroutines = Coroutines.of(journal)
+    return await coroutines.note_cancellation(place, entry, coroutines.wait(place, entry, opening))
 
 
 def _journal_of(attempt: running.Running) -> Journal:
     info = attempt.info
     if "journal" not in info:
-        with info.setdefault("journal_lock", threading.Lock()), attempt.in_this_thread():
+        with info.setdefault("journal_lock", threading.Lock()):
             if "journal" not in info:
-                info["journal"] = Journal(attempt)
+                info["journal"] = attempt.call(Journal, attempt)
     journal: Journal = info["journal"]
     return journal

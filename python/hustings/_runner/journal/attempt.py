@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
@@ -30,6 +30,23 @@ OPEN = ("sleeping", "waiting")
 
 class Suspended(BaseException):
     """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
+
+
+class Inside:
+    """Surrounds the function of a step. ``contextlib`` would assign to the step's exception, which
+    a frozen dataclass refuses."""
+
+    def __init__(self, journal: Journal, place: Place) -> None:
+        self._journal, self._place = journal, place
+
+    def __enter__(self) -> None:
+        self._token = branches.enclosing_step.set((self._place.key, self._place.name))
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if not isinstance(error, GeneratorExit):  # the collector closes a coroutine elsewhere
+            branches.enclosing_step.reset(self._token)
+        if isinstance(error, Exception):
+            self._journal.note_raised(self._place, error)
 
 
 class Journal:
@@ -88,7 +105,7 @@ class Journal:
         if kind == "step":
             self._unnamed = place.name
         try:
-            with self.inside(place):
+            with Inside(self, place):
                 value = run()
             if isinstance(value, CoroutineType):
                 value.close()
@@ -144,18 +161,10 @@ class Journal:
         self._attempt["knows_cancel"] = True
         return asyncio.CancelledError("the task was cancelled")
 
-    @contextlib.contextmanager
-    def inside(self, place: Place) -> Iterator[None]:
-        """Surround the function of a step, and note its exception."""
-        token = branches.enclosing_step.set((place.key, place.name))
-        try:
-            yield
-        except Exception as error:
-            if not (isinstance(error, TaskTimeoutError) and self._running.is_interrupted()):
-                self.failures.note(place, error, self.current_task())
-            raise
-        finally:
-            branches.enclosing_step.reset(token)
+    def note_raised(self, place: Place, error: Exception) -> None:
+        """The function of a step has raised. The attempt's own timeout is no result of it."""
+        if not (isinstance(error, TaskTimeoutError) and self._running.is_interrupted()):
+            self.failures.note(place, error, self.current_task())
 
     def note_cancelled(self, place: Place, error: BaseException, *, is_stored: bool) -> None:
         """A coroutine was cancelled in a call. That is stored if the task itself did it."""
@@ -249,12 +258,15 @@ class Journal:
         """End the attempt, which raised ``error`` or returned. Return its answer, if the journal
         decides that."""
         codec = self._attempt["codec"]
+        if self.is_suspended:
+            try:
+                # The iterator of a `map` cancels its calls when it is dropped.
+                for raised in chain(error).values():
+                    traceback.clear_frames(raised.__traceback__)
+            finally:
+                self.storage.client.ignore_cancels(False)
         self.storage.close()
         if self.is_suspended:
-            # The iterator of a `map` cancels its calls when it is dropped.
-            for raised in chain(error).values():
-                traceback.clear_frames(raised.__traceback__)
-            self.storage.client.ignore_cancels(False)
             execution.finish_children(self._attempt)
             return False, codec, b"", "", "", "", (), execution.SUSPENDED
         if self._matcher.wrong is not None:

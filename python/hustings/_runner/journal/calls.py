@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Mapping
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Literal, NamedTuple
@@ -15,6 +16,8 @@ MAX_NAME = 60
 """Characters of a function's name that count."""
 FUNCTION_BYTES, ARGUMENT_BYTES = 4, 9
 """The first two parts of a key. The rest counts equal calls."""
+_MAX_PARTS = 50_000
+"""Objects that are looked at, in arguments that cannot be pickled."""
 
 Kind = Literal["step", "named", "sleep", "wait"]
 
@@ -37,8 +40,12 @@ def of_step(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Call:
     fn, digester = unwrap(fn), _Digester()
     name = str(getattr(fn, "__qualname__", type(fn).__qualname__))[-MAX_NAME:]
     code = [digester.of(fn.__code__)] if _is_lambda(fn) else []
-    parts = [digester.of(fn), *map(digester.of_argument, args)]
-    parts += (digest.hash_of(k, [digester.of_argument(kwargs[k])]) for k in sorted(kwargs))
+    try:
+        parts = [digester.of(fn), *map(digester.of_argument, args)]
+        parts += (digest.hash_of(k, [digester.of_argument(kwargs[k])]) for k in sorted(kwargs))
+    except (OverflowError, RuntimeError):
+        # Too large, too deep, or changed by another thread: it equals no call, and has a position.
+        parts = [os.urandom(16)]
     return _call("step", name, code, parts)
 
 
@@ -66,15 +73,22 @@ def _is_constant(value: Any) -> bool:
 class _Digester(digest.Digester):
     """Leaves out what differs between the attempts of a task by design."""
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._parts = 0
+
     def of_argument(self, value: Any) -> bytes:
         """Return the digest of an argument; that of a large one is taken from its pickle."""
         if value is None or isinstance(value, (int, float, str, bytes)) or _is_constant(value):
             return self.of(value)
-        found, _, is_enough = digest.whole(value)
-        return found if is_enough else self.of(value)
+        found, size, _ = digest.whole(value)
+        return found if size is not None and size > digest.LARGE else self.of(value)
 
     def _of_compound(self, value: Any) -> bytes:
         kind = type(value)
+        self._parts += 1
+        if self._parts > _MAX_PARTS:
+            raise OverflowError
         if _is_constant(value):
             return digest.hash_of("context", [])
         if kind is Future:
@@ -84,6 +98,9 @@ class _Digester(digest.Digester):
         if kind is MethodType:
             return digest.hash_of("method", map(self.of_argument, (value.__func__, value.__self__)))
         return super()._of_compound(value)
+
+    def _too_deep(self) -> bytes:
+        raise OverflowError
 
     def _of_function(self, fn: FunctionType) -> bytes:
         """A function with a name counts by that name, so that its code can be corrected."""

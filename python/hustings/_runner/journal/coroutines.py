@@ -7,18 +7,17 @@ run. The task is suspended when all of its coroutines wait for the journal or fo
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import heapq
 import itertools
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from ... import _core
 from ..._core import JournalEntry
 from .. import branches
-from .attempt import OPEN, Journal, Suspended
+from .attempt import OPEN, Inside, Journal, Suspended
 from .matching import Place
 
 if TYPE_CHECKING:
@@ -89,43 +88,43 @@ class Coroutines:
     ) -> Any:
         """Return the stored result of a step, or that of ``run`` once it is stored."""
         journal = self._journal
-        with self._noting_cancellation(place, entry):
-            await self._expect_cancellation(entry)
-            if entry is not None and entry.state != "cancelled":
-                await self._turns.wait(entry.order)
-                return journal.read(place, entry)
-            await self._admit()
-            self._running += 1
-            try:
-                with journal.inside(place):
-                    value = await run()
-                result, unencodable = journal.encode(place, value)
-                first = await self._write(result)
-            finally:
-                self._running -= 1
-            await self._turns.wait()
-            return journal.result(place, value, unencodable, first)
+        await self._expect_cancellation(entry)
+        if entry is not None and entry.state != "cancelled":
+            await self._turns.wait(entry.order)
+            return journal.read(place, entry)
+        await self._admit()
+        self._running += 1
+        try:
+            with Inside(journal, place):
+                value = await run()
+            result, unencodable = journal.encode(place, value)
+            first = await self._write(result)
+        finally:
+            self._running -= 1
+        await self._turns.wait()
+        return journal.result(place, value, unencodable, first)
 
     async def wait(self, place: Place, entry: JournalEntry | None, opening: _Written) -> Any:
         """Return the end of a sleep or wait."""
         journal = self._journal
-        with self._noting_cancellation(place, entry):
-            await self._expect_cancellation(entry)
-            order = entry.order if entry is not None and entry.state not in OPEN else math.inf
-            if entry is None or entry.state == "cancelled":
-                await self._admit()
-                entry, order = journal.opened(await self._write(opening)), math.inf
-            if entry.state in OPEN:
-                ended = self._park()
-                self._open[ended] = opening, _next_poll(entry)
-                entry = await ended
-            await self._turns.wait(order)
-            return journal.end_wait(place, entry, opening)
+        await self._expect_cancellation(entry)
+        order = entry.order if entry is not None and entry.state not in OPEN else math.inf
+        if entry is None or entry.state == "cancelled":
+            await self._admit()
+            entry, order = journal.opened(await self._write(opening)), math.inf
+        if entry.state in OPEN:
+            ended = self._park()
+            self._open[ended] = opening, _next_poll(entry)
+            entry = await ended
+        await self._turns.wait(order)
+        return journal.end_wait(place, entry, opening)
 
-    @contextlib.contextmanager
-    def _noting_cancellation(self, place: Place, entry: JournalEntry | None) -> Iterator[None]:
+    async def note_cancellation(
+        self, place: Place, entry: JournalEntry | None, call: Awaitable[Any]
+    ) -> Any:
+        """Await a step or wait. If the task cancels it, the journal learns that."""
         try:
-            yield
+            return await call
         except asyncio.CancelledError as error:
             if self._journal.is_suspended:
                 raise Suspended from None
