@@ -61,7 +61,9 @@ def _begin(folder, program, pause):
 
 
 def _is_held(program, world):
-    return program.is_cancelled and all(world.count("ran", op.id) for op in program.ops("hold"))
+    """The cancellation would also reach the next rounds, so it comes after them."""
+    last = [op.id for op in program.ops("hold")] + [f"{x.id}-second" for x in program.ops("rounds")]
+    return program.is_cancelled and all(world.count("ran", name) for name in last)
 
 
 def _outcome(future):

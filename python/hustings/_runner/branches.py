@@ -36,6 +36,10 @@ class Branch:
         count = self._children[name] = self._children.get(name, 0) + 1
         return Branch(self, f"{name}#{count}")
 
+    def count_forks(self) -> int:
+        """Return how many tasks it has created."""
+        return sum(self._children.values())
+
     def path(self) -> str:
         """Return its id; that of the task's own function is empty."""
         names, branch = [], self

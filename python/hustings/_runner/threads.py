@@ -7,6 +7,7 @@ where it next runs Python code, and what does not end by that is given up.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import threading
 import time
@@ -16,7 +17,7 @@ from typing import Any, Protocol
 
 from .. import tracing
 from .._portable import PortableFunction, entered
-from ..errors import TaskTimeoutError
+from ..errors import HustingsError, TaskTimeoutError
 from ..imports import asyncio
 from . import alarm, coroutine, execution, hooks
 from .limits import here
@@ -89,7 +90,8 @@ def _serve(seat: Seat) -> None:
             del work  # an idle thread holds on to nothing
     finally:
         if here.cluster is not None:
-            here.cluster.close(0.0)
+            with contextlib.suppress(HustingsError):  # its node has stopped
+                here.cluster.close(0.0)
         coroutine.close()
         seat.leave()
 

@@ -25,8 +25,8 @@ enum Met {
     Nothing,
     /// The task with the same id, or the task that it joins by its key.
     Task(TaskId),
-    /// Its own ancestor holds its key. It runs after that one.
-    Ancestor(TaskId),
+    /// Its own ancestor holds its key, or the cleanup of a cancelled task. It runs after that one.
+    After(TaskId),
     Refused(Refusal),
 }
 
@@ -60,7 +60,7 @@ impl ClusterState {
         let met = known.unwrap_or_else(|| self.meet(spec, fingerprint, out));
         let next_round = match met {
             Met::Nothing => None,
-            Met::Ancestor(holder) => Some(Arc::new(self.next_round(spec, holder))),
+            Met::After(holder) => Some(Arc::new(self.next_round(spec, holder))),
             Met::Task(existing) => {
                 self.counters.duplicates += 1;
                 self.record_child(spec, fingerprint, existing);
@@ -208,7 +208,7 @@ impl ClusterState {
         *hash == FunctionHash(0) && alike.any(|then| fingerprint_as(spec, then.hash) == known)
     }
 
-    /// At most one unfinished task holds a key. One of its descendants may wait to take it over.
+    /// At most one unfinished task holds a key. One task may wait to take it over: a descendant, or any after a cleanup.
     fn meet_key(
         &mut self,
         spec: &TaskSpec,
@@ -217,15 +217,25 @@ impl ClusterState {
         out: &mut Vec<Change>,
     ) -> Met {
         let Some(&holder) = self.keys.get(&dedup_key.key) else { return Met::Nothing };
+        if spec.is_cleanup() {
+            let detail = format!("key {:?} is held by task {holder}", dedup_key.key);
+            return Met::Refused(Refusal::Duplicate { existing: holder, detail });
+        }
         let is_next_round = self.has_journals()
             && dedup_key.on_duplicate != OnDuplicate::Reject
             && self.descends_from(spec, holder);
-        if !is_next_round {
-            return self.meet_holder(spec, (dedup_key, holder), fingerprint, out);
+        if !is_next_round && !self.live.get(&holder).is_some_and(|live| live.spec.is_cleanup()) {
+            return match self.meet_holder(spec, (dedup_key, holder), fingerprint, out) {
+                // The holder was replaced, and its cleanup may have the key now.
+                Met::Nothing => {
+                    self.keys.get(&dedup_key.key).copied().map_or(Met::Nothing, Met::After)
+                }
+                met => met,
+            };
         }
         let waiting = self.dependents(holder).find(|task| self.has_same_key(*task, holder));
         match waiting.map(|next| self.meet_holder(spec, (dedup_key, next), fingerprint, out)) {
-            None | Some(Met::Nothing) => Met::Ancestor(holder),
+            None | Some(Met::Nothing) => Met::After(holder),
             Some(met) => met,
         }
     }
@@ -234,7 +244,9 @@ impl ClusterState {
     fn next_round(&self, spec: &TaskSpec, holder: TaskId) -> TaskSpec {
         let mut next = spec.clone();
         next.inputs.push(Input::of(holder));
-        if let (Some(parent), Some(holder)) = (&mut next.parent, self.live.get(&holder)) {
+        if let (Some(parent), Some(holder)) = (&mut next.parent, self.live.get(&holder))
+            && !holder.spec.is_cleanup()
+        {
             parent.depth = holder.spec.depth().max(1);
         }
         next

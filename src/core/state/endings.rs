@@ -288,7 +288,7 @@ impl ClusterState {
             let told = awaited.map(|live| (live.spec.clone(), outcome.clone()));
             self.finish_one(task, outcome, out);
             if let Some((spec, outcome)) = told {
-                self.end_inputs((task, spec.dedup_key.as_deref()), &outcome, &mut ending, out);
+                self.end_inputs(&spec, &outcome, &mut ending, out);
             }
             next = ending.pop_front();
         }

@@ -3,7 +3,7 @@
 
 use super::ClusterState;
 use super::active::ActiveTask;
-use super::command::{Codec, DedupKey, Failure, Outcome, Payload, TaskSpec};
+use super::command::{Codec, Failure, Outcome, Payload, TaskSpec};
 use super::journal::Replay;
 use super::retention::End;
 use crate::ids::TaskId;
@@ -134,18 +134,19 @@ impl ClusterState {
     }
 
     /// Passes the outcome of a finished task to all tasks that wait for it. Tasks that end with it are added to
-    /// `ending`. The next round of its `key` takes that over, and runs even after a failure.
+    /// `ending`. The next round of its key takes that over, and runs even after a failure.
     pub(super) fn end_inputs(
         &mut self,
-        (task, key): (TaskId, Option<&DedupKey>),
+        spec: &TaskSpec,
         outcome: &Outcome,
         ending: &mut VecDeque<(TaskId, Outcome)>,
         out: &mut Vec<Change>,
     ) {
+        let (task, key) = (spec.id, spec.dedup_key.as_deref());
         for child in self.awaited_by.remove(&task).unwrap_or_default() {
             let own = self.live.get(&child).and_then(|live| live.spec.dedup_key.as_ref());
             let taken = key.filter(|key| own.is_some_and(|own| own.key == key.key));
-            if let Some(key) = taken.filter(|_| !outcome.is_cut_short()) {
+            if let Some(key) = taken.filter(|_| spec.is_cleanup() || !outcome.is_cut_short()) {
                 self.keys.insert(key.key.clone(), child);
                 self.give_input(child, task, &no_value(), out);
             } else if let Some(end) = self.give_input(child, task, outcome, out) {

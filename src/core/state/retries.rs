@@ -31,8 +31,8 @@ pub enum Plan {
 }
 
 const NO_ARGUMENTS: &str = "its arguments are not kept; submit it again from its script";
-const NO_JOURNAL: &str =
-    "its journal is not kept (limits.journal_bytes), so it cannot resume; retry it without resume";
+const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes; without \
+                          resume it begins with its first step";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
 
 impl RetryRequest {

@@ -372,6 +372,29 @@ def test_a_suspended_task_and_its_descendants_clean_up(inline, deadline):
     assert sorted(ran) == sorted(["parent", "parent", "child", future.task_id])
 
 
+def lease(name):
+    ctx = hs.get_context()
+    ctx.named_step(f"acquire {ctx.key}", note, f"acquire {name}")
+    try:
+        ctx.wait_for("done")
+    finally:
+        ctx.sleep(30)
+        ctx.step(note, f"release {name}")
+    return name
+
+
+@pytest.mark.parametrize("on_duplicate", ["replace", "join", "reject"])
+def test_a_cleanup_keeps_the_key_and_the_next_call_waits_for_it(inline, on_duplicate):
+    keyed = inline.options(key="printer", on_duplicate=on_duplicate)
+    first = keyed.submit(lease, "a")
+    assert on_duplicate == "replace" or first.cancel()
+    second = keyed.submit(lease, "b")
+    inline._native.replace_leader()
+    inline.signal(second, "done")
+    assert (second.result(), first.cancelled()) == ("b", True)
+    assert ran == ["acquire a", "release a", "acquire b", "release b"]
+
+
 def misuse(call):
     ctx = hs.get_context()
     eval(call, {"ctx": ctx, "timedelta": timedelta})

@@ -87,9 +87,13 @@ class Journal:
         handled = sys.exc_info()[1]
         handled = None if handled is self._attempt.get("outer_error") else handled
         task = self.current_task()
-        branch = "" if task is None else branches.find(task, self._main).path()
+        own = self._main if task is None else branches.find(task, self._main)
+        branch, handler = own.path(), _class_name(handled)
+        if handler and call.kind == "step":
+            # Nested handlers may have nothing between them but a `gather`.
+            handler += f" {own.count_forks()}"
         with self._lock:
-            place, entry = self._matcher.match(call, branch, _class_name(handled))
+            place, entry = self._matcher.match(call, branch, handler)
             self.failures.note_call(place, branch, handled, task)
         if entry is None and self._is_own_cancellation(handled):
             self._attempt["knows_cancel"] = True

@@ -62,7 +62,7 @@ class Matcher:
     def match(self, call: Call, branch: str, handled: str) -> tuple[Place, JournalEntry | None]:
         """Return the place of a call, and its entry if it has one.
 
-        ``handled``: the class of the exception that is being handled; empty if none is.
+        ``handled`` describes the exception that is being handled; it is empty if none is.
         """
         if len(self._taken) >= MAX_STEPS or self._steps >= MAX_STEPS:
             raise StepError(

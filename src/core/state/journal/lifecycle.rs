@@ -148,7 +148,6 @@ impl ClusterState {
             timing: Timing { delay_ms, queue_timeout_ms: 0, deadline_ms },
             lineage: Some(Box::new(lineage)),
             idempotent: false,
-            dedup_key: None,
             given_id: None,
             parent: None,
             limit: None,
