@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import sys
 import uuid
 import warnings
 import weakref
@@ -683,6 +684,10 @@ def _describe_child(call: Task[..., Any] | NamedCall, digest: bytes) -> dict[str
     """Return the ``TaskSpec`` fields that make the call a child of the running task."""
     from .._runner.children import describe_child
 
+    if sys.exc_info()[1] is not None:
+        from .._runner.journal import api
+
+        api.note_fallback()
     own_id = call._options.task_id
     if own_id is not None:
         digest += task_id_bytes(own_id)

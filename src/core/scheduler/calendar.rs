@@ -8,7 +8,9 @@ use jiff::{Timestamp, ZonedDateTime};
 
 /// Returns the rules of an IANA time zone as TZif data. The node provides it; the default knows no zone.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TimeZones(pub Option<fn(&str) -> Option<Vec<u8>>>);
+pub struct TimeZones(pub Option<FindZone>);
+
+type FindZone = fn(&str) -> Option<Vec<u8>>;
 
 impl TimeZones {
     fn get(self, name: &str) -> Option<TimeZone> {

@@ -253,6 +253,20 @@ def test_failed_children_run_again_together():
     assert run(children_fail_together, retries=1) == ["a", "b"]
 
 
+def fall_back_to_a_child():
+    cluster = hs.current_cluster()
+    try:
+        paid = cluster.submit(fail_once, "card").result()
+    except ConnectionError:
+        paid = cluster.submit(note, "invoice").result()
+    return paid, cluster.submit(fail_once, "mail").result()
+
+
+def test_a_child_that_was_replaced_by_another_does_not_run_again():
+    assert run(fall_back_to_a_child, retries=1) == ("invoice", "mail")
+    assert ran == ["card", "invoice", "mail", "mail"]
+
+
 def sleep_with_cleanup():
     ctx, cluster = hs.get_context(), hs.current_cluster()
     child = cluster.options(delay="2d").submit(note, "child")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import math
+import sys
 import threading
 import uuid
 from collections.abc import Callable, Mapping
@@ -81,6 +82,13 @@ def send_signal(name: str, receiver: tuple[str, bytes], send: Callable[[bytes], 
     new_id = uuid.uuid4().hex
     signal_id = once(receiver[0].encode(), lambda: new_id)
     return bool(once(receiver[1], lambda: send(bytes.fromhex(signal_id)) or signal_id != new_id))
+
+
+def note_fallback() -> None:
+    """The running task submits a child. In the handler of a failed one, it has caught that."""
+    attempt, handled = running.find(), sys.exc_info()[1]
+    if attempt and handled is not None and attempt.info.get("failed_children"):
+        _journal_of(attempt).failures.note_fallback(handled)
 
 
 def _milliseconds(name: str, duration: object) -> int:

@@ -69,6 +69,16 @@ class Failures:
         self._branches[place] = branch
         self._calls[branch].append(_Call(next(self._serials), handled, task))
 
+    def note_fallback(self, handled: BaseException) -> None:
+        """The task submits a child while it handles this exception."""
+        causes = chain(handled)
+        for task_id, error in [x for x in self._new_children if id(x[1]) in causes]:
+            self._new_children.remove((task_id, error))
+            self._children.append(
+                _Failure(uuid.UUID(task_id).bytes, error, next(self._serials), "")
+            )
+            self._calls[""].append(_Call(next(self._serials), handled, None))
+
     def note(
         self,
         place: Place,
