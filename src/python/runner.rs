@@ -439,8 +439,8 @@ impl<'py> RunnerLoop<'py> {
 }
 
 /// Converts the result of `call` and passes it to `hear`. `answer` is `(ok, codec, body, type_name, message, traceback,
-/// classes, retry_in_ms)`; a negative time is [`SUSPENDED`], or means that no retry can help. `loaded` is false if the function could not be
-/// loaded and was not called.
+/// classes, retry_in_ms)`; a negative time is [`SUSPENDED`], or means that no retry can help. `loaded` is false if the
+/// function could not be loaded and was not called.
 pub(super) fn read_answer<R>(
     py: Python<'_>,
     answer: &Bound<'_, PyTuple>,

@@ -141,7 +141,7 @@ impl Bug {
     }
 }
 
-/// Changes a command about schedules, waiting tasks or journals before it is proposed at `at_ms`, if the bug demands it.
+/// Changes a command about schedules, waiting tasks or journals that is proposed at `at_ms`, if the bug demands it.
 pub(super) fn distort(
     bug: Bug,
     state: &ClusterState,

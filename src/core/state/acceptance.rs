@@ -208,7 +208,7 @@ impl ClusterState {
         *hash == FunctionHash(0) && alike.any(|then| fingerprint_as(spec, then.hash) == known)
     }
 
-    /// At most one unfinished task holds a key. One task may wait to take it over: a descendant, or any after a cleanup.
+    /// At most one unfinished task holds a key. One may wait to take it over: a descendant, or any after a cleanup.
     fn meet_key(
         &mut self,
         spec: &TaskSpec,

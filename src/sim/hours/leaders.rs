@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How long a leader may dispatch after it has lost its majority. No other is elected in this time.
 const LEASE: Duration = Duration::from_millis(250);
-/// One in so many entries about runs, waiting tasks and journals is followed by a fault of its leader within milliseconds.
+/// One in so many entries about runs, waiting tasks and journals is followed at once by a fault of its leader.
 const STRIKE_ONE_IN: usize = 40;
 
 impl HoursSim {

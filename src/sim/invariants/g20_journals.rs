@@ -1,4 +1,4 @@
-//! G20: what a journal has recorded is not done again. A step keeps its result, a child that succeeded never runs again,
+//! G20: what a journal has is not done again. A step keeps its result, a child that succeeded never runs again,
 //! no sleep ends early, a suspension is no failure, and a cancelled task is cleaned up once at most.
 
 use super::LogEntry;

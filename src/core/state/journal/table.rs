@@ -1,7 +1,7 @@
 //! All journals, and the outcomes of their children.
 //!
 //! The entries of an unfinished task are never dropped. Outcomes of children and the journals of failed tasks are kept
-//! within `limits.journal_bytes`. The largest go first, so that one task with large values cannot take the small ones of
+//! within `limits.journal_bytes`. The largest go first, so that one task with large values cannot evict those of
 //! all others. That a child has succeeded is remembered without its value.
 
 use super::Journal;
