@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, for_condition};
 use futures::FutureExt;
 use hustings_core::ids::BlobRef;
+use hustings_node::Node;
 use hustings_node::content::naming::name;
 use hustings_node::content::region::Region;
 use hustings_node::net::blob_connection::BlobConnection;
@@ -10,8 +11,8 @@ use hustings_node::proto::share_request::Request;
 use hustings_node::proto::{GetRequest, PutHead};
 use tonic::transport::Endpoint;
 
-fn connect(cluster: &Cluster) -> BlobConnection {
-    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.nodes[0].address()));
+fn connect(node: &Node) -> BlobConnection {
+    let endpoint = Endpoint::from_shared(format!("http://{}", node.address()));
     BlobConnection::new(endpoint.unwrap().connect_lazy())
 }
 
@@ -33,20 +34,25 @@ async fn holders(connection: &mut BlobConnection, offer: Request) -> u32 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offered_blob_reaches_a_majority_and_is_found() {
     let cluster = Cluster::start(3).await;
-    let (mut connection, blob) = (connect(&cluster), name(b"for a majority"));
+    let (mut connection, blob) = (connect(&cluster.nodes[0]), name(b"for a majority"));
     assert_eq!(holders(&mut connection, offer(blob, String::new())).await, 0);
     let region = Region::make(blob, [&b"for a majority"[..]]).unwrap();
     assert_eq!(connection.share(find(blob)).await.unwrap().place, "", "the node does not hold it");
     assert_eq!(holders(&mut connection, offer(blob, region.place())).await, 2);
-    // Other tests of this process make regions too, but `region` keeps this one open.
-    assert_eq!(connection.share(find(blob)).await.unwrap().place, region.place());
+    // The node that was asked need not be one of the two. `region` keeps this region open.
+    let mut found = 0;
+    for node in &cluster.nodes {
+        let place = connect(node).share(find(blob)).await.unwrap().place;
+        found += usize::from(place == region.place());
+    }
+    assert!(found >= 2, "{found} nodes have it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_refused_or_abandoned_request_the_next_gets_its_own_response() {
     let cluster = Cluster::start(1).await;
     cluster.leader().await;
-    let mut connection = connect(&cluster);
+    let mut connection = connect(&cluster.nodes[0]);
     let region = Region::make(name(b"abandoned"), [&b"abandoned"[..]]).unwrap();
     let taken = || offer(region.blob(), region.place());
     let too_large = BlobRef { size: u64::MAX, ..region.blob() };

@@ -93,7 +93,7 @@ class Failures:
         if not is_stored:
             self._unstored.append((place, failure, cancelled_ms))
         elif place.key:
-            # An earlier attempt may have handled it and got further, so only its chain can blame it.
+            # An earlier attempt may have handled it and gone on, so only its chain can blame it.
             self._stored.append(failure._replace(task=None))
 
     def note_final(self, error: BaseException) -> None:
