@@ -116,6 +116,7 @@ class TaskContext:
     def _running(self) -> Running:
         from ._runner.running import Running
 
+        self._info.setdefault("fencing_token", self.fencing_token)  # a unit test may make a context
         return Running(self._info, self._seat, self._started_at)
 
     def remaining(self) -> float | None:
