@@ -484,7 +484,7 @@ pub enum Refusal {
     IdExpired,
     /// The task has finished, and its outcome is no longer kept.
     OutcomeDropped,
-    /// The parent's journal says that the child has finished, but no longer has its outcome.
+    /// The parent's journal has the child as finished, without its outcome.
     ChildDropped,
     /// The journal that the task was to continue is gone.
     JournalDropped,

@@ -115,7 +115,7 @@ impl Registry {
         Registry { schedules, declared_ms, ..self }
     }
 
-    /// Adds the modules of the functions. A schedule that one of them no longer declares is dropped.
+    /// Adds the modules of the functions. A schedule that its module does not declare is dropped.
     pub fn with_modules(self, modules: BTreeSet<String>) -> Self {
         Registry { modules, ..self }
     }

@@ -1110,7 +1110,7 @@ impl Outcome {
         }
     }
 
-    /// True if the submitter no longer needs the task, nor the tasks that it submitted.
+    /// True if this outcome also cancels the descendants of the task.
     pub fn is_cut_short(&self) -> bool {
         matches!(self, Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_))
     }

@@ -51,7 +51,7 @@ class Seat(Protocol):
 
 
 _attempts: dict[tuple[int, int], tuple[Seat, dict[str, Any]]] = {}
-"""What runs, by its thread and its number."""
+"""The running attempts, by thread and sequence number."""
 
 
 def start(seat: Seat) -> None:

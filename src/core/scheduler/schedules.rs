@@ -196,7 +196,7 @@ impl Scheduler {
         let last = scheduled.last_run.filter(|task| state.live().contains_key(task))?;
         let late_ms = self.clock_of(now, &schedule.pace).saturating_sub(fire.due_ms);
         let age_ms = self.log_clock.log_ms(now).saturating_sub(scheduled.last_ms);
-        // It was missed if it was due before the last run was made.
+        // A run counts as missed if its due time precedes the creation of the last run.
         let is_missed = late_ms > age_ms || late_ms > LATE_MS;
         let waits = match schedule.overlap {
             Overlap::Skip => true,

@@ -1,4 +1,4 @@
-//! Who submitted whom, so that a cancellation reaches all descendants. A parent is known by the id of its journal,
+//! Parents and children, so that a cancellation reaches all descendants. A parent is known by the id of its journal,
 //! which stays the same when it runs again.
 
 use super::ClusterState;

@@ -1,4 +1,4 @@
-"""What the methods of ``TaskContext`` do with the journal."""
+"""Implements the steps, sleeps, waits and signals of ``TaskContext``."""
 
 from __future__ import annotations
 

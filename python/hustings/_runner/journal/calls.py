@@ -1,4 +1,4 @@
-"""What identifies a step, a sleep or a wait: equal calls are equal in every process."""
+"""Identifies steps, sleeps and waits. Equal calls have the same identity in every process."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class Failures:
         self._final: list[BaseException] = []
         self._new_children = children
         self._children: list[_Failure] = []
-        """Those after which the task has made a call."""
+        """Failed children after which the task has made a call."""
         self._serials = itertools.count()
         self._calls: dict[str, list[_Call]] = defaultdict(list)
         self._branches: dict[Place, str] = {}

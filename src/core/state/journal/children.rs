@@ -8,7 +8,7 @@ use crate::state::ClusterState;
 use crate::state::retention::End;
 use crate::task::TaskSpec;
 
-/// What a journal says about a call that it has seen before.
+/// The decision about a child that the journal already has.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::state) enum Replay {
     /// The call is this task, which runs or has its outcome.

@@ -1,4 +1,4 @@
-//! What the commands of the log do to the journal of a task, from its first entry to the end of the task.
+//! Applies the commands of the log to the journal of a task, from the first entry to the end of the task.
 
 use super::entry::JournalChange;
 use super::table::Kept;

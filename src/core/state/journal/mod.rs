@@ -184,7 +184,7 @@ impl Journal {
         self.elapse(now_ms, blobs);
     }
 
-    /// The task no longer waits for a call. A step keeps its result; a signal goes to the next wait.
+    /// Marks a call as cancelled by its task. A step keeps its result; a signal goes to the next wait.
     fn withdraw(&mut self, known: &Entry, cancelled_ms: u64, blobs: &mut ValueTable) {
         if let EntryState::Signalled(value) = &known.state {
             let signal = Signal { id: known.key, name: known.name.clone(), value: value.clone() };

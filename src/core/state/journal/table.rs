@@ -21,7 +21,7 @@ pub struct Journals {
     pub(super) children: SharedMap<TaskId, Arc<ChildTask>>,
     /// Bytes of the journals of unfinished tasks, without large values. This field and those below are derived.
     live_bytes: u64,
-    /// What may be dropped, in that order; the part of it that has large values; and the bytes of all.
+    /// Droppable outcomes and journals in the order of eviction; the subset with large values; their total bytes.
     kept: SharedMap<Rank, ()>,
     large: BTreeSet<Rank>,
     kept_bytes: u64,
