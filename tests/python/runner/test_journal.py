@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 import sys
 import threading
+import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
@@ -13,6 +14,7 @@ from datetime import datetime, timedelta, timezone
 import pytest
 
 import hustings as hs
+from hustings._runner.journal.storage import Storage
 from hustings.errors import HustingsWarning
 from hustings.options import TaskOptions
 
@@ -187,6 +189,53 @@ async def gather_and_audit(return_exceptions):
 def test_all_failures_of_a_gather_cost_one_retry(return_exceptions):
     assert run(gather_and_audit, return_exceptions, retries=1) == ["a", "b", "c"]
     assert ran.count("audit") == 1
+
+
+def release_both():
+    ctx = hs.get_context()
+    try:
+        fail_once("before")
+        try:
+            fail_once("within")
+        finally:
+            ctx.step(note, "inner")
+    finally:
+        ctx.step(note, "outer")
+
+
+def test_nested_handlers_have_their_own_positions():
+    run(release_both, retries=2)
+    assert ran == ["before", "outer", "before", "within", "inner", "before", "within"]
+
+
+async def fall_back_together(is_async):
+    ctx = hs.get_context()
+
+    async def branch(word):
+        try:
+            await ctx.step(later, fail_once, word)
+        except ConnectionError:
+            if word == "b" and not is_async:
+                return ctx.step(note, "fallback b")
+            return await ctx.step(later, note, f"fallback {word}")
+
+    await asyncio.gather(branch("a"), branch("b"))
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_step_waits_for_the_exceptions_that_another_coroutine_stores(is_async, monkeypatch):
+    ask = Storage._ask
+
+    def slow_ask(self, entry, blame):
+        time.sleep(0.02)  # the time of a write, in which a step could begin too early
+        answer = ask(self, entry, blame)
+        if entry and entry[1] == "raised":
+            ran.append("stored")
+        return answer
+
+    monkeypatch.setattr(Storage, "_ask", slow_ask)
+    run(fall_back_together, is_async)
+    assert ran[:4] == ["a", "b", "stored", "stored"]
 
 
 async def first_of_two():

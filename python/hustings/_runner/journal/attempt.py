@@ -16,7 +16,7 @@ from ..._core import JournalEntry
 from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
 from .. import branches, execution
 from ..running import Running
-from . import storage
+from . import nesting, storage
 from .calls import Call
 from .failures import Failures, chain
 from .matching import Matcher, Place
@@ -90,8 +90,8 @@ class Journal:
         own = self._main if task is None else branches.find(task, self._main)
         branch, handler = own.path(), _class_name(handled)
         if handler and call.kind == "step":
-            # Nested handlers may have nothing between them but a `gather`.
-            handler += f" {own.count_forks()}"
+            # Two handlers may have no call between them, or only those of a `gather`.
+            handler += f" {nesting.depth()} {own.count_forks()}"
         with self._lock:
             place, entry = self._matcher.match(call, branch, handler)
             self.failures.note_call(place, branch, handled, task)
@@ -248,8 +248,7 @@ class Journal:
             raise self.cancellation()
 
     def _store_failures(self) -> None:
-        for entry in self.failures.take_unstored():
-            self.storage.ask(entry)
+        self.storage.store(self.failures.take_unstored())
 
     def _is_own_cancellation(self, handled: BaseException | None) -> bool:
         """A cancelled task may learn of it from a child, which was cancelled with it."""

@@ -153,11 +153,12 @@ class Coroutines:
 
     async def _write(self, entry: _Written | None) -> list[JournalEntry]:
         """Store the exceptions so far, and then ``entry``."""
-        entries = [*self._journal.failures.take_unstored(), *([entry] if entry else [])]
-        answer: list[JournalEntry] = []
-        for written in [self._journal.storage.ask_async(entry) for entry in entries]:
-            answer = await written
-        return answer
+        storage = self._journal.storage
+        stored = storage.store_async(self._journal.failures.take_unstored())
+        written = None if entry is None else storage.ask_async(entry)
+        if stored is not None:
+            await stored
+        return [] if written is None else await written
 
     # --- calls that wait
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
 from ... import _core
@@ -35,6 +36,8 @@ class Storage:
         """Or ``replaced``; or ``cleans_up`` if the task was cancelled while this attempt ran."""
         self._attempt = uuid.UUID(attempt["task_id"]).bytes, attempt["fencing_token"]
         self._thread: ThreadPoolExecutor | None = None
+        self._storing: Future[None] | None = None
+        """The latest write of exceptions by a coroutine. It fails if an earlier one did."""
 
     def ask(
         self, entry: _Written | None = None, blame: _Blame | None = None
@@ -46,15 +49,39 @@ class Storage:
 
     def ask_async(self, entry: _Written | None = None) -> asyncio.Future[list[_core.JournalEntry]]:
         """Like ``ask``. The request is made even if the caller is cancelled."""
-        if self._thread is None:
-            self._thread = ThreadPoolExecutor(1, "hustings-journal")
-        return asyncio.shield(asyncio.wrap_future(self._thread.submit(self._ask, entry, None)))
+        return asyncio.shield(asyncio.wrap_future(self._executor().submit(self._ask, entry, None)))
+
+    def store(self, exceptions: Iterable[_Written]) -> None:
+        """Write exceptions, and wait for those that coroutines are writing."""
+        if self._storing is not None:
+            self._storing.result()
+        for entry in exceptions:
+            self.ask(entry)
+
+    def store_async(self, exceptions: Iterable[_Written]) -> asyncio.Future[None] | None:
+        """Like ``store``, but return the future to wait for, if there is one."""
+        if entries := list(exceptions):
+            self._storing = self._executor().submit(self._store_after, self._storing, entries)
+        if self._storing is None or (self._storing.done() and not self._storing.exception()):
+            return None
+        return asyncio.shield(asyncio.wrap_future(self._storing))
 
     def close(self) -> None:
         """Wait for the requests that are under way."""
         thread, self._thread = self._thread, None
         if thread is not None:
             thread.shutdown()
+
+    def _executor(self) -> ThreadPoolExecutor:
+        if self._thread is None:
+            self._thread = ThreadPoolExecutor(1, "hustings-journal")
+        return self._thread
+
+    def _store_after(self, earlier: Future[None] | None, entries: list[_Written]) -> None:
+        if earlier is not None:
+            earlier.result()
+        for entry in entries:
+            self._ask(entry, None)
 
     def _ask(self, entry: _Written | None, blame: _Blame | None) -> list[_core.JournalEntry]:
         room = RoomInTask()
