@@ -9,6 +9,7 @@ import json
 import math
 import pickle
 from collections.abc import Callable, Mapping
+from concurrent import futures
 from types import CellType, FunctionType, MethodType
 from typing import Any
 
@@ -258,6 +259,16 @@ def decode(codec: str, body: bytes) -> Any:
 
 note_failure: Callable[[str, BaseException], None] | None = None
 """Set by ``_runner.hooks``: tells the running task's journal of a failure that the task reads."""
+
+
+own_cancellation: Callable[[], BaseException | None] | None = None
+"""Set by ``_runner.hooks``: returns the cancellation of the running task, if that is due."""
+
+
+def cancellation() -> BaseException:
+    """The exception of ``result()`` of a cancelled future. A task that was cancelled with its child
+    gets its own, which ``except Exception`` does not catch."""
+    return (own_cancellation and own_cancellation()) or futures.CancelledError()
 
 
 def rebuild(failure: dict[str, Any]) -> BaseException:

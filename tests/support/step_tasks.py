@@ -222,3 +222,25 @@ async def wait_beside_work(path):
     value = await hs.get_context().wait_for("word")
     work.cancel()
     return value
+
+
+@hs.task
+def wait_for_approval(path):
+    hs.get_context().step(note, path, "asked")
+    hs.get_context().wait_for("approved")
+
+
+@hs.task
+def ship_after_approval(path, has_slept):
+    ctx = hs.get_context()
+    try:
+        if has_slept:
+            ctx.sleep(0)
+        try:
+            wait_for_approval.submit(path).result()
+        except Exception:
+            ctx.step(note, path, "fallback")
+        ctx.step(note, path, "shipped")
+    except asyncio.CancelledError:
+        ctx.step(note, path, "undone")
+        raise

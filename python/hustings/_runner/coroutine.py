@@ -54,7 +54,7 @@ def run(coroutine: Coroutine[Any, Any, R], seq: int = 0) -> R:
     finally:
         _running.pop(thread, None)
         if not loop.is_closed():
-            _cancel_left(loop)
+            _cancel_left(loop, task.cancelled())
 
 
 def interrupt(thread: int | None = None, seq: int = 0) -> bool:
@@ -87,9 +87,11 @@ def _open_loop() -> asyncio.AbstractEventLoop:
     return _here.loop
 
 
-def _cancel_left(loop: asyncio.AbstractEventLoop) -> None:
+def _cancel_left(loop: asyncio.AbstractEventLoop, was_cancelled: bool) -> None:
     left = asyncio.all_tasks(loop)
     for task in left:
-        task.cancel()
+        # A cancelled `gather` ends with its first branch, while the others still clean up.
+        if not (was_cancelled and getattr(task, "cancelling", int)()):  # Python 3.11
+            task.cancel()
     if left:
         loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))

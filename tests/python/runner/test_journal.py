@@ -517,3 +517,28 @@ def test_a_periodic_task_of_a_script_warns(monkeypatch):
         cluster = hs.Cluster.local(1)
     with cluster, pytest.warns(HustingsWarning, match="only counts in a module"):
         hs.task(every=60)(report)
+
+
+async def undo_slowly(word, rounds):
+    for _ in range(rounds):
+        await asyncio.sleep(0.001)
+    note(word)
+
+
+async def three_legs():
+    ctx = hs.get_context()
+
+    async def leg(word, rounds):
+        try:
+            await ctx.wait_for(word)
+        finally:
+            await ctx.step(undo_slowly, word, rounds)
+
+    await asyncio.gather(leg("a", 0), leg("b", 20), leg("c", 40))
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="Task.cancelling is new in Python 3.11")
+def test_all_branches_of_a_cancelled_gather_clean_up(inline):
+    inline.submit(three_legs).cancel()
+    inline.wait_idle()
+    assert sorted(ran) == ["a", "b", "c"]

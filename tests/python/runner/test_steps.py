@@ -178,6 +178,16 @@ def test_a_cancelled_task_runs_its_finally_block_once(cluster, log, run_in, has_
     assert tasks.read(log) == ["reserved", "released"]
 
 
+@pytest.mark.parametrize("has_slept", [False, True])
+def test_a_cancelled_parent_does_not_take_it_for_a_failure_of_its_child(cluster, log, has_slept):
+    job = cluster.submit(tasks.ship_after_approval, log, has_slept)
+    eventually(lambda: "asked" in tasks.read(log))
+    assert job.cancel(kill=True)
+    eventually(lambda: len(tasks.read(log)) > 1)
+    cluster.wait_idle(60)
+    assert tasks.read(log) == ["asked", "undone"]
+
+
 def test_a_task_that_cannot_be_suspended_waits_in_its_process(cluster, log):
     job = cluster.submit(tasks.wait_beside_work, log)
     eventually(lambda: "slept" in tasks.read(log))

@@ -91,6 +91,15 @@ def note_fallback() -> None:
         _journal_of(attempt).failures.note_fallback(handled)
 
 
+def own_cancellation() -> BaseException | None:
+    """The running task reads a cancelled future. Return its own cancellation, if that is due."""
+    attempt = running.find()
+    if attempt is None or "children" not in attempt.info:
+        return None
+    journal = _journal_of(attempt)
+    return journal.cancellation() if attempt.call(journal.is_cancelled_here) else None
+
+
 def _milliseconds(name: str, duration: object) -> int:
     """A time that is computed from the clock is negative in a replay, so that is no error."""
     seconds = as_seconds(name, duration)

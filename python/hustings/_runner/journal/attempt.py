@@ -139,6 +139,14 @@ class Journal:
         self._store_failures()
         return self._attempt.get("knows_cancel") or self._is_own_cancellation(sys.exc_info()[1])
 
+    def is_cancelled_here(self) -> bool:
+        """Return True if the task is cancelled and has not been told, and its replay is over."""
+        if self.is_suspended or self._attempt.get("knows_cancel") or self._matcher.has_entries():
+            return False
+        if not self._attempt.get("cleanup_of"):
+            self.storage.ask()  # the child's outcome may come before the node's signal
+        return self.is_cancellation_due() or self.storage.status == "replaced"
+
     # --- the parts of a call, also for coroutines
 
     def check(self) -> None:

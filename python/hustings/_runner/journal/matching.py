@@ -89,6 +89,12 @@ class Matcher:
         self._taken.add(key)
         return Place(key, number, call.name, position), entry
 
+    def has_entries(self) -> bool:
+        """Return True if the replay has not reached the last entry."""
+        left = (x for key, x in self._by_key.items() if key not in self._taken)
+        is_numbered = any(number >= self._steps for number in self._by_number)
+        return is_numbered or any(entry.order > self._reached for entry in left)
+
     def _next_position(self, call: Call, branch: str, handled: str) -> int:
         """The next attempt may not enter a handler, so its calls are series of their own: one for
         each function, class of exception, and place in the branch."""
