@@ -124,11 +124,12 @@ verify: $(VENV)/.installed  ## format, lints, types, stubs, licences, advisories
 	if $(CARGO) deny --locked fetch db >/dev/null 2>&1; then $(CARGO) deny --locked check --disable-fetch advisories; \
 	else echo "SKIPPED advisories: their database cannot be fetched from here"; fi; fi
 
-fix: $(VENV)/.installed  ## format and apply what the linters can fix
+fix: $(VENV)/.installed  ## format, apply what the linters can fix, and write docs/reference.md
 	$(CARGO) fmt --all
 	$(CARGO) clippy --locked --all-targets --fix --allow-dirty --allow-staged
 	$(BIN)/ruff check --fix $(CHECKED)
 	$(BIN)/ruff format $(CHECKED)
+	$(BIN)/python tests/reference.py
 
 bench: $(VENV)/.fast  ## two minutes: leaders of real processes are killed, frozen and replaced; beside plain Raft
 	$(BIN)/python benches/election.py --quick --out $(OUT)

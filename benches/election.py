@@ -313,7 +313,8 @@ def note(result: dict[str, Any]) -> str:
         least, most = float(k["suspicion_min_s"]) * 1e3, float(k["lease_s"]) * 1e3
         beat = float(k["heartbeat_s"]) * 1e3
         if profile == "raft":
-            return f"plain Raft: heartbeat {beat:g} ms, election timeout {most / 2:g}-{most:g} ms"
+            most = float(k["suspicion_max_s"]) * 1e3
+            return f"plain Raft: heartbeat {beat:g} ms, election timeout {least:g}-{most:g} ms"
         return f"hustings: heartbeat {beat:g} ms, suspicion from {least:g} ms, lease {most:g} ms"
 
     return (

@@ -22,11 +22,12 @@ from ._core import Future, __version__
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from . import certs, errors, loads, testing, viz
+    from . import certs, errors, loads, scenes, testing, viz
     from ._client.members import Leader, Member, Snapshot, StealCounts
     from ._client.schedules import Schedule
     from ._client.stream import Stream
     from ._local.failures import RandomFailures
+    from ._local.group import NodeGroup
     from .cluster import Cluster, current_cluster
     from .config import Config, ElectionConfig, Limits, ScoreWeights, StealPolicy
     from .context import Progress, TaskContext, get_context
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
     from .node import Node
     from .options import Limit
+    from .scoring import NodeLoad
     from .simulation import (
         WORKLOADS,
         LeaderChange,
@@ -98,6 +100,8 @@ _HOMES = {
     "Snapshot": "_client.members",
     "StealCounts": "_client.members",
     "Node": "node",
+    "NodeGroup": "_local.group",
+    "NodeLoad": "scoring",
     "Limit": "options",
     "Schedule": "_client.schedules",
     "Stream": "_client.stream",
@@ -115,7 +119,7 @@ _HOMES = {
     "Reign": "history.elections",
     "Steadiness": "history.summary",
 }
-_MODULES = ("certs", "errors", "loads", "testing", "viz")
+_MODULES = ("certs", "errors", "loads", "scenes", "testing", "viz")
 # Modules that were attributes of this package before they moved; see `_moved`.
 _MOVED_ATTRIBUTES = (
     "changes",
@@ -272,6 +276,8 @@ __all__ = [
     "Limits",
     "Member",
     "Node",
+    "NodeGroup",
+    "NodeLoad",
     "Outcome",
     "Progress",
     "RandomFailures",
@@ -306,6 +312,7 @@ __all__ = [
     "get_context",
     "grid",
     "loads",
+    "scenes",
     "task",
     "testing",
     "viz",

@@ -297,6 +297,7 @@ class Node:
         tls: str | os.PathLike[str] | None = None,
         enrolment: tuple[str, str | os.PathLike[str]] | None = None,
         otlp: str | None = None,
+        own_score: bool = False,
     ) -> Node:
         """Checks and keeps its arguments; ``bind`` acts on them.
 
@@ -324,6 +325,15 @@ class Node:
     def declare(self, name: str, codec: str, payload: bytes, options: str, pace: str) -> None:
         """Its code declares a schedule of a registered task: its codec, its encoded arguments, its
         options as fields of ``TaskSpec``, and the rest as fields of ``Schedule``, as JSON."""
+    def load_to_score(self) -> dict[str, Any] | None:
+        """The last load of a node with ``own_score``; ``None`` before the first measurement."""
+    def set_score(self, score: float) -> None:
+        """Sets the score of a node with ``own_score``, before smoothing."""
+    def isolate(self, others: Sequence[str]) -> None:
+        """Cuts the links to the nodes with these ids, and repairs all others."""
+    @property
+    def is_stopped(self) -> bool:
+        """True if it has been bound and has ended."""
     def bind(self) -> str:
         """Starts to listen, opens its data directory and returns the address.
 
@@ -733,7 +743,11 @@ class Future(Generic[_R]):
     def accepted_async(self, timeout: Duration | None = None) -> AsyncioFuture[bool]:
         """``accepted`` for a coroutine; cancelling it only ends the wait."""
     @property
-    def node(self) -> str | None: ...
+    def node(self) -> str | None:
+        """The id of the node that ended the task; ``None`` before that."""
+    @property
+    def node_name(self) -> str | None:
+        """The name of that node, or its id if this process has not heard the name."""
     @property
     def attempt(self) -> int: ...
     @property

@@ -4,9 +4,10 @@ name classes there."""
 from __future__ import annotations
 
 import importlib
+import os
 import sys
 from importlib.abc import Loader
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 
 MOVED = {
@@ -39,7 +40,7 @@ MOVED = {
     "frames": "history.tables",
     "imagined": "cli.sim",
     "incidents": "cli.demo",
-    "injector": "_local.faults",
+    "injector": "_local.injector",
     "interpreter": "_local.runners",
     "links": "_local.faults",
     "listing": "history.tables",
@@ -92,5 +93,8 @@ class _Moved(Loader):
 
 def find(name: str) -> ModuleSpec | None:
     """Returns what the import system needs to load ``name``, or ``None`` if it is no old path."""
+    if name == "hustings.v1":
+        # protoc writes its stubs to hustings/v1/, and this package hides that folder.
+        return PathFinder.find_spec(name, [os.path.join(entry, "hustings") for entry in sys.path])
     path = MOVED.get(name.removeprefix("hustings."))
     return None if path is None else ModuleSpec(name, _Moved(f"hustings.{path}"))

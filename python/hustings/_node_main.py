@@ -9,8 +9,10 @@ goes too.
 
 from __future__ import annotations
 
+import base64
 import json
 import os
+import pickle
 import sys
 import threading
 from typing import Any
@@ -40,6 +42,11 @@ def main() -> int:
             node.register(task, reference=reference, own=own_options(reference))
         declare_schedules(node, functions, bool(options.get("allow_pickle", False)))
         address = node.bind()
+        if options.get("score_fn"):
+            from .scoring import keep_scoring
+
+            score_fn = pickle.loads(base64.b64decode(options["score_fn"]))
+            keep_scoring(node, score_fn, options["config"]["election.score_period_s"])
     except (HustingsError, ValueError, TypeError, OSError) as error:
         _answer({"error": {"type": type(error).__name__, "message": str(error)}})
         return 2
@@ -78,6 +85,7 @@ def _node_arguments(options: dict[str, Any]) -> dict[str, Any]:
         "allow_faults": bool(options.get("allow_faults", False)),
         # This process is the node and nothing else, so what it uses itself is no load.
         "load": options.get("load") or {"kind": "measured", "own_process": True},
+        "own_score": bool(options.get("score_fn")),
         "may_vote": bool(options.get("may_vote", True)),
         "data_dir": options.get("data_dir"),
         "config": options.get("config"),

@@ -34,13 +34,15 @@ from ._client.stream import Stream
 from ._client.submission import BaseCluster, Submission
 from ._durations import Duration, as_seconds
 from ._local.failures import RandomFailures
-from ._local.faults import AnyNode, FailureInjector, LinkFaults, unknown_node
+from ._local.faults import AnyNode, LinkFaults, unknown_node
+from ._local.injector import FailureInjector, fault_row
 from ._local.nodes import (
     MAX_NODES,
     POLL_S,
     InProcessNode,
     LocalNode,
     LocalNodes,
+    PerNode,
     ProcessNode,
     node_dir,
     plan_places,
@@ -70,6 +72,7 @@ from .loads import LoadsArgument, LoadSource, resolve
 from .node import MAX_VOTERS, Position, check_data_dir, check_position, check_slots, cores
 from .options import check_labels, check_resources, task_id_bytes
 from .registry import check_modules, warn_of_undeclared
+from .scoring import ScoreFn, check_score_fn
 
 if TYPE_CHECKING:
     from ._dashboard.server import LivePage
@@ -162,10 +165,10 @@ class Cluster(BaseCluster):
         voters: int | None = None,
         tasks: Sequence[str] = (),
         loads: LoadsArgument | None = None,
-        positions: Sequence[Position] | None = None,
+        positions: PerNode[Position] | None = None,
         slots: int | None = None,
-        labels: Sequence[Mapping[str, str] | None] | None = None,
-        resources: Sequence[Mapping[str, float] | None] | None = None,
+        labels: PerNode[Mapping[str, str] | None] | None = None,
+        resources: PerNode[Mapping[str, float] | None] | None = None,
         config: Config | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         on_exit: str = "finish",
@@ -173,6 +176,7 @@ class Cluster(BaseCluster):
         initargs: Sequence[Any] = (),
         max_tasks_per_runner: int | None = None,
         memory: float | None = None,
+        score_fn: ScoreFn | None = None,
     ) -> Cluster:
         """Starts ``n`` nodes on this machine; ``isolated``: each in a process of its own.
 
@@ -186,7 +190,8 @@ class Cluster(BaseCluster):
         Voters: the largest odd number up to min(n, 5), the others are workers. The cores are shared
         out: ``slots = max(1, cores // n)``. ``tasks``: modules that set an application up and hold
         its tasks, or import them; nodes and runners import them first. ``positions``, ``labels``
-        and ``resources`` are given per node. ``config.faults`` makes them fail by chance, see
+        and ``resources`` are given per node, in a list or by name. ``score_fn`` replaces the
+        formula of the score, as for :class:`Node`. ``config.faults`` makes them fail at random, see
         :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a folder of its own
         below it; started again with the same one, the cluster goes on where it ended. Raises
         ``StorageError`` and its kinds.
@@ -204,7 +209,9 @@ class Cluster(BaseCluster):
         if on_exit not in ON_EXIT:
             raise ConfigError(f"on_exit={on_exit!r}: give one of {', '.join(map(repr, ON_EXIT))}")
         names = [f"n{i + 1}" for i in range(count)]
-        places = plan_places(count, positions, labels, resources)
+        places = plan_places(names, positions, labels, resources)
+        if check_score_fn(score_fn) and config is not None:
+            config._warn_unused(has_score_fn=True)
         modules = check_modules(tasks)
         settings = runner_settings((config or Config()).resolved(), max_tasks_per_runner, memory)
         each = max(1, cores() // count) if slots is None else check_slots(slots)
@@ -225,6 +232,7 @@ class Cluster(BaseCluster):
                 "allow_threads": True,
                 "allow_faults": True,
                 "load": load,
+                "score_fn": score_fn,
                 "config": settings,
                 "data_dir": node_dir(check_data_dir(data_dir), names[i]),
                 "runner_env": prepared,
@@ -883,24 +891,7 @@ class Cluster(BaseCluster):
         raise unknown_node(wanted, [n.name for n in self._local.nodes])
 
     def _note(self, node: LocalNode, what: str) -> None:
-        row: Row = {
-            "seq": 0,
-            "at_us": time.time_ns() // 1000,
-            "node": node.id,
-            "node_name": node.name,
-            "kind": "fault",
-            "term": 0,
-            "subject": node.id,
-            "score": 0.0,
-            "rank": 0,
-            "task_id": None,
-            "attempt": 0,
-            "value": 0.0,
-            "detail": what,
-            "cause": what,
-            "name": "",
-            "groups": [],
-        }
+        row = fault_row(node.id, node.name, what)
         self._keep(row)
         self._fault_rows.append(row)
 
@@ -1179,7 +1170,8 @@ class Cluster(BaseCluster):
             leads = now.leader is not None and m.id == now.leader.id
             role = "leader" if leads else "voter" if m.voter else "worker"
             state = "alive" if m.alive else "gone"
-            rows.append((m.name, role, state, f"{m.score:.2f}", m.queued, m.running, m.address))
+            state = "cut off" if not m.alive and self._links.is_cut(m.name) else state
+            rows.append((m.name, role, state, m.score_text, m.queued, m.running, m.address))
         broken = [str(fault) for fault in self.faults()]
         rows += [("", "", "fault", text, "", "", "") for text in broken[:MAX_SHOWN]]
         if len(broken) > MAX_SHOWN:

@@ -7,11 +7,11 @@ import json
 import os
 import sys
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any
 
-from . import _core
+from . import _core, _ineffective
 from ._local.failures import RandomFailures
 from .errors import ConfigError, did_you_mean
 from .text_file import read_text
@@ -48,11 +48,11 @@ _INTERNAL = (
 class _Section:
     """Refuses unknown keyword arguments with the nearest name."""
 
-    def __new__(cls, *args: object, **knobs: object) -> Any:
+    def __new__(cls, *args: object, **settings: object) -> Any:
         if args:
             raise ConfigError(f"{cls.__name__} takes keyword arguments only, got {args[0]!r}")
         known = [f.name for f in fields(cls)]  # type: ignore[arg-type]
-        for name in knobs:
+        for name in settings:
             if name not in known:
                 raise ConfigError(
                     f"{cls.__name__}: unknown knob {name!r}{did_you_mean(name, known)}"
@@ -83,7 +83,8 @@ class ElectionConfig(_Section):
 
 @dataclass(frozen=True, kw_only=True)
 class ScoreWeights(_Section):
-    """What makes a good leader; normalised to a sum of 1. ``None``: the profile's value."""
+    """Weights of the score. They are normalised to a sum of 1, except in the classic formula.
+    ``None``: the profile's value."""
 
     cpu: float | None = None
     memory: float | None = None
@@ -158,13 +159,14 @@ _SECTIONS: dict[str, type[_Section]] = {
 
 @dataclass(frozen=True, kw_only=True)
 class Config(_Section):
-    """All knobs, resolved and checked: argument > ``HUSTINGS_*`` > TOML file > default of the
-    profile.
+    """All settings, resolved and checked. An argument wins over ``HUSTINGS_*``, that over the TOML
+    file, and that over the profile.
 
     Environment: ``HUSTINGS_ELECTION__HEARTBEAT_S=0.05``. File: ``HUSTINGS_CONFIG=hustings.toml``,
-    either with the
-    sections at the top or below ``[tool.hustings]``. After construction every field holds its
-    value. ``faults`` is no knob of a node: it makes the nodes of a local or simulated cluster fail.
+    with the sections at the top or below ``[tool.hustings]``. After construction every field holds
+    its value. ``faults`` makes a ``Node``, a local cluster or a simulation fail at random.
+
+    A setting that differs from the profile and has no effect causes a ``HustingsWarning``.
     """
 
     profile: str | None = None
@@ -214,41 +216,65 @@ class Config(_Section):
         object.__setattr__(self, "distances", distances)
         for name, cls in _SECTIONS.items():
             object.__setattr__(self, name, _section(cls, name, resolved))
+        defaults = _core.resolve_config(str(self.profile), {})
+        changed = {name for name, value in resolved.items() if value != defaults[name]}
+        _ineffective.warn(changed, *_ineffective.switched_off(resolved))
+        # The environment and the file are for the whole process, so they need not fit each use.
+        faults = {"faults"} if self.faults else set()
+        object.__setattr__(self, "_arguments", changed & given.keys() | faults)
+
+    def _warn_unused(self, *rules: _ineffective.Rule, has_score_fn: bool = False) -> None:
+        """Warn of the arguments that have no effect where this configuration is used."""
+        own = [_ineffective.OWN_SCORE] if has_score_fn else []
+        own += [_ineffective.OWN_CLASSIC_SCORE] if has_score_fn and self.score.classic else []
+        _ineffective.warn(self.__dict__.get("_arguments", ()), *rules, *own)
+
+    def _with(self, settings: Mapping[str, Any]) -> Config:
+        """Return a copy with other values of these settings, given by their full names."""
+        changes: dict[str, Any] = {}
+        for name, value in settings.items():
+            section, _, setting = name.partition(".")
+            if name not in _knob_names():
+                raise ConfigError(f"{name!r} is no setting{did_you_mean(name, _knob_names())}")
+            old = changes.get(section, getattr(self, section))
+            changes[section] = replace(old, **{setting: value}) if setting else value
+        return replace(self, **changes)
 
     def resolved(self) -> dict[str, float | str]:
-        """Every knob by its full name, as the core takes it."""
+        """Every setting by its full name, as the core takes it."""
         return dict(self.__dict__["_resolved"])
 
     @classmethod
-    def lan(cls, **knobs: Any) -> Config:
+    def lan(cls, **settings: Any) -> Config:
         """The default: a local network."""
-        return cls(profile="lan", **knobs)
+        return cls(profile="lan", **settings)
 
     @classmethod
-    def lan_fast(cls, **knobs: Any) -> Config:
+    def lan_fast(cls, **settings: Any) -> Config:
         """A quiet local network: suspicion after 80 ms."""
-        return cls(profile="lan_fast", **knobs)
+        return cls(profile="lan_fast", **settings)
 
     @classmethod
-    def wan(cls, **knobs: Any) -> Config:
+    def wan(cls, **settings: Any) -> Config:
         """Nodes tens of milliseconds apart."""
-        return cls(profile="wan", **knobs)
+        return cls(profile="wan", **settings)
 
     @classmethod
-    def ci(cls, **knobs: Any) -> Config:
+    def ci(cls, **settings: Any) -> Config:
         """Busy shared machines: slower to suspect."""
-        return cls(profile="ci", **knobs)
+        return cls(profile="ci", **settings)
 
     @classmethod
-    def raft(cls, **knobs: Any) -> Config:
-        """Plain randomised Raft by openraft's own timers (heartbeat 50 ms, election 150 to 300 ms):
-        no ranks, no poll, no handover by score. What the others are compared with."""
-        return cls(profile="raft", **knobs)
+    def raft(cls, **settings: Any) -> Config:
+        """Raft as in its paper, to compare with: a heartbeat every 50 ms and a random election
+        timeout of 150 to 300 ms. No ranks, no poll, no handover by score."""
+        return cls(profile="raft", **settings)
 
     @classmethod
-    def classic(cls, **knobs: Any) -> Config:
-        """The policies of the system hustings grew out of, on this Raft."""
-        return cls(profile="classic", **knobs)
+    def classic(cls, **settings: Any) -> Config:
+        """The classic score, ``0.5 * idle percent + 0.3 * free GB + 0.2 * minutes up + jitter``:
+        the highest leads, tasks go to random nodes, and an idle node steals one every 5 s."""
+        return cls(profile="classic", **settings)
 
 
 def _given(config: Config) -> dict[str, float | bool | str]:

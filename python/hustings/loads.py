@@ -2,8 +2,8 @@
 same, so give each its own.
 
 Every source but :func:`measured` is labelled synthetic in what the nodes report. Availabilities lie
-in [0, 1]; 1 is idle or plentiful. What is drawn by chance is the same for each seed, and other for
-each node.
+in [0, 1]; 1 is idle or plentiful. Random loads differ between nodes, and repeat with their seed.
+Each seed of a simulation starts at another place in them.
 """
 
 from __future__ import annotations
@@ -312,6 +312,7 @@ def _generated(draw: Callable[[], float], memory: float) -> dict[str, Any]:
     count = int(LENGTH_S / PERIOD_S)
     return {
         "kind": "trace",
+        "drawn": True,
         "times": [i * PERIOD_S for i in range(count)],
         "values": [round(min(1.0, max(0.0, draw())), 4) for _ in range(count)],
         "memory": _ratio("memory", memory),

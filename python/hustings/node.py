@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import signal
 import socket
 import threading
+import time
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+import weakref
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from . import _core, certs
-from ._client.members import Leader, Member, Snapshot, html_table
+from ._client.members import Leader, Member, Snapshot, html_table, score_text
+from ._local.group import NodeGroup
+from ._local.injector import check_live
 from ._local.runners import pack_initializer, runner_argv, runner_env, runner_settings
+from ._local.single import DOWN, SingleNode
 from ._portable import refuse_import
 from .config import Config
-from .errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError
-from .loads import LoadSource
+from .errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
+from .loads import LoadSource, resolve
 from .options import check_labels, check_resources
 from .registry import check_modules, declare_schedules, import_tasks, own_options
+from .scoring import ScoreFn, check_score_fn
 from .tasks import Task, as_task, task
 
 if TYPE_CHECKING:
@@ -125,6 +132,20 @@ def _check_admission(
     raise ConfigError("admit, ca: to admit nodes takes both, HOST:PORT and a folder")
 
 
+def _own_position(name: str, position: Position | Mapping[str, Position]) -> Position:
+    if not isinstance(position, Mapping):
+        return position
+    if name not in position:
+        raise ConfigError(f"position: the map has no node {name!r}, only {list(position)}")
+    return position[name]
+
+
+def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) -> Any:
+    if isinstance(load, (int, float)):
+        return resolve([load], [name])[0]
+    return load.for_node(0) if isinstance(load, LoadSource) else load
+
+
 class Node:
     """A node of a cluster in this process; its elections, network and task queue run natively.
 
@@ -148,7 +169,15 @@ class Node:
     ``slots`` tasks run at once; by default as many as the process has cores, by those it is pinned
     to and the CPU quota of its container, where half a core counts as one. ``labels`` and
     ``resources`` (``{"gpu": 1, "memory": 8e9}``) are what tasks may ask for; a task runs nowhere
-    else. ``position``: two coordinates, or one.
+    else. ``position``: two coordinates, or one, or a map from names to these that has this node.
+
+    ``score_fn`` replaces the formula of the score: it gets a :class:`NodeLoad` four times a second
+    and returns a number from 0 to 1. If it raises, hangs or returns something else, the node keeps
+    its last score and warns. ``load`` is synthetic: a number from 0 (busy) to 1 (idle), or a source
+    from :mod:`hustings.loads`. With ``config=Config(faults=...)`` the node fails at random.
+
+    A node that starts replaces this process's node of the same name and address, so a notebook's
+    cell can run again.
 
     With ``data_dir`` (a folder of its own, made if missing) its log, vote and state are on disk:
     nothing is confirmed before it is synced, and a node that is started again with it, also at
@@ -189,14 +218,14 @@ class Node:
         voters: int | None = None,
         voter: bool = False,
         tasks: Sequence[str] = (),
-        position: Position = (0.0, 0.0),
+        position: Position | Mapping[str, Position] = (0.0, 0.0),
         slots: int | None = None,
         labels: Mapping[str, str] | None = None,
         resources: Mapping[str, float] | None = None,
         allow_pickle: bool = False,
         allow_threads: bool = False,
         allow_faults: bool = False,
-        load: LoadSource | Mapping[str, Any] | None = None,
+        load: LoadSource | float | Mapping[str, Any] | None = None,
         config: Config | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         initializer: Callable[..., object] | None = None,
@@ -214,6 +243,7 @@ class Node:
         tls: str | os.PathLike[str] | None = None,
         admit: str | None = None,
         ca: str | os.PathLike[str] | None = None,
+        score_fn: ScoreFn | None = None,
     ) -> None:
         self._join = _addresses(join)
         self._founders = check_founders(self._join, voters)
@@ -224,20 +254,24 @@ class Node:
         self.task_count = len(functions)
         """How many tasks ``tasks`` led to."""
         places = cores() if slots is None else check_slots(slots)
-        self._node = _core.Node(
-            name=name or default_name(tls),
+        name, config = name or default_name(tls), _check_config(config)
+        config._warn_unused(has_score_fn=check_score_fn(score_fn) is not None)
+        if config.faults is not None:
+            check_live(config.faults)
+        options = dict(
+            name=name,
             listen=listen,
             advertise=advertise,
             clients=_check_clients(listen_clients, advertise_clients),
-            position=check_position(position),
+            position=check_position(_own_position(name, position)),
             slots=places,
             labels=check_labels(labels),
             resources=check_resources(resources, cpu=False),
             allow_pickle=bool(allow_pickle),
             allow_threads=bool(allow_threads),
             allow_faults=bool(allow_faults),
-            load=load.for_node(0) if isinstance(load, LoadSource) else load,
-            config=runner_settings(_check_config(config).resolved(), max_tasks_per_runner, memory),
+            load=_own_load(name, load),
+            config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
             data_dir=check_data_dir(data_dir),
             runner_argv=runner_argv(),
             runner_env=runner_env(
@@ -254,29 +288,38 @@ class Node:
             enrolment=_check_admission(admit, ca),
             otlp=_check_otlp(otlp),
         )
-        self._allow_pickle, self._state = bool(allow_pickle), "new"
+        self._single = SingleNode(options, score_fn, config.faults)
+        weakref.finalize(self, self._single.release)
+        self._has_replaced = False
+        self._members: list[Member] = []
         for function, reference in functions.items():
-            self._node.register(function, reference=reference, own=own_options(reference))
-        declare_schedules(self._node, functions, self._allow_pickle)
+            self._register(function, reference=reference, own=own_options(reference))
+        self._single.set_up(None, lambda x: declare_schedules(x, functions, bool(allow_pickle)))
+
+    @property
+    def _node(self) -> _core.Node:
+        return self._single.core
+
+    @property
+    def _state(self) -> str:
+        return self._single.state
+
+    def _register(self, name: str, **source: Any) -> None:
+        self._single.set_up(name, lambda node: node.register(name, **source))
 
     def register(self, name: str, fn: Callable[..., Any] | str) -> None:
         """Lets this node run ``fn`` (a callable, or ``"module:qualname"``) under ``name``. Tasks of
-        that name go only to nodes that registered it."""
+        that name go only to nodes that registered it. A function of a script or notebook is
+        copied as it is now."""
         if isinstance(fn, str):
-            self._node.register(name, reference=fn)
+            self._register(name, reference=fn)
             return
         made = as_task(fn)
         reference = made.reference()
         if reference is not None:
-            self._node.register(name, reference=reference)
-        elif self._allow_pickle:
-            self._node.register(name, pickled=made.pickled())
+            self._register(name, reference=reference)
         else:
-            raise ConfigError(
-                f"register({name!r}): the function is not importable ({made!r}); put it in a "
-                "module, "
-                "or start the node with allow_pickle=True"
-            )
+            self._register(name, pickled=made.pickled())
 
     def task(self, fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
         """``@node.task``: makes a function a task and registers it on this node."""
@@ -287,27 +330,84 @@ class Node:
             # or by its place.
             module, qualname = wrapped.__module__, wrapped.__qualname__
             if module != "__main__" and "<" not in qualname:
-                self._node.register(made.name, reference=f"{module}:{qualname}")
+                self._register(made.name, reference=f"{module}:{qualname}")
             else:
                 self.register(made.name, made)
             return made
 
         return decorate if fn is None else decorate(fn)
 
-    def start(self, timeout: float = 30.0) -> Node:
+    def start(self, timeout: float = 30.0, *, wait: bool = True) -> Node:
         """Listens, founds, joins or resumes, and waits until a leader is known.
+
+        With ``wait=False`` it returns at once, and the node runs until it is stopped. Founders need
+        that, or :meth:`start_all`, if one thread starts them: nobody leads before all are there.
 
         Raises ``WaitTimeoutError``, and whatever :meth:`bind` raises.
         """
         self._begin()
-        self._node.wait_ready(timeout)
+        if wait:
+            self.wait_ready(timeout)
+        else:
+            self._single.keep()
         return self
 
     async def start_async(self, timeout: float = 30.0) -> Node:
         """:meth:`start` for a coroutine: the event loop goes on meanwhile."""
         self._begin()
-        await self._node.wait_ready_async(timeout)
+        with self._advice():
+            await self._node.wait_ready_async(timeout)
         return self
+
+    @staticmethod
+    def start_all(nodes: Iterable[Node], timeout: float = 30.0) -> NodeGroup:
+        """Starts several nodes at once, and waits until each knows a leader. Those without ``join``
+        and ``voters`` found one cluster together. After an error all are ended.
+
+        Example:
+            >>> with Node.start_all(Node(name) for name in "abc") as nodes:
+            ...     nodes.leader.name in "abc"
+            True
+        """
+        group, end = NodeGroup(nodes), time.monotonic() + timeout
+        if not group or not all(isinstance(node, Node) for node in group):
+            raise ConfigError("start_all: give a list of nodes, [hs.Node('a'), hs.Node('b'), ...]")
+        if used := [node.name for node in group if node.state != "new"]:
+            raise StoppedError(f"node {used[0]!r} was started before; make a new Node")
+        if len({node.name for node in group}) < len(group):
+            raise ConfigError("start_all: give each node a name of its own")
+        together = [node for node in group if node._alone]
+        if together:
+            check_voters(len(together), MAX_VOTERS)
+        try:
+            for node in group:
+                node._has_replaced = node._single.abort_namesake()
+            for node in group:
+                node.bind()
+            founders = sorted(str(node.address) for node in together)
+            for node in together:
+                node._alone, node._founders = False, founders
+            for node in group:
+                node.enter()
+            for node in group:
+                node.wait_ready(max(end - time.monotonic(), 0.0))
+        except BaseException:
+            for node in group:
+                node.abort()
+            raise
+        return group
+
+    @contextlib.contextmanager
+    def _advice(self) -> Iterator[None]:
+        try:
+            yield
+        except WaitTimeoutError as error:
+            if len(self._founders) > 1 and not self.founded:
+                error.args = (
+                    f"{error}. Nobody leads before all {len(self._founders)} founders run; to "
+                    "start them from one thread, use start(wait=False) or hs.Node.start_all(nodes)",
+                )
+            raise
 
     def _begin(self) -> None:
         address = self.bind()
@@ -328,9 +428,8 @@ class Node:
         refuse_import()
         if self._state != "new":
             raise StoppedError(f"node {self.name!r} was started before; make a new Node")
-        address = self._node.bind()
-        self._state = "bound"
-        return address
+        self._has_replaced |= self._single.abort_namesake()
+        return self._single.bind()
 
     def enter(self) -> None:
         """Founds or joins the cluster it was made for; returns at once."""
@@ -345,16 +444,17 @@ class Node:
                 "address must be "
                 "in the list, the same list on every founder"
             )
-        self._node.enter(
+        self._single.enter(
+            has_replaced=self._has_replaced,
             founders=founders,
             join=[] if founders else self._join,
             voter=bool(founders) or self._voter,
         )
-        self._state = "running"
 
     def wait_ready(self, timeout: float = 30.0) -> None:
         """Blocks until this node is a member and knows a leader."""
-        self._node.wait_ready(timeout)
+        with self._advice():
+            self._single.wait_ready(timeout)
 
     def stop(self, grace: float = 30.0) -> bool:
         """Hands over, finishes running tasks for up to ``grace`` seconds and ends. True: nothing
@@ -373,7 +473,7 @@ class Node:
 
     def _leave(self) -> bool:
         """From now on it counts as stopped; true if there is somebody to say goodbye to."""
-        before, self._state = self._state, "stopped"
+        before = self._single.leave()
         if before == "bound":
             self._node.abort()  # it is no member yet: nobody is there to hand over to
         return before == "running"
@@ -385,9 +485,7 @@ class Node:
 
     def abort(self) -> None:
         """Ends at once, as a crash would, and kills its runners."""
-        if self._state in ("bound", "running"):
-            self._node.abort()
-        self._state = "stopped"
+        self._single.abort()
 
     def drain(self, timeout: float | None = None) -> bool:
         """Hands leadership and unstarted work over and finishes what runs; the node stays up,
@@ -408,10 +506,10 @@ class Node:
         try:
             if self._state == "new":
                 self.start()
-            while self._state == "running" and not gone.wait(0.5):
+            while self._state in ("running", *DOWN) and not gone.wait(0.5):
                 if self.failure is not None:
                     raise self.failure
-            if self._state == "running":
+            if self._state != "bound":
                 self.stop()
         except KeyboardInterrupt:
             self.stop()
@@ -466,40 +564,47 @@ class Node:
 
     @property
     def state(self) -> str:
-        """``"new"``, ``"bound"``, ``"running"`` or ``"stopped"``."""
+        """``"new"``, ``"bound"``, ``"running"`` or ``"stopped"``; during a random failure
+        ``"killed"`` or ``"frozen"``."""
         return self._state
 
     @property
     def role(self) -> str:
-        """``"leader"``, ``"candidate"``, ``"follower"`` or ``"worker"``."""
-        return str(self._node.status()["role"])
+        """``"leader"``, ``"candidate"``, ``"follower"`` or ``"worker"``; during a random
+        failure its :attr:`state`."""
+        return str(self._single.status()["role"])
 
     @property
     def term(self) -> int:
         """The highest term it knows."""
-        return int(self._node.status()["term"])
+        return int(self._single.status()["term"])
 
     @property
     def score(self) -> float:
         """Its smoothed score."""
-        return float(self._node.status()["score"])
+        return float(self._single.status()["score"])
 
     @property
     def load(self) -> dict[str, Any]:
         """Its last sample."""
-        return dict(self._node.status()["load"])
+        return dict(self._single.status()["load"])
 
     @property
     def leader(self) -> Leader | None:
         """Whom it takes for the leader."""
-        return Leader.from_status(self._node.status())
+        return Leader.from_status(self._single.status())
 
     @property
     def events(self) -> EventLog:
         """What happened on this node."""
         from .history.events import EventLog
 
-        return EventLog(self._node.records())
+        return EventLog(self._single.rows(), {m.id: m.name for m in self._known_members()})
+
+    def _known_members(self) -> list[Member]:
+        with contextlib.suppress(StoppedError):
+            self._members = self.members()
+        return self._members
 
     def members(self) -> list[Member]:
         """The members it knows: all of them if it votes; a worker of more than 64 knows the voters
@@ -508,7 +613,7 @@ class Node:
 
     def snapshot(self) -> Snapshot:
         """Its own view of the cluster."""
-        return Snapshot.from_status(self._node.status())
+        return Snapshot.from_status(self._single.status())
 
     def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
         """Tasks as this node knows them, as ``Cluster.tasks`` has them: a follower may be behind,
@@ -520,7 +625,7 @@ class Node:
         return dict(self.snapshot().counters)
 
     def __enter__(self) -> Node:
-        return self if self._state == "running" else self.start()
+        return self if self._state in ("running", *DOWN) else self.start()
 
     def __exit__(
         self,
@@ -547,7 +652,8 @@ class Node:
     def _repr_html_(self) -> str:
         rows = [("id", self.id), ("address", self.address or "-"), ("state", self._state)]
         if self._state == "running":
-            rows += [("role", self.role), ("term", str(self.term)), ("score", f"{self.score:.2f}")]
+            score = score_text(self.score, self.load["synthetic"])
+            rows += [("role", self.role), ("term", str(self.term)), ("score", score)]
             rows += [("fault", str(fault)) for fault in self.snapshot().faults]
         return html_table(f"Node {self.name}", ("", ""), rows)
 

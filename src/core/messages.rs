@@ -395,7 +395,7 @@ pub enum RequeueReason {
     Crashed,
     /// The node gave the task back without starting it.
     HandedBack,
-    /// The node died.
+    /// The node died or was cut off.
     NodeLost,
     /// The node could not load the function.
     NotLoaded,

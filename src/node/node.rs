@@ -243,6 +243,13 @@ impl Node {
         self.still.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
+    /// Cuts this node's links to `others` in both directions, and repairs all other links.
+    pub fn isolate(&self, others: Vec<NodeId>) -> Result<()> {
+        let links = self.parts.status.faults.injector.table();
+        links.heal();
+        links.partition(&[vec![self.id()], others])
+    }
+
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
         let shutdown = self.parts.shutdown.clone();

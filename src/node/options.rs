@@ -1,7 +1,7 @@
 //! The options of a node.
 
 use crate::dashboard;
-use crate::load::LoadSource;
+use crate::load::{LoadSource, OwnScore};
 use crate::runner::thread_slot::Threads;
 use crate::services::enrolment::Enrolment;
 use crate::storage::disk::Disk;
@@ -40,6 +40,8 @@ pub struct NodeOptions {
     pub allow_faults: bool,
     /// Fixed or simulated load; `None`: the node measures its load.
     pub load: Option<LoadSource>,
+    /// Replaces the formula of the score.
+    pub own_score: Option<Arc<OwnScore>>,
     pub config: Config,
     /// True if the node may become a voter. Otherwise it needs no log.
     pub may_vote: bool,

@@ -10,7 +10,7 @@ use crate::driver::leadership::LeaderTracker;
 use crate::driver::own_worker::{OwnLeader, OwnWorker};
 use crate::driver::{DriverHandle, Host, Observer, TaskLoop, TaskLoopOptions};
 use crate::listeners::Listeners;
-use crate::load::{LoadSource, usable_memory};
+use crate::load::{LoadSource, OwnScore, usable_memory};
 use crate::log::history::History;
 use crate::membership::admission::AdmissionCalls;
 use crate::membership::envelope::EnvelopeCheck;
@@ -107,6 +107,9 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
         }
         false => None,
     };
+    for (id, voter) in consensus.iter().flat_map(|consensus| consensus.members()) {
+        history.learn_name(id, &voter.name);
+    }
     let state = consensus.as_ref().map_or_else(Replica::default, |c| c.state());
     let medium = storage.clone().map_or_else(Medium::default, Medium::Disk);
     let view = ClusterView::new(me.clone(), consensus.clone(), peers, storage);
@@ -222,7 +225,7 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
     let services = services(&parts, &admission, state);
     listeners.serve(&services, scrape(&parts, &clock, tally, spans));
     socket.serve(&me.name, services, parts.pool.clone());
-    spawn_upkeep(&parts, clock, admission, options.load);
+    spawn_upkeep(&parts, clock, admission, options.load, options.own_score);
     let started = Record::new(RecordKind::NodeStarted);
     parts.history.push(match &parts.served.page {
         Some(address) => started.name(address).detail(format!("page at {address}")),
@@ -318,6 +321,7 @@ fn spawn_upkeep(
     clock: Clock,
     admission: Arc<AdmissionCalls>,
     load: Option<LoadSource>,
+    own_score: Option<Arc<OwnScore>>,
 ) {
     let Parts { config, driver, leader, pool, .. } = parts;
     tokio::spawn(leader.clone().follow(driver.clone()));
@@ -328,6 +332,7 @@ fn spawn_upkeep(
         admission,
         driver: driver.clone(),
         lifecycle: parts.lifecycle.clone(),
+        own_score,
     };
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
     tokio::spawn(scoring.run(source, pool.clone()));

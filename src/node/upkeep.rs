@@ -3,7 +3,7 @@
 use crate::clock::Clock;
 use crate::driver::DriverHandle;
 use crate::driver::leadership::LeaderTracker;
-use crate::load::{LoadSource, TasksCpu};
+use crate::load::{LoadSource, OwnScore, TasksCpu};
 use crate::membership::admission::AdmissionCalls;
 use crate::membership::{ClusterView, Lifecycle};
 use crate::platform::random::random_jitter;
@@ -43,12 +43,13 @@ pub(crate) struct Scoring {
     pub admission: Arc<AdmissionCalls>,
     pub driver: DriverHandle,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) own_score: Option<Arc<OwnScore>>,
 }
 
 impl Scoring {
     /// Measures the load several times a second and publishes the smoothed score. No RPC waits for this.
     pub(crate) async fn run(self, mut source: LoadSource, pool: Arc<Pool>) {
-        let Scoring { config, clock, view, admission, driver, lifecycle } = self;
+        let Scoring { config, clock, view, admission, driver, lifecycle, own_score } = self;
         let (mut tasks, mut threads) = (TasksCpu::default(), TasksCpu::of_threads());
         let new_scorer = || Scorer::new(&config.score, config.election.score_tau);
         let (mut scorer, mut begun) = (new_scorer(), false);
@@ -63,12 +64,17 @@ impl Scoring {
                 let of_tasks = tasks.cores(uptime, &pool.processes()) + in_threads;
                 load.tasks_cpu = (of_tasks / source.cores()).min(1.0);
             }
-            if !begun && source.has_reading() {
+            let is_read = source.has_reading();
+            let own = own_score.as_ref().map(|own| is_read.then(|| own.exchange(load)).flatten());
+            if !begun && is_read && own != Some(None) {
                 // Smoothing starts with the first real measurement; otherwise the assumed load would affect the score
                 // for seconds.
                 (scorer, begun) = (new_scorer(), true);
             }
-            let smooth = scorer.update(now, &load, random_jitter());
+            let smooth = match own {
+                Some(own) => scorer.smooth(now, own.unwrap_or(0.0)),
+                None => scorer.update(now, &load, random_jitter()),
+            };
             let score = if lifecycle.draining.load(Ordering::Acquire) { 0.0 } else { smooth };
             driver.handle(Event::Measured { load, score });
             if let Some(consensus) = &view.consensus {

@@ -13,6 +13,7 @@ use hustings_core::state::output;
 use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::node_text;
 use hustings_node::client::{Handle, Phase, Settled};
+use hustings_node::log::names::name_of;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -333,6 +334,14 @@ impl Future {
     }
 
     #[getter]
+    fn node_name(&self) -> Option<String> {
+        match self.handle.settled()? {
+            Settled::Outcome { node, .. } if node.0 != 0 => Some(name_of(*node)),
+            _ => None,
+        }
+    }
+
+    #[getter]
     fn attempt(&self) -> u32 {
         match self.handle.settled() {
             Some(Settled::Outcome { attempts, .. }) => *attempts,
@@ -518,7 +527,7 @@ impl Future {
     /// The display in notebooks.
     fn _repr_html_<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let state = self.handle.phase().as_str();
-        let row = (self.task_id(), state, self.node(), self.attempt());
+        let row = (self.task_id(), state, self.node_name(), self.attempt());
         py.import("hustings._client.members")?.getattr("future_card")?.call1(row)
     }
 
@@ -526,6 +535,7 @@ impl Future {
         let state = self.handle.phase().as_str();
         match self.handle.settled() {
             Some(Settled::Outcome { attempts, node, .. }) if node.0 != 0 => {
+                let node = name_of(*node);
                 let tries = if *attempts == 1 { "attempt" } else { "attempts" };
                 format!("<Future {} {state} on {node}, {attempts} {tries}>", self.handle.task())
             }
@@ -541,10 +551,8 @@ fn unsettled(home: &Home, handle: &Handle, waited: Duration) -> Error {
 }
 
 fn cancelled(py: Python<'_>) -> PyErr {
-    let class = py
-        .import(intern!(py, "concurrent.futures"))
-        .and_then(|module| module.getattr(intern!(py, "CancelledError")));
-    match class.and_then(|class| class.call0()) {
+    let codec = py.import(intern!(py, "hustings.codec"));
+    match codec.and_then(|codec| codec.call_method0(intern!(py, "cancellation"))) {
         Ok(exception) => PyErr::from_value(exception),
         Err(error) => error,
     }

@@ -3,10 +3,11 @@
 use super::arguments::{function_source, parse_codec, parse_resources, parse_schedule};
 use super::config::config_from;
 use super::errors;
-use super::records::{record_dicts, status_dict, task_dict};
+use super::records::{load_dict, record_dicts, status_dict, task_dict};
 use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, process};
 use super::threads::NodeThreads;
 use hustings_core::error::Error;
+use hustings_core::ids::NodeId;
 use hustings_core::load::{Load, Position};
 use hustings_core::proto::{Registered, TaskSpec};
 use hustings_core::registry::OwnOptions;
@@ -14,7 +15,7 @@ use hustings_core::state::command::FunctionSource;
 use hustings_core::state::schedules::Schedule;
 use hustings_node::client::words;
 use hustings_node::dashboard::{Endpoint, Endpoints};
-use hustings_node::load::LoadSource;
+use hustings_node::load::{LoadSource, OwnScore};
 use hustings_node::storage::disk::Disk;
 use hustings_node::storage::folder::Folder;
 use hustings_node::{ClientListener, Enrolment, Entry, NodeOptions};
@@ -41,6 +42,7 @@ pub(super) struct Node {
     /// Functions registered before `bind`.
     early: Mutex<Vec<(String, FunctionSource, OwnOptions)>>,
     early_schedules: Mutex<Vec<Schedule>>,
+    own_score: Option<Arc<OwnScore>>,
     running: OnceLock<Arc<Running>>,
 }
 
@@ -65,6 +67,7 @@ impl Node {
 
 impl Node {
     fn of(name: String, options: NodeOptions) -> Self {
+        let own_score = options.own_score.clone();
         let (generation, options) = (generation(), Mutex::new(Some(options)));
         Node {
             name,
@@ -72,6 +75,7 @@ impl Node {
             options,
             early: Mutex::default(),
             early_schedules: Mutex::default(),
+            own_score,
             running: OnceLock::new(),
         }
     }
@@ -88,7 +92,7 @@ impl Node {
                         allow_faults=false, load=None, config=None, may_vote=true, data_dir=None,
                         runner_argv=vec![], runner_env=None, metrics=None,
                         http=None, http_tls=None, http_failures=false, http_start=None,
-                        tls=None, enrolment=None, otlp=None))]
+                        tls=None, enrolment=None, otlp=None, own_score=false))]
     fn new(
         py: Python<'_>,
         name: String,
@@ -116,6 +120,7 @@ impl Node {
         tls: Option<PathBuf>,
         enrolment: Option<(String, PathBuf)>,
         otlp: Option<String>,
+        own_score: bool,
     ) -> PyResult<Self> {
         let config = config_from(config)?;
         let threads = allow_threads.then(|| NodeThreads::shared(&name, &config, allow_pickle));
@@ -134,6 +139,7 @@ impl Node {
             threads,
             allow_faults,
             load: load.map(load_source).transpose()?,
+            own_score: own_score.then(Arc::default),
             config,
             may_vote,
             disk: data_dir.map(|path| Arc::new(Folder::new(&path)) as Arc<dyn Disk>),
@@ -215,6 +221,29 @@ impl Node {
                 Ok(())
             }
         }
+    }
+
+    /// The last load of a node with `own_score`; `None` before the first measurement.
+    fn load_to_score<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyDict>>> {
+        let load = self.own_score.as_ref().and_then(|own| own.load());
+        load.map(|load| load_dict(py, &load)).transpose()
+    }
+
+    /// Sets the score of a node with `own_score`, before smoothing.
+    fn set_score(&self, score: f64) {
+        self.own_score.iter().for_each(|own| own.set(score));
+    }
+
+    /// Cuts the links to the nodes with these ids, and repairs all others.
+    fn isolate(&self, py: Python<'_>, others: Vec<String>) -> PyResult<()> {
+        let id = |text: &String| u64::from_str_radix(text, 16).map(NodeId);
+        let others: Vec<NodeId> = others.iter().map(id).collect::<Result<_, _>>()?;
+        self.running(py)?.node.isolate(others).map_err(|error| errors::raise(py, error))
+    }
+
+    #[getter]
+    fn is_stopped(&self) -> bool {
+        self.running.get().is_some_and(|running| running.node.is_stopped())
     }
 
     /// Starts to listen and returns the address.
@@ -344,7 +373,14 @@ impl Node {
     /// This node's records after `after_seq`.
     #[pyo3(signature = (after_seq=0))]
     fn records<'py>(&self, py: Python<'py>, after_seq: u64) -> PyResult<Vec<Bound<'py, PyDict>>> {
-        let rows = self.running(py)?.node.records_after(after_seq);
+        let node = &self.running(py)?.node;
+        let mut rows = node.records_after(after_seq);
+        while let Some(last) = rows.last()
+            && let more = node.records_after(last.seq)
+            && !more.is_empty()
+        {
+            rows.extend(more);
+        }
         record_dicts(py, &rows, false)
     }
 

@@ -2,6 +2,7 @@
 //! directly, since a simulation has millions, and so are explanations, whose numbers may be infinite.
 
 use super::runner::codec_name;
+use hustings_core::load::Load;
 use hustings_core::record::Fields;
 use hustings_core::state::output;
 use hustings_core::task::Codec;
@@ -10,7 +11,7 @@ use hustings_node::client::messages::{
     ExplainResponse, FailedTask, Record, ScheduleInfo, StatusResponse, TaskEvent, TaskInfo, fact,
     outcome,
 };
-use hustings_node::client::words::{condense, node_text, number, task_text};
+use hustings_node::client::words::{author, condense, node_text, number, task_text};
 use hustings_sim::world::Row;
 use pyo3::IntoPyObjectExt;
 use pyo3::intern;
@@ -54,13 +55,26 @@ pub(super) fn schedule_dict<'py>(
     }))
 }
 
+/// The argument of a user's score function.
+pub(super) fn load_dict<'py>(py: Python<'py>, load: &Load) -> PyResult<Bound<'py, PyDict>> {
+    Ok(dict!(py, {
+        "cpu_available": load.cpu_available,
+        "memory_available": load.memory_available,
+        "uptime_s": load.uptime_s,
+        "cpu_percent": load.cpu_percent,
+        "available_mb": load.available_mb,
+        "synthetic": load.synthetic,
+    }))
+}
+
 /// A history record.
 pub(super) fn record_dict<'py>(py: Python<'py>, row: &Record) -> PyResult<Bound<'py, PyDict>> {
+    let (node, node_name) = author(row);
     let dict = dict!(py, {
         "seq": row.seq,
         "at_us": row.at_us,
-        "node": node_text(row.node),
-        "node_name": &row.node_name,
+        "node": node,
+        "node_name": node_name,
         "kind": &row.kind,
         "term": row.term,
         "subject": node_text(row.subject),

@@ -3,7 +3,7 @@
 use super::config::config_from;
 use super::errors;
 use super::node::load_source;
-use super::records::row_dict;
+use super::records::{load_dict, row_dict};
 use super::task_history::{task_row_dict, verdict_dict};
 use hustings_core::error::Error;
 use hustings_node::net::faults::LinkFault;
@@ -11,8 +11,8 @@ use hustings_sim::bugs::Bug;
 use hustings_sim::chronicle::LeadershipPeriod;
 use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::hours::{self, Broken, HoursSpec};
-use hustings_sim::loads::{Loads, Spikes};
-use hustings_sim::messages::{Message, Wait};
+use hustings_sim::loads::{Loads, ScoreFn, Spikes};
+use hustings_sim::messages::{LogTail, Message, Wait};
 use hustings_sim::script::{Action, Step, Who};
 use hustings_sim::work::Work;
 use hustings_sim::world::NetworkModel;
@@ -50,6 +50,7 @@ pub(super) fn run_simulation<'py>(
     dict.set_item("recorded", recorded)?;
     let waits = run.waits.iter().map(wait_tuple).collect::<Vec<_>>();
     dict.set_item("waits", waits)?;
+    dict.set_item("logs", run.logs.iter().map(log_tuple).collect::<Vec<_>>())?;
     Ok(dict)
 }
 
@@ -197,6 +198,11 @@ fn wait_tuple(wait: &Wait) -> (u64, &str, u64) {
     (wait.at.as_micros() as u64, &wait.node, wait.patience.as_micros() as u64)
 }
 
+/// Microseconds, the name of a voter, the last entries of its log, and its commit index.
+fn log_tuple(log: &LogTail) -> (u64, &str, &[(u64, u64)], u64) {
+    (log.at.as_micros() as u64, &log.node, &log.entries, log.commit)
+}
+
 fn summary_dict<'py>(py: Python<'py>, run: &Run) -> PyResult<Bound<'py, PyDict>> {
     let dict = PyDict::new(py);
     let reigns: Vec<_> =
@@ -270,6 +276,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         duration: seconds(spec, "seconds")?,
         config: config_from(Some(&spec.get_item("config")?))?,
         loads: loads.collect::<PyResult<_>>()?,
+        score_fn: spec.get_item("score_fn")?.extract::<Option<Py<PyAny>>>()?.map(score_fn),
         ways: ways_from(spec)?,
         writes: spec.get_item("writes_per_s")?.extract()?,
         reads: spec.get_item("reads_per_s")?.extract()?,
@@ -283,6 +290,16 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         bug,
         stop_at_violation: spec.get_item("stop_at_violation")?.extract()?,
         recorded: recorded.collect::<PyResult<_>>()?,
+    })
+}
+
+/// `function` takes the dict of a load. It returns `None` after an error, which it keeps for the caller.
+fn score_fn(function: Py<PyAny>) -> ScoreFn {
+    ScoreFn::new(move |load| {
+        Python::attach(|py| {
+            let score = function.call1(py, (load_dict(py, load).ok()?,)).ok()?;
+            score.extract(py).ok()
+        })
     })
 }
 
@@ -327,6 +344,7 @@ fn loads_from(load: &Bound<'_, PyMapping>) -> PyResult<Loads> {
             Loads::wandering(number("level")?, number("deviation")?, pull, spikes, seed)
         }
         "claims" => Ok(Loads::Claims(number("score")?)),
+        _ if load.contains("drawn")? => return load_source(load).map(Loads::Drawn),
         _ => return load_source(load).map(Loads::Given),
     };
     loads.map_err(|e| errors::raise(py, e))

@@ -54,8 +54,8 @@ use hustings_core::record::RecordKind;
 use hustings_core::rng::SeededRng;
 use hustings_node::platform::random;
 use invariants::{Observer, Violation};
-use loads::Loads;
-use messages::{Message, Recorder, Wait};
+use loads::{Loads, ScoreFn};
+use messages::{LogTail, Message, Recorder, Wait};
 use nodes::Nodes;
 use script::{Action, Director, Step};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +85,8 @@ pub struct Spec {
     pub config: Config,
     /// One for each node; or empty, and all nodes measure the same.
     pub loads: Vec<Loads>,
+    /// Replaces the formula of the score. Requires `loads`.
+    pub score_fn: Option<ScoreFn>,
     /// Delays and losses of messages.
     pub ways: NetworkModel,
     /// Writes per second.
@@ -121,6 +123,7 @@ impl Default for Spec {
             duration: Duration::from_secs(60),
             config: Config::default(),
             loads: Vec::new(),
+            score_fn: None,
             ways: NetworkModel {
                 usual: (Duration::from_micros(200), Duration::from_micros(600)),
                 ..NetworkModel::default()
@@ -181,6 +184,8 @@ pub struct Run {
     pub recorded: Vec<Message>,
     /// How long voters waited in those times.
     pub waits: Vec<Wait>,
+    /// How their logs changed in those times.
+    pub logs: Vec<LogTail>,
     pub values: ValueFigures,
 }
 
@@ -251,10 +256,11 @@ pub fn simulate(spec: Spec) -> Result<Run> {
         .start_paused(true)
         .build()
         .map_err(|e| Error::Consensus { problem: format!("no runtime: {e}") })?;
-    tokio.block_on(imagine(spec))
+    tokio.block_on(run_spec(spec))
 }
 
-async fn imagine(spec: Spec) -> Result<Run> {
+async fn run_spec(mut spec: Spec) -> Result<Run> {
+    spec.config.score.seed = spec.seed;
     let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
     let voters: BTreeSet<NodeId> = (1..=spec.nodes as u64).map(NodeId).collect();
     let observer = Observer::new(&spec.config, &spec.ways, longest_fault(&spec), voters);
@@ -268,6 +274,7 @@ async fn imagine(spec: Spec) -> Result<Run> {
         (spec.disk, spec.storage),
         spec.work.clone(),
         loads,
+        spec.score_fn.clone(),
     );
     nodes.found(&names).await?;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
@@ -296,12 +303,17 @@ async fn imagine(spec: Spec) -> Result<Run> {
             playing.push(tokio::spawn(failing));
         }
     }
-    wait(&world, spec.duration, spec.stop_at_violation).await;
+    let score_failed = spec.score_fn.map(|own| own.failed).unwrap_or_default();
+    let is_whole = tokio::select! {
+        biased;
+        () = score_failed.notified() => false,
+        () = wait(&world, spec.duration, spec.stop_at_violation) => true,
+    };
     for task in playing {
         task.abort();
     }
     let (mut healed, mut drained) = (None, None);
-    if spec.heal && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
+    if spec.heal && is_whole && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
         director.repair_all().await;
         healed = ending::serve_again(&world, &ledger, config.election.suspicion_max).await;
         if spec.work.is_some() && healed.is_some() {
@@ -330,7 +342,7 @@ async fn close(world: &Arc<World>, ledger: &Ledger, run: Run) -> Run {
         world.broken("G7", finding.to_string());
     }
     let task_rows = world.diary(Diary::take_rows);
-    let (recorded, waits) = world.recorder.take();
+    let (recorded, waits, logs) = world.recorder.take();
     world.places().iter().for_each(|place| place.life.end());
     for (_, post) in world.posts() {
         post.life.end();
@@ -367,6 +379,7 @@ async fn close(world: &Arc<World>, ledger: &Ledger, run: Run) -> Run {
         verdict,
         recorded,
         waits,
+        logs,
         ..run
     }
 }

@@ -9,18 +9,53 @@ use hustings_core::rng::SeededRng;
 use hustings_node::clock::START;
 use hustings_node::load::LoadSource;
 use hustings_node::platform::random::random_jitter;
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Available memory and uptime in random loads.
 const MEMORY: f64 = 0.9;
 const UPTIME_S: f64 = 600.0;
+/// Length of a drawn trace, and the step between the starts of two seeds. They have no common divisor.
+const DRAWN_S: u64 = 3_600;
+const DRAWN_STEP_S: u64 = 1_009;
+
+type Scoring = dyn Fn(&Load) -> Option<f64> + Send + Sync;
+
+/// The user's own score. If it returns `None`, the run ends at once.
+#[derive(Clone)]
+pub struct ScoreFn {
+    call: Arc<Scoring>,
+    pub(crate) failed: Arc<Notify>,
+}
+
+impl ScoreFn {
+    pub fn new(call: impl Fn(&Load) -> Option<f64> + Send + Sync + 'static) -> Self {
+        ScoreFn { call: Arc::new(call), failed: Arc::default() }
+    }
+
+    fn score(&self, load: &Load) -> f64 {
+        (self.call)(load).unwrap_or_else(|| {
+            self.failed.notify_one();
+            0.0
+        })
+    }
+}
+
+impl fmt::Debug for ScoreFn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ScoreFn")
+    }
+}
 
 /// The source of a simulated node's load.
 #[derive(Debug)]
 pub enum Loads {
     /// A constant or a recorded trace.
     Given(LoadSource),
+    /// A repeating trace of random values. Each seed of the simulation starts at another place in it.
+    Drawn(LoadSource),
     Noise(Noise),
     /// A mean-reverting random walk (Ornstein-Uhlenbeck) with random bursts of work.
     Wandering(Wandering),
@@ -98,7 +133,7 @@ impl Loads {
 
     fn sample(&mut self, now: Duration) -> Load {
         let cpu = match self {
-            Loads::Given(source) => return source.sample(now),
+            Loads::Given(source) | Loads::Drawn(source) => return source.sample(now),
             Loads::Claims(_) => 0.5,
             Loads::Noise(noise) => noise.mean + noise.deviation * gauss(&mut noise.chance),
             Loads::Wandering(walk) => walk.step(now),
@@ -146,25 +181,36 @@ fn gauss(chance: &mut SeededRng) -> f64 {
     radius * (std::f64::consts::TAU * unit(chance)).cos()
 }
 
-/// Measures for the node of `post` until `ended` returns true.
+/// Measures for one life of a node. The next life continues with the same `loads`, and with a new uptime.
 pub(super) async fn measure(
-    mut loads: Loads,
+    loads: Arc<Mutex<Loads>>,
+    score_fn: Option<ScoreFn>,
     config: Arc<Config>,
     post: SimVoter,
-    ended: impl Fn() -> bool,
-) -> Loads {
-    let SimVoter { clock, consensus, founding, .. } = post;
+) {
+    let SimVoter { clock, consensus, founding, life, .. } = post;
+    let lock = || loads.lock().unwrap_or_else(PoisonError::into_inner);
+    let skipped = match *lock() {
+        Loads::Drawn(_) => {
+            Duration::from_secs(config.score.seed % DRAWN_S * DRAWN_STEP_S % DRAWN_S)
+        }
+        _ => Duration::ZERO,
+    };
+    let before_start = skipped + clock.now().since(START);
     let mut scorer = Scorer::new(&config.score, config.election.score_tau);
-    while !ended() {
+    while !life.has_ended() {
         let now = clock.now();
-        let load = loads.sample(now.since(START));
-        let measured = scorer.update(now, &load, random_jitter());
-        let score = if let Loads::Claims(claimed) = loads { claimed } else { measured };
+        let mut load = lock().sample(skipped + now.since(START));
+        load.uptime_s = (load.uptime_s - before_start.as_secs_f64()).max(0.0);
+        let measured = match &score_fn {
+            Some(own) => scorer.smooth(now, own.score(&load)),
+            None => scorer.update(now, &load, random_jitter()),
+        };
+        let score = if let Loads::Claims(claimed) = *lock() { claimed } else { measured };
         consensus.set_score(score, load);
         founding.on_score(score);
         clock.sleep(config.election.score_period).await;
     }
-    loads
 }
 
 #[cfg(test)]

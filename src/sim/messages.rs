@@ -1,9 +1,10 @@
-//! Records the messages of chosen times, and how long each voter waits, so that an election can be shown step by step.
-//! A run that nobody replays records nothing.
+//! Records the messages of chosen times, the logs of the voters and how long each waits, so that an election can be
+//! shown step by step. A run that nobody replays records nothing.
 
 use crate::world::World;
 use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
-use hustings_core::ids::{NodeId, Term};
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,6 +12,9 @@ use std::time::Duration;
 pub(crate) const MAX_MESSAGES: usize = 300_000;
 /// Changes of patience that one run records.
 const MAX_WAITS: usize = 300_000;
+/// Changes of logs that one run records, and the entries of each.
+const MAX_LOGS: usize = 100_000;
+const LOG_TAIL: usize = 40;
 
 /// What became of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,10 +80,24 @@ pub struct Wait {
     pub patience: Duration,
 }
 
+/// The end of the log of `node` from `at` on.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LogTail {
+    pub at: Duration,
+    pub node: Arc<str>,
+    /// Index and term of each entry, the last one first.
+    pub entries: Vec<(LogIndex, Term)>,
+    /// The last entry that the node knows to be committed.
+    pub commit: LogIndex,
+}
+
 #[derive(Debug, Default)]
 struct Kept {
     messages: Vec<Message>,
     waits: Vec<Wait>,
+    logs: Vec<LogTail>,
+    /// The place of each node's latest tail in `logs`.
+    latest: BTreeMap<Arc<str>, usize>,
 }
 
 /// The messages of the chosen times.
@@ -109,9 +127,9 @@ impl Recorder {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn take(&self) -> (Vec<Message>, Vec<Wait>) {
+    pub(super) fn take(&self) -> (Vec<Message>, Vec<Wait>, Vec<LogTail>) {
         let kept = std::mem::take(&mut *self.kept());
-        (kept.messages, kept.waits)
+        (kept.messages, kept.waits, kept.logs)
     }
 }
 
@@ -150,6 +168,7 @@ impl World {
         if !self.recorder.covers(sent) {
             return Slip::default();
         }
+        self.note_logs();
         let (from, to) = (self.name_of(from), self.name_of(to));
         let mut kept = self.recorder.kept();
         if kept.messages.len() >= MAX_MESSAGES {
@@ -160,11 +179,29 @@ impl World {
         Slip(Some((self.clone(), kept.messages.len() - 1)))
     }
 
+    /// Records the logs that have changed. A message or an applied entry follows each change at once.
+    pub(crate) fn note_logs(&self) {
+        if !self.recorder.is_on() || !self.recorder.covers(self.elapsed()) {
+            return;
+        }
+        for (node, post) in self.posts() {
+            let (entries, commit) = (post.stores.log.tail(LOG_TAIL), post.consensus.applied().1);
+            let kept = &mut *self.recorder.kept();
+            let latest = kept.latest.get(&node).and_then(|place| kept.logs.get(*place));
+            let is_same = latest.is_some_and(|old| old.entries == entries && old.commit == commit);
+            if !is_same && kept.logs.len() < MAX_LOGS {
+                kept.latest.insert(node.clone(), kept.logs.len());
+                kept.logs.push(LogTail { at: self.elapsed(), node, entries, commit });
+            }
+        }
+    }
+
     /// Records how long the voter `node` waits from now on.
     pub fn waits(&self, node: NodeId) {
         if !self.recorder.is_on() || !self.recorder.covers(self.elapsed()) {
             return;
         }
+        self.note_logs();
         let Some(patience) = self.holder(node).and_then(|post| post.consensus.patience()) else {
             return;
         };
@@ -216,5 +253,7 @@ mod tests {
         assert!(granted.count() >= 2, "three of five votes, one of them its own");
         assert!(watched.recorded.iter().any(|m| m.content.kind == "heartbeat"));
         assert!(watched.waits.iter().any(|wait| wait.patience >= ms(100)));
+        let last = watched.logs.iter().rfind(|log| log.node == *winner).unwrap();
+        assert_eq!(last.entries[0], (last.commit, watched.reigns.last().unwrap().term));
     }
 }

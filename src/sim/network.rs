@@ -73,7 +73,7 @@ pub(super) enum Sent {
 }
 
 impl Sent {
-    fn fate(&self) -> Fate {
+    pub(super) fn fate(&self) -> Fate {
         match self {
             Sent::Arrived => Fate::Arrived,
             Sent::Lost | Sent::Cut | Sent::Dead => Fate::Lost,
@@ -169,7 +169,7 @@ impl Wire {
     }
 
     /// The same. Each attempt to send the message is recorded with its `content`.
-    async fn pass_recorded(
+    pub(super) async fn pass_recorded(
         &self,
         to: &Incarnation,
         from: NodeId,

@@ -3,7 +3,7 @@
 use crate::bugs::Bug;
 use crate::disk::{Down, SimulatedDisk};
 use crate::invariants::{Fact, TaskFact};
-use crate::loads::{Loads, measure};
+use crate::loads::{Loads, ScoreFn, measure};
 use crate::network::{Wire, address_of};
 use crate::places::{Place, Tenant};
 use crate::work::{Work, content, word};
@@ -51,7 +51,8 @@ pub(crate) struct Nodes {
     storage: bool,
     /// What clients submit. `None`: a simulation without tasks.
     work: Option<Work>,
-    loads: Arc<Mutex<BTreeMap<Arc<str>, Loads>>>,
+    loads: Arc<BTreeMap<Arc<str>, Arc<Mutex<Loads>>>>,
+    score_fn: Option<ScoreFn>,
     lives: Arc<Mutex<u64>>,
 }
 
@@ -63,9 +64,11 @@ impl Nodes {
         (disk, storage): (bool, bool),
         work: Option<Work>,
         loads: BTreeMap<Arc<str>, Loads>,
+        score_fn: Option<ScoreFn>,
     ) -> Self {
-        let loads = Arc::new(Mutex::new(loads));
-        Nodes { world, config, disk, storage, work, loads, lives: Arc::default() }
+        let shared = |(name, loads)| (name, Arc::new(Mutex::new(loads)));
+        let loads = Arc::new(loads.into_iter().map(shared).collect());
+        Nodes { world, config, disk, storage, work, loads, score_fn, lives: Arc::default() }
     }
 
     /// Starts `names` as the first voters of one cluster, with the ids 1, 2, 3 and so on.
@@ -174,18 +177,14 @@ impl Nodes {
     }
 
     fn measure(&self, name: &Arc<str>, post: SimVoter) {
-        let (loads, name) = (self.loads.clone(), name.clone());
-        let mine = loads.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
-        let (config, life) = (self.config.clone(), post.life.clone());
+        let (loads, score_fn) = (self.loads.get(name).cloned(), self.score_fn.clone());
+        let config = self.config.clone();
         tokio::spawn(async move {
-            let Some(mine) = mine else {
+            match loads {
+                Some(loads) => measure(loads, score_fn, config, post).await,
                 // All nodes measure the same.
-                return post.founding.on_score(post.consensus.own_score());
-            };
-            let ended = || life.has_ended();
-            let back = measure(mine, config, post, ended).await;
-            // The next life of the node continues with the same source of loads.
-            loads.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_insert(back);
+                None => post.founding.on_score(post.consensus.own_score()),
+            }
         });
     }
 
@@ -402,6 +401,7 @@ async fn watch_applied(
         if post.life.has_ended() {
             return;
         }
+        world.note_logs();
         let entry = post.stores.log.entry(index);
         if let Some(place) = &place {
             if let Some(entry) = &entry {

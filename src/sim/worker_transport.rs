@@ -1,11 +1,12 @@
 //! The streams between leaders and workers, in memory. They can be late, break, and end with either process.
 
+use crate::messages::Content;
 use crate::network::{IN_FLIGHT, KEEP_ALIVE, RETRANSMISSION, Sent, Wire, name_in};
 use crate::places::Place;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto::Message;
 use hustings_core::state::command::Member;
 use hustings_node::driver::Input;
@@ -58,7 +59,8 @@ impl Wire {
         let carried = said.map(move |said| {
             let (wire, life) = (wire.clone(), life.clone());
             async move {
-                wire.pass(&life, wire.me, node).await.ok()?;
+                let kinds = [("revoke", said.revoked.len()), ("assign", said.assignments.len())];
+                wire.pass_recorded(&life, wire.me, node, content(&kinds, said.term)).await.ok()?;
                 wire.world.trace(ASSIGN, wire.me, node, &digest(&said).to_le_bytes());
                 wire.world.weigh(said.encoded_len());
                 Some(said)
@@ -100,7 +102,11 @@ impl WorkerTransport for Wire {
             let answers = UnboundedReceiverStream::new(answers).map(move |answer| {
                 let (wire, life) = (back.clone(), life.clone());
                 async move {
-                    wire.pass(&life, node, wire.me).await.map_err(|_| End::Broken)?;
+                    let released = answer.as_ref().ok().and_then(|answer| {
+                        content(&[("release", answer.released.len())], answer.term)
+                    });
+                    let passed = wire.pass_recorded(&life, node, wire.me, released).await;
+                    passed.map_err(|_| End::Broken)?;
                     let answer = answer.map_err(|status| end_of(&status))?;
                     wire.world.trace(ASSIGNED, node, wire.me, &digest(&answer).to_le_bytes());
                     wire.world.weigh(answer.encoded_len());
@@ -115,6 +121,11 @@ impl WorkerTransport for Wire {
         }
         .boxed()
     }
+}
+
+/// How a message is recorded: as the first of `kinds` for which it has tasks.
+fn content(kinds: &[(&'static str, usize)], term: Term) -> Option<Content> {
+    kinds.iter().find(|(_, tasks)| *tasks > 0).map(|(kind, _)| Content::new(kind, term))
 }
 
 /// Reads the leader's messages on a member, until the member or the stream ends.
@@ -145,7 +156,9 @@ impl LeaderTransport for WayBack {
         let leader = self.wire.world.place_of(self.wire.me);
         tokio::spawn(async move {
             let Some(leader) = leader else { return };
+            let slip = back.world.sends(Content::new("work request", 0), back.me, asked.leader);
             let sent = back.carry(&leader.life, back.me, asked.leader).await;
+            slip.end(sent.fate());
             if matches!(sent, Sent::Arrived) && leader.leads() {
                 back.world.trace(WORK, back.me, asked.leader, &[]);
                 leader.driver.handle(asked.into_event());

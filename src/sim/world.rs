@@ -342,7 +342,7 @@ impl World {
             self.note(Fact::Task(TaskFact::Faulted));
         }
         lock(&self.chronicle).on_record(self, node, &record);
-        if matches!(record.kind, RecordKind::Suspected | RecordKind::PollLost) {
+        if matches!(record.kind, RecordKind::Suspected | RecordKind::PollLost | RecordKind::Voted) {
             self.waits(node);
         }
         let mut seen = lock(&self.seen);

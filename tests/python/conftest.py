@@ -73,13 +73,9 @@ def stubs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Any, Any]]
         ]
     )
     assert code == 0
-    # The generated modules live below a package that is ours already.
-    package = importlib.import_module("hustings")
-    package.__path__.append(str(out / "hustings"))
     sys.path.append(str(out))
     yield (
         importlib.import_module("hustings.v1.client_pb2"),
         importlib.import_module("hustings.v1.client_pb2_grpc"),
     )
-    package.__path__.remove(str(out / "hustings"))
     sys.path.remove(str(out))

@@ -38,6 +38,7 @@ pub fn options(name: &str, cpu: f64) -> NodeOptions {
         threads: None,
         allow_faults: true,
         load: Some(LoadSource::constant(load).unwrap()),
+        own_score: None,
         config: Config::profile("ci").unwrap(),
         may_vote: true,
         disk: None,

@@ -421,7 +421,7 @@ fn five_nodes_elect_the_best_after_two_kills_and_lose_nothing() {
 }
 
 #[test]
-fn plain_raft_elects_by_the_librarys_timers_alone() {
+fn plain_raft_elects_by_its_timer_alone() {
     let mut group = Group::found_as("raft", &[0.1, 0.9, 0.5]);
     let leader = group.settle();
     group.write(leader);
@@ -431,9 +431,9 @@ fn plain_raft_elects_by_the_librarys_timers_alone() {
     group.write(winner);
     group.check_writes();
     group.check_leaders();
-    let ours = [RecordKind::Suspected, RecordKind::Polled, RecordKind::Campaigned];
     let records = group.records.lock().unwrap();
-    assert!(records.iter().all(|(_, _, record)| !ours.contains(&record.kind)));
+    let has = |kind| records.iter().any(|(_, _, record)| record.kind == kind);
+    assert!(has(RecordKind::Campaigned) && !has(RecordKind::Polled));
 }
 
 #[test]

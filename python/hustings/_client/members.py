@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,9 +19,15 @@ class Leader:
     pid: int
     term: int
     score: float
+    """NaN if the node that was asked does not know it, as a worker does not."""
+    synthetic: bool = False
+    """True if the score comes from a load that was given, not measured."""
 
     def __repr__(self) -> str:
-        return f"Leader({self.name}, term={self.term}, score={self.score:.2f})"
+        score = (
+            "" if math.isnan(self.score) else f", score={score_text(self.score, self.synthetic)}"
+        )
+        return f"Leader({self.name}, term={self.term}{score})"
 
     @classmethod
     def from_status(cls, status: Mapping[str, Any]) -> Leader | None:
@@ -28,10 +35,13 @@ class Leader:
         leader = str(status.get("leader_node") or "")
         me = status.get("me") or {}
         if status.get("role") == "leader" and (not leader or leader == me.get("id")):
-            return cls._from_member(me, status, float(status.get("score") or 0.0))
+            own = {**me, "synthetic": (status.get("load") or {}).get("synthetic")}
+            return cls._from_member(own, status, float(status.get("score") or 0.0))
         for member in status.get("members") or ():
             if member["id"] == leader:
-                return cls._from_member(member, status, float(member.get("score") or 0.0))
+                is_known = member.get("score") or status.get("ranking")
+                score = float(member.get("score") or 0.0) if is_known else math.nan
+                return cls._from_member(member, status, score)
         return None
 
     @classmethod
@@ -45,6 +55,7 @@ class Leader:
             pid=int(member.get("pid") or 0),
             term=int(status.get("term") or 0),
             score=score,
+            synthetic=bool(member.get("synthetic")),
         )
 
 
@@ -71,6 +82,13 @@ class Member:
     """True if the node accepts no more tasks."""
     missing_copies: int = 0
     """Large values of which this voter has no copy yet."""
+    synthetic: bool = False
+    """True if its score and load were given, not measured."""
+
+    @property
+    def score_text(self) -> str:
+        """Its score for people, labelled if it is synthetic."""
+        return score_text(self.score, self.synthetic)
 
     @property
     def state(self) -> str:
@@ -80,7 +98,7 @@ class Member:
     def __repr__(self) -> str:
         role = "voter" if self.voter else "worker"
         busy = f"queued={self.queued}, running={self.running}"
-        told = f"{self.name}, {role}, {self.state}, score={self.score:.2f}, {busy}"
+        told = f"{self.name}, {role}, {self.state}, score={self.score_text}, {busy}"
         return f"Member({told}, {self.address})"
 
     @classmethod
@@ -97,6 +115,7 @@ class Member:
             alive=bool(row.get("alive")),
             draining=bool(row.get("draining")),
             missing_copies=int(row.get("missing_copies") or 0),
+            synthetic=bool(row.get("synthetic")),
             score=float(row.get("score") or 0.0),
             queued=int(row.get("queued") or 0),
             running=int(row.get("running") or 0),
@@ -253,6 +272,11 @@ class Snapshot:
                 and any(m.id == row["node"] and m.alive for m in members)
             ),
         )
+
+
+def score_text(score: float, is_synthetic: bool) -> str:
+    """``"0.89"``, or ``"0.89 (synthetic)"``."""
+    return f"{score:.2f}{' (synthetic)' if is_synthetic else ''}"
 
 
 def quorum_text(status: Mapping[str, Any]) -> str:

@@ -3,6 +3,7 @@ process each."""
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import json
 import os
@@ -11,7 +12,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, TypeAlias, TypeVar
 
 from .. import _core, errors
 from ..errors import (
@@ -25,7 +26,12 @@ from ..errors import (
 from ..node import MAX_VOTERS, Position, check_position, check_voters
 from ..options import check_labels, check_resources
 from ..registry import declare_schedules, import_tasks, own_options
+from ..scoring import ScoreFn, keep_scoring
 from .runners import count_gpus, name_gpus, node_argv, package_env, python_path, runner_argv
+
+T = TypeVar("T")
+PerNode: TypeAlias = Sequence[T] | Mapping[str, T]
+"""One value for each node, or the values of some nodes by their names."""
 
 MAX_NODES = 256
 """Maximum number of nodes in a local cluster."""
@@ -47,24 +53,39 @@ def plan_voters(n: object, voters: object) -> tuple[int, int]:
 
 
 def plan_places(
-    count: int,
-    positions: Sequence[Position] | None,
-    labels: Sequence[Mapping[str, str] | None] | None,
-    resources: Sequence[Mapping[str, float] | None] | None,
+    names: Sequence[str],
+    positions: PerNode[Position] | None,
+    labels: PerNode[Mapping[str, str] | None] | None,
+    resources: PerNode[Mapping[str, float] | None] | None,
 ) -> list[dict[str, Any]]:
-    """Return each node's position, labels and resources. Each is given for all nodes or for
-    none."""
-    for what, given in (("positions", positions), ("labels", labels), ("resources", resources)):
-        if given is not None and len(given) != count:
-            raise ConfigError(f"{what}: {len(given)} for {count} nodes; give one per node")
+    """Return each node's position, labels and resources."""
+    given = zip(
+        _per_node("positions", positions, names, (0.0, 0.0)),
+        _per_node("labels", labels, names, None),
+        _per_node("resources", resources, names, None),
+        strict=True,
+    )
     return [
         {
-            "position": check_position(positions[i] if positions else (0.0, 0.0)),
-            "labels": check_labels(labels[i] if labels else None),
-            "resources": check_resources(resources[i] if resources else None, cpu=False),
+            "position": check_position(position),
+            "labels": check_labels(its_labels),
+            "resources": check_resources(its_resources, cpu=False),
         }
-        for i in range(count)
+        for position, its_labels, its_resources in given
     ]
+
+
+def _per_node(what: str, given: PerNode[T] | None, names: Sequence[str], default: T) -> list[T]:
+    if given is None:
+        return [default] * len(names)
+    if isinstance(given, Mapping):
+        if unknown := [name for name in given if name not in names]:
+            known = ", ".join(names)
+            raise ConfigError(f"{what}: no node is called {unknown[0]!r}; the nodes are {known}")
+        return [given.get(name, default) for name in names]
+    if len(given) != len(names):
+        raise ConfigError(f"{what}: {len(given)} for {len(names)} nodes; give one per node")
+    return list(given)
 
 
 def share_gpus(options: dict[str, Any], others: Sequence[LocalNode]) -> dict[str, Any]:
@@ -195,12 +216,14 @@ class InProcessNode(LocalNode):
         """Binds its port."""
         arguments = {**self._options, "may_vote": self.voter, "runner_argv": runner_argv()}
         modules = arguments.pop("tasks", ())
-        functions = import_tasks(modules)
-        self._node = _core.Node(**arguments)
+        functions, score_fn = import_tasks(modules), arguments.pop("score_fn", None)
+        self._node = _core.Node(**arguments, own_score=score_fn is not None)
         for task, reference in functions.items():
             self._node.register(task, reference=reference, own=own_options(reference))
         declare_schedules(self._node, functions, bool(arguments.get("allow_pickle")))
         self.address = self._node.bind()
+        if score_fn is not None:
+            keep_scoring(self._node, score_fn, arguments["config"]["election.score_period_s"])
         self.id, self.pid, self.state = self._node.id, os.getpid(), "running"
 
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:
@@ -228,6 +251,7 @@ class ProcessNode(LocalNode):
 
     def launch(self) -> None:
         """Starts the process and tells it its options."""
+        score_fn = _pack_score_fn(self._options.get("score_fn"))
         read, write = os.pipe()
         try:
             self._process = subprocess.Popen(
@@ -247,6 +271,7 @@ class ProcessNode(LocalNode):
         self._tell(
             {
                 **self._options,
+                "score_fn": score_fn,
                 "may_vote": self.voter,
                 "sys_path": python_path(),
                 "runner_argv": runner_argv(),
@@ -400,6 +425,19 @@ class LocalNodes:
         for node in self.nodes:
             with contextlib.suppress(Exception):
                 node.kill()
+
+
+def _pack_score_fn(fn: ScoreFn | None) -> str | None:
+    if fn is None:
+        return None
+    import cloudpickle
+
+    try:
+        return base64.b64encode(cloudpickle.dumps(fn)).decode()
+    except Exception as error:
+        raise errors.NotSerializableError(
+            f"score_fn: isolated nodes get a copy of it, and it cannot be pickled: {error}"
+        ) from error
 
 
 def _error_by_name(name: str, message: str) -> Exception:

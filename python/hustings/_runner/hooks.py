@@ -19,6 +19,13 @@ def install() -> None:
     current.find_task_cluster = _find_task_cluster
     current.find_module_cluster = _find_module_cluster
     codec.note_failure = _note_failure
+    codec.own_cancellation = _own_cancellation
+
+
+def _own_cancellation() -> BaseException | None:
+    from .journal.api import own_cancellation
+
+    return own_cancellation()
 
 
 def _note_failure(task_id: str, error: BaseException) -> None:

@@ -148,7 +148,7 @@ def _line(row: dict[str, Any], log: EventLog) -> str:
     told += [f"term {row['term']}"] if row.get("term") else []
     told += [f"{name} {row[name]:.3g}" for name in ("score", "value") if row.get(name)]
     told += [f"task {row['task_id']}"] if row.get("task_id") else []
-    name = table.shorten(in_one_line(log.name_of(row["node"])), NAME_COLUMNS)
+    name = table.shorten(in_one_line(log.name_of(row["node"]) or "-"), NAME_COLUMNS)
     name += " " * (NAME_COLUMNS - table.width_of(name))
     begin = f"{when:14}  {name}  {row['kind']:<16}  "
     room = max(table.LEAST, table.terminal_width() - table.width_of(begin))
@@ -455,7 +455,7 @@ def _member_lines(now: Snapshot) -> list[str]:
     rows = []
     for member in sorted(now.members, key=lambda member: natural_order(member.name)):
         busy = f"{member.running}/{member.slots}" if member.slots else "-"
-        score = f"{member.score:.2f}" if member.alive else "-"
+        score = member.score_text if member.alive else "-"
         role = now.role_of(member)
         rows.append((member.name, role, member.state, score, member.queued, busy, member.address))
     header = ("node", "role", "state", "score", "queued", "running", "address")

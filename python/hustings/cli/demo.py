@@ -244,7 +244,7 @@ def _work(
     leader = cluster.wait_leader()
     _await_members(cluster)
     result.scores = _scores(cluster)
-    say(f"{NODES} nodes elected {leader!r}; scores: {_ranked(result.scores)}")
+    say(f"{NODES} nodes elected {leader!r}; synthetic scores: {_ranked(result.scores)}")
     entry, speaker = _entry_of(cluster, leader) if kill_entry else (None, cluster)
     began = time.monotonic()
     work = Work(speaker, files)
@@ -389,7 +389,7 @@ def _report(r: Result) -> str:
         f"totals                   {r.lines:,} lines, {r.words:,} words, {r.definitions:,} "
         "definitions",
         f"                         {verdict} a plain single-process pass ({r.plain_s:.1f} s)",
-        f"scores at the start      {_ranked(r.scores)}",
+        f"scores at the start      {_ranked(r.scores)} (synthetic)",
         f"leaders                  {' -> '.join(r.leaders)}",
         f"failover                 {took} from SIGKILL to the new leader",
         f"tasks finished by        {', '.join(f'{k}: {v}' for k, v in r.done_by.items())}",

@@ -16,8 +16,7 @@ from ..config import Config
 from ..tasks import task
 
 LOADS = (0.75, 0.6, 0.95, 0.4, 0.85)
-"""How idle the nodes say that they are, again and again: on one machine all would measure the same,
-and nobody could say who is next."""
+"""Synthetic loads, in turn: on one machine all nodes would measure the same."""
 
 
 TASK_S = (0.3, 1.5)
@@ -57,7 +56,8 @@ def run(n: int, *, port: int, profile: str | None, as_json: bool) -> int:
             isolated=True,
             slots=1,
             loads=[LOADS[i % len(LOADS)] for i in range(n)],
-            config=Config(profile=profile),
+            # With the default policy tasks wait at the leader, and a class would see no steal.
+            config=Config(profile=profile, placement="random"),
             data_dir=folder,
             on_exit="cancel",
         )

@@ -146,6 +146,8 @@ def draw(
         "",
         *table.lay_out(_HEADER, rows, right=_HEADER[4:], cut=_CUT),
     ]
+    if synthetic := [member.name for member in _ordered(view) if member.synthetic]:
+        lines.append(f"synthetic scores and loads: {', '.join(synthetic)}")
     counters = view.counters
     lines += ["", f"pending {counters.get('pending', 0)}   assigned {counters.get('assigned', 0)}"]
     for name in _MOVING:

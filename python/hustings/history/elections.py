@@ -60,6 +60,8 @@ class Election:
     """How often a voter suspected the previous leader wrongly while it led."""
     best: str | None = None
     """The best-ranked voter that was live, by the old leader's last table; ``None``: no table."""
+    synthetic: bool = False
+    """True if ``score`` comes from a load that was given, not measured."""
 
     @property
     def best_won(self) -> bool | None:
@@ -473,6 +475,7 @@ class ElectionReader:
             terms=term - (0 if reign is None else int(reign.start["term"])),
             false_suspicions=change.wrong,
             best=change.best,
+            synthetic="synthetic" in (win.get("cause"), campaign.get("cause")),
         )
 
     def _explain(self, change: _Change, reign: _Reign, standing: dict[str, Row]) -> None:

@@ -43,6 +43,7 @@ KINDS = (
     "poll_lost",
     "campaigned",
     "voted",
+    "vote_refused",
     "became_leader",
     "stepped_down",
     "followed",
@@ -107,10 +108,13 @@ class ScoreHistory:
     scores: list[float] = field(default_factory=list)
     ranks: list[int] = field(default_factory=list)
     """0 is the best: first in line."""
+    synthetic: bool = False
+    """True if the scores come from a load that was given, not measured."""
 
     def __repr__(self) -> str:
         last = f", last {self.scores[-1]:.2f} at rank {self.ranks[-1]}" if self.scores else ""
-        return f"ScoreHistory({self.node}, {len(self.scores)} scores{last})"
+        kind = "synthetic scores" if self.synthetic else "scores"
+        return f"ScoreHistory({self.node}, {len(self.scores)} {kind}{last})"
 
 
 class EventLog(Sequence[Row]):
@@ -158,6 +162,12 @@ class EventLog(Sequence[Row]):
         """The names of all nodes that wrote rows, ``n2`` before ``n10``."""
         seen = {self.name_of(node) for node in {row.get("node") for row in self._rows}}
         return sorted(seen - {""}, key=natural_order)
+
+    @cached_property
+    def synthetic(self) -> frozenset[str]:
+        """The names of the voters whose loads were given, not measured."""
+        rows = (row for row in self._rows if row["cause"] == "synthetic")
+        return frozenset(r["subject_name"] for r in rows if r["kind"] != "polled")
 
     def filter(
         self,
@@ -222,7 +232,7 @@ class EventLog(Sequence[Row]):
         What a deposed leader wrote before it knew is left out.
         """
         found: dict[str, ScoreHistory] = {}
-        newest = 0
+        newest, synthetic = 0, self.synthetic
         for row in self._rows:
             if row["kind"] == "became_leader":
                 newest = max(newest, int(row["term"]))
@@ -230,7 +240,7 @@ class EventLog(Sequence[Row]):
                 name = row["subject_name"]
                 history = found.get(name)
                 if history is None:
-                    history = found[name] = ScoreHistory(name)
+                    history = found[name] = ScoreHistory(name, synthetic=name in synthetic)
                 history.at_us.append(int(row["at_us"]))
                 history.scores.append(float(row["score"]))
                 history.ranks.append(int(row["rank"]))

@@ -28,7 +28,7 @@ class Fault:
     """Whom it hit; for a link, who speaks; empty for a partition."""
     at_us: int
     until_us: int | None
-    """When it was mended; ``None`` if it never was."""
+    """When it was repaired; ``None`` if it never was."""
     listener: str = ""
     """For a link: who no longer hears, or hears late."""
     groups: tuple[tuple[str, ...], ...] = ()

@@ -6,7 +6,7 @@ import html
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .messages import EARLIER_US
 from .page import TITLE, write_page
@@ -32,6 +32,8 @@ class Replay:
         self._inferred = inferred
         self.html = write_page(self._scenes, first, total, inferred)
         """The page."""
+        self.run: Any = None
+        """For a scene of ``hustings.scenes``, the simulated ``Run`` that it shows."""
 
     @property
     def text(self) -> str:

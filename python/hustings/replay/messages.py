@@ -8,6 +8,9 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
+from . import logs
+from .logs import LogTail
+
 Row = dict[str, Any]
 
 TYPICAL_US = 400
@@ -15,6 +18,8 @@ TYPICAL_US = 400
 node."""
 EARLIER_US = 80_000
 """What is recorded before a scene, so that it is known how long everybody waits as it begins."""
+OF_TASKS = ("work request", "revoke", "release", "assign")
+"""Kinds of messages that only the scene of a steal shows."""
 MOST_GHOSTS = 8
 """Heartbeats drawn that never came, for each voter that missed them."""
 
@@ -55,12 +60,14 @@ class Recording:
     waits: Sequence[Wait] = ()
     inferred: bool = False
     """Worked out from rows."""
+    logs: Sequence[LogTail] = ()
 
     @classmethod
     def of(cls, result: Mapping[str, Any]) -> Recording:
         """What the native simulation returned."""
         messages = [Message(*row) for row in result["recorded"]]
-        return cls(messages, [Wait(*row) for row in result["waits"]])
+        tails = [LogTail(*row) for row in result["logs"]]
+        return cls(messages, [Wait(*row) for row in result["waits"]], logs=tails)
 
     def within(self, parts: Sequence[tuple[int, int]]) -> Recording:
         """The messages that were sent in these times, and who waits in them."""
@@ -69,7 +76,8 @@ class Recording:
             begun = {w.node: w for w in self.waits if since - EARLIER_US <= w.at_us < since}
             waits += [*begun.values(), *(w for w in self.waits if since <= w.at_us < until)]
             messages += [m for m in self.messages if since <= m.sent_us < until]
-        return Recording(messages, waits, self.inferred)
+        tails = logs.within(self.logs, parts[0][0], parts[-1][1])
+        return Recording(messages, waits, self.inferred, tails)
 
 
 def infer(rows: Sequence[Row], voters: Sequence[str]) -> Recording:
@@ -117,6 +125,9 @@ def _behind(row: Row, rows: Sequence[Row], voters: Sequence[str]) -> Iterator[Me
         if won is not None and at < int(won["at_us"]):
             back = min(back, int(won["at_us"]))
         yield message("vote", "granted", (node, subject), at, back)
+    elif kind == "vote_refused":
+        yield message("vote", "", (subject, node), at - TYPICAL_US, at)
+        yield message("vote", "refused", (node, subject), at, at + TYPICAL_US)
     elif kind == "followed" and subject != node:
         won = next((r for r in rows if r["kind"] == "became_leader" and r["term"] == term), None)
         sent = at - TYPICAL_US if won is None else max(int(won["at_us"]), at - 5 * TYPICAL_US)

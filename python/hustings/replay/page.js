@@ -8,6 +8,9 @@
   const PLACES = ["1st", "2nd", "3rd"];
   const LEAST_FLIGHT_S = 0.45;
   const FADE_S = 0.9;
+  const LOG_CELLS = 12;
+  const SIGNS = { beat: "heartbeat", entries: "log entries", ghost: "a missing heartbeat", ask: "do you suspect it, too?",
+    vote: "vote for me", work: "give me work", revoke: "give the task back", task: "the task", yes: "yes", no: "no, or lost" };
 
   // --- making elements
 
@@ -60,11 +63,19 @@
   const speed = make("select", { "aria-label": "speed", on: { change: () => { rate = Number(speed.value); } } },
     ...SPEEDS.map((value) => make("option", { value, ...(value === 1 ? { selected: "" } : {}) }, `${value}×`)));
   const list = make("ol", { class: "rp-steps" });
-  const key = make("ul", { class: "rp-key" }, ...[
-    ["beat", "heartbeat"], ["ghost", "a missing one"], ["ask", "do you suspect it, too?"], ["vote", "vote for me"], ["yes", "yes"], ["no", "no, or lost"],
-  ].map(([kind, words]) => make("li", {}, draw("svg", { viewBox: "-11 -11 22 22", "aria-hidden": "true" },
-    ...sign(kind)), words)), make("li", {}, draw("svg", { viewBox: "-11 -11 22 22", "aria-hidden": "true" },
-    draw("circle", { r: 8, class: "rp-track" }), draw("path", { d: arc(8, 0.7), class: "rp-arc" })), "patience left"));
+  const key = make("ul", { class: "rp-key" });
+  const logs = make("table", { class: "rp-logs" });
+  const logPanel = make("section", { class: "hst-panel", "aria-label": "the logs" }, logs,
+    make("p", { class: "hst-hint" }, "A number is an entry's term. Filled: committed. Dashed: not committed."));
+
+  /** Explains the signs that the scene has. */
+  function drawKey() {
+    const item = (words, ...shapes) => make("li", {}, draw("svg", { viewBox: "-11 -11 22 22", "aria-hidden": "true" }, ...shapes), words);
+    const used = new Set(scene.flights.flatMap((flight) => flight.lost ? [flight.kind, "no"] : [flight.kind]));
+    const waits = scene.changes.some((change) => change[2] === "wait");
+    key.replaceChildren(...Object.entries(SIGNS).filter(([kind]) => used.has(kind)).map(([kind, words]) => item(words, ...sign(kind))),
+      ...(waits ? [item("patience left", draw("circle", { r: 8, class: "rp-track" }), draw("path", { d: arc(8, 0.7), class: "rp-arc" }))] : []));
+  }
 
   document.getElementById("plain").replaceWith(make("div", { class: "rp-grid" },
     make("section", { class: "hst-panel rp-film" },
@@ -74,7 +85,7 @@
         button("back", "one step back (←)", () => back()), playing,
         button("step", "one step on (→)", () => step()), speed,
         make("span", { class: "rp-hint" }, "space plays, ← → step"))),
-    make("section", { class: "hst-panel rp-told", "aria-label": "all steps" }, list)));
+    make("div", { class: "rp-beside" }, logPanel, make("section", { class: "hst-panel rp-told", "aria-label": "all steps" }, list))));
   root.querySelector(".rp-head").append(chooser);
 
   // --- the signs of messages
@@ -91,6 +102,10 @@
       beat: () => [disc(4.5), line("M-2.8 -2.8l5.6 5.6M2.8 -2.8l-5.6 5.6")],
       ask: () => [disc(9), line("M-2.8 -2.2a2.9 2.9 0 1 1 4.4 2.6c-1.2 .7 -1.6 1.2 -1.6 2.2M0 5.2v.1")],
       vote: () => [draw("rect", { x: -9, y: -8, width: 18, height: 16, rx: 3, class: "rp-disc" }), line("M-5 -2.5h10M-5 2.5h6")],
+      entries: () => [draw("rect", { x: -5, y: -5, width: 10, height: 10, rx: 1.5, class: "rp-disc" })],
+      work: () => shapes.ask(),
+      revoke: () => [disc(9), line("M4.5 0h-9M-1 -3.5L-4.5 0l3.5 3.5")],
+      task: () => shapes.vote(),
       yes: () => [disc(9), line("M-4.2 .4l3 3 5.4 -6.4")],
       no: () => [disc(9), line("M-3.2 -3.2l6.4 6.4M3.2 -3.2l-6.4 6.4")],
       hand: () => [disc(10), line("M-5 3.4v-6l2.6 2.6L0 -4.2 2.4 0 5 -2.6v6z")],
@@ -106,7 +121,8 @@
     if (what === "newer term") return "no";
     if (answer === "agree" || answer === "granted") return "yes";
     if (answer && (what === "poll" || what === "vote")) return "no";
-    return { poll: "ask", vote: "vote" }[what] ?? "beat";
+    return { poll: "ask", vote: "vote", entries: "entries", "work request": "work", revoke: "revoke", release: "task",
+      assign: "task" }[what] ?? "beat";
   }
 
   // --- one scene
@@ -144,10 +160,11 @@
       const [what, , from, to, sent, ended, fate, term] = message;
       const kind = kindOf(message);
       const arrives = secondOf(ended);
-      const leaves = Math.min(secondOf(sent), arrives - (kind === "beat" || kind === "ghost" ? LEAST_FLIGHT_S : 0.15));
+      const routine = ["beat", "ghost", "entries"].includes(kind);
+      const leaves = Math.min(secondOf(sent), arrives - (routine ? LEAST_FLIGHT_S : 0.15));
       // It stays until the sentence about it.
       const told = marks.find((mark) => mark >= arrives - 0.01) ?? arrives;
-      const stays = kind === "beat" || kind === "ghost" ? Math.min(told, arrives + (fate === "lost" ? 0.8 : 0.35)) : told;
+      const stays = routine ? Math.min(told, arrives + (fate === "lost" ? 0.8 : 0.35)) : told;
       return { what, term, from, to, kind, leaves, arrives, stays, lost: fate === "lost", ranking: what === "ranking" };
     }).filter((flight) => !flight.ranking);
     list.replaceChildren(...scene.steps.map(([ms, mark, kind, parts]) =>
@@ -156,6 +173,9 @@
     slider.max = scene.end;
     clock.about.textContent = plain(scene.since.map((part) => typeof part === "string" ? part : [shorten(part[0], 12)]));
     current = -1;
+    logPanel.hidden = scene.logs.length === 0;
+    logs.dataset.key = "";
+    drawKey();
     place();
     show(0);
     if (still.matches) pause(); else play();
@@ -320,10 +340,34 @@
     found.sign.toggleAttribute("data-lost", flight.lost && now >= flight.arrives);
   }
 
+  /** The end of each log at a moment, in common columns, and each voter's commit index. */
+  function paintLogs(ms) {
+    const tails = scene.names.map((_, number) => scene.logs.findLast(([at, node]) => node === number && at <= ms + 1e-6)
+      ?? scene.logs.find(([, node]) => node === number) ?? [0, number, [], 0]);
+    const shown = tails.map((tail) => scene.logs.indexOf(tail)).join();
+    if (logs.dataset.key === shown) return;
+    logs.dataset.key = shown;
+    const ends = (all) => all.map(([, , entries]) => entries[0]?.[0] ?? 0);
+    // The columns stay in place as long as the scene fits into them.
+    const fixed = Math.min(Math.max(...ends(scene.logs)), Math.max(...ends(scene.logs.slice(0, tails.length))) + LOG_CELLS - 4);
+    const first = Math.max(1, Math.max(fixed, ...ends(tails)) - LOG_CELLS + 1);
+    const indexes = Array.from({ length: LOG_CELLS }, (_, place) => first + place);
+    const row = ([, number, entries, commit]) => {
+      const terms = new Map(entries);
+      const cell = (index) => make("td", {}, terms.has(index) ? make("i", { "data-hue": (terms.get(index) + 7) % 8, "data-tone": 0,
+        "data-committed": index <= commit ? "" : null }, String(terms.get(index))) : null);
+      return make("tr", {}, make("th", { scope: "row" }, ...say([[shorten(scene.names[number], 5)]])), ...indexes.map(cell),
+        make("td", { class: "rp-commit" }, String(commit)));
+    };
+    logs.replaceChildren(make("tr", {}, make("th", {}, "log"), ...indexes.map((index) => make("th", { scope: "col" }, String(index))),
+      make("th", { scope: "col" }, "commit")), ...tails.map(row));
+  }
+
   function show(second) {
     now = Math.min(Math.max(second, 0), scene.end);
     const ms = momentOf(now);
     stateAt(ms).forEach((state, number) => paint(layout.voters[number], state, ms, number));
+    if (scene.logs.length > 0) paintLogs(ms);
     scene.flights.forEach((flight, number) => paintFlight(number, flight));
     const told = scene.steps.findLastIndex((each) => each[1] <= now + 0.005);
     if (told !== current) {

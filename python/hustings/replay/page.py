@@ -20,12 +20,14 @@ from .steps import Part
 
 TITLE = "An election, step by step"
 _HUES = 8
+_LOG_CELLS = 12
+"""Entries of each log that the page shows."""
 _UNSAFE = {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&\u2028\u2029"}
 
 _RECORDED = "A simulated cluster: every message is shown as it was sent."
 _INFERRED = (
     "A live cluster: its nodes recorded votes, suspicions and changes of leader. The messages "
-    "between them (dashed) are worked out from those times."
+    "between them (dashed) are worked out from those times. Only a simulation records the logs."
 )
 
 
@@ -50,6 +52,7 @@ def write_page(scenes: Sequence[Scene], first: int, total: int, inferred: bool) 
         f"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-{digest}'; "
         "base-uri 'none'; form-action 'none'"
     )
+    title = TITLE if scenes[first].election else "A steal, step by step"
     about = _INFERRED if inferred else _RECORDED
     if total > len(scenes):
         about += f" {len(scenes)} of {total} elections are on this page."
@@ -60,13 +63,13 @@ def write_page(scenes: Sequence[Scene], first: int, total: int, inferred: bool) 
 <meta charset="utf-8">
 <meta http-equiv="Content-Security-Policy" content="{policy}">
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<title>{TITLE}</title>
+<title>{title}</title>
 <style>{_core.VIEW_STYLE}
 {_asset("page.css")}</style>
 </head>
 <body class="hst-page">
 <main class="hst rp" id="replay">
-<header class="rp-head"><h1>{TITLE}</h1></header>
+<header class="rp-head"><h1>{title}</h1></header>
 <div id="plain">{told}</div>
 <footer class="rp-about">{html.escape(about)}</footer>
 </main>
@@ -97,6 +100,10 @@ def _scene(scene: Scene) -> dict[str, Any]:
         "names": scene.names,
         "begin": scene.begin,
         "changes": [[at(us), n, key, value(key, told)] for us, n, key, told in scene.changes],
+        "logs": [
+            [at(log.at_us), numbers[log.node], log.entries[:_LOG_CELLS], log.commit]
+            for log in scene.logs
+        ],
         "messages": [message(told) for told in scene.messages],
         "steps": [
             [at(step.at_us), round(mark, 3), step.kind, step.parts]

@@ -14,7 +14,8 @@ from ..history.elections import Election
 from ..history.faults import Fault
 from ..history.fields import with_fields
 from ..history.ordering import natural_order
-from .messages import TYPICAL_US, Message, Recording, Row, find_missing, infer
+from .logs import LogTail
+from .messages import OF_TASKS, TYPICAL_US, Message, Recording, Row, find_missing, infer
 from .steps import Part, Step, Teller, ms, say
 from .voters import Voters
 
@@ -43,9 +44,9 @@ _PART = ("suspected", "polled", "campaigned", "voted", "became_leader", "handove
 
 @dataclass(frozen=True)
 class Scene:
-    """One election, ready to be played."""
+    """One election or steal, ready to be played."""
 
-    election: Election
+    election: Election | None
     title: list[Part]
     since: list[Part]
     """What happened at time zero."""
@@ -62,6 +63,8 @@ class Scene:
     """At which second of the film each moment stands, in milliseconds since ``zero_us``."""
     marks: list[float]
     """The second of each step."""
+    logs: Sequence[LogTail] = ()
+    """Only a simulation records them."""
 
 
 @dataclass(frozen=True)
@@ -141,16 +144,22 @@ def _return_of(log: EventLog, election: Election, since_us: int, at_us: int) -> 
 
 
 def film(
-    log: EventLog, elections: Sequence[Election], recording: Recording | None = None
+    log: EventLog,
+    elections: Sequence[Election],
+    recording: Recording | None = None,
+    spans: Sequence[Span] | None = None,
 ) -> list[Scene]:
     """The scenes of ``elections``; without a recording the messages are worked out from rows."""
     rows = [row for row in log if row["kind"] != "loaded"]
     for row in rows:
         row["node_name"] = log.name_of(row.get("node"))
     times = [int(row["at_us"]) for row in rows]
-    spans = spans_of(log, elections)
+    spans = spans or spans_of(log, elections)
+    kinds = {row["kind"] for row in rows}
+    # In plain Raft nobody polls, and nobody is next in line.
+    has_ranks = "polled" in kinds or "campaigned" not in kinds
     begins: dict[int, Voters] = {}
-    voters, done = Voters(log.name_of), 0
+    voters, done = Voters(log.name_of, has_ranks), 0
     for since in sorted(span.since_us for span in spans):
         until = bisect_left(times, since)
         for row in rows[done:until]:
@@ -176,7 +185,8 @@ def _film_one(
     names = _cast(election, rows, begin)
     shown = [row for row in rows if span.covers(int(row["at_us"]))]
     heard = infer(shown, names) if recording is None else recording.within(span.parts)
-    messages = _tidy([m for m in heard.messages if {m.sender, m.receiver} <= {*names}], rows, begin)
+    among = [m for m in heard.messages if {m.sender, m.receiver} <= {*names}]
+    messages = _tidy([m for m in among if m.kind not in OF_TASKS], rows, begin)
     rows = _complete(rows, messages)
     suspicions = {
         str(r["node_name"]): int(r["at_us"])
@@ -203,7 +213,7 @@ def _film_one(
             about = (wait.at_us, wait.at_us + wait.patience_us)
             changes.append((wait.at_us, numbers[wait.node], "wait", about))
     changes.sort(key=lambda change: change[0])
-    clock, marks = _clock(steps, heard.messages, span.zero_us)
+    clock, marks = film_clock(steps, heard.messages, span.zero_us)
     return Scene(
         election=election,
         title=_title(election),
@@ -216,6 +226,7 @@ def _film_one(
         steps=steps,
         clock=clock,
         marks=marks,
+        logs=[log for log in heard.logs if log.node in numbers],
     )
 
 
@@ -314,7 +325,7 @@ _READ_S = 0.028
 _MOST_MARKS = 1_500
 
 
-def _clock(
+def film_clock(
     steps: Sequence[Step], messages: Sequence[Message], zero_us: int
 ) -> tuple[list[tuple[float, float]], list[float]]:
     """Slow where messages travel, quick where nothing happens, and time to read each sentence."""

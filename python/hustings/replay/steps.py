@@ -10,6 +10,7 @@ from typing import Any
 from ..history.elections import Election
 from ..history.faults import Fault, fault_word
 from ..history.ordering import natural_order
+from .logs import find_appended, find_overwritten
 from .messages import Recording
 from .voters import Voters
 
@@ -145,6 +146,7 @@ class Teller:
         since, until = parts[0]
         shown = [r for r in rows if any(a <= int(r["at_us"]) <= b for a, b in parts)]
         happened = [*_read(shown, self._names), *self._hear(), *self._wait(shown, since)]
+        happened += (x for x in self._overwrite() if any(a <= x.at_us <= b for a, b in parts))
         happened.sort(key=lambda event: event.at_us)
         now = [event for event in happened if event.at_us <= until]
         later = [event for event in happened if event.at_us > until]
@@ -177,9 +179,15 @@ class Teller:
             ends = (message.receiver, message.answer)
             if message.kind == "poll" and message.answer:
                 yield _Event(message.sent_us, "answered", ends, [message.sender])
-            elif message.kind == "vote" and message.answer == "refused":
-                about = (message.receiver, message.term)
-                yield _Event(message.sent_us, "refused", about, [message.sender])
+
+    def _overwrite(self) -> Iterable[_Event]:
+        """Entries that are never committed: when they are appended, and when they are dropped."""
+        appended = set()
+        for lost in find_overwritten(self._recording.logs):
+            yield _Event(lost.at_us, "overwritten", lost[2:], [lost.node])
+            if (first := find_appended(self._recording.logs, lost)).at_us not in appended:
+                appended.add(first.at_us)
+                yield _Event(first.at_us, "appended", (lost.first, lost.term), [first.node])
 
     def _wait(self, rows: Sequence[Row], since_us: int) -> Iterable[_Event]:
         """The moment at which the next heartbeat should have come."""
@@ -211,7 +219,7 @@ class Teller:
             return [f"Nobody leads yet.{known if len(self._names) > 1 else ''}"]
         voter = self._begin.of(leader)
         if voter["state"] != "well":
-            search = " The others ask each other again and again, but nobody finds a majority."
+            search = " The others try again and again, but nobody finds a majority."
             return [*say("{} led until it was lost.", leader), search]
         words = "{} leads in term {}. Its heartbeats tell the others that it is there."
         parts = say(words, leader, int(voter["term"]))
@@ -277,9 +285,10 @@ class Teller:
         return self._now._name_of(told)
 
     def _say_missed(self, event: _Event) -> list[Part]:
-        lasts = ms(sum(event.values) / len(event.values))
-        verb = ("waits: it is", "wait: they are")[len(event.who) > 1]
-        words = f"{{}}'s next heartbeat does not come. {{}} {verb} patient for {lasts}."
+        least, most = ms(min(event.values)), ms(max(event.values))
+        lasts = least if least == most else f"{least} to {most}"
+        verb = ("waits for its", "wait for their")[len(event.who) > 1]
+        words = f"{{}}'s next heartbeat does not come. {{}} {verb} timeout of {lasts}."
         return say(words, event.about[0], event.who)
 
     def _say_suspected(self, event: _Event) -> list[Part]:
@@ -414,25 +423,41 @@ class Teller:
         words = f"{{}} {vote} for {{}} in term {term}: {{}}'s log is as fresh as {their} own."
         return say(words, voters, candidate, candidate)
 
-    def _say_refused(self, event: _Event) -> list[Part]:
-        candidate, term = event.about
-        if self._now.of(candidate)["role"] == "leader":
-            return []  # It has won without this answer.
-        parts: list[Part] = []
-        silent = []
-        for voter in event.who:
+    def _say_vote_refused(self, event: _Event) -> list[Part]:
+        candidate, term, cause = event.about
+        many = len(event.who) > 1
+        parts = say(
+            f"{{}} {'refuse' if many else 'refuses'} {{}} in term {term}: ", event.who, candidate
+        )
+        if cause == "stale_log":
+            older = f"{{}}'s log is older than {'their' if many else 'its'} own"
+            return parts + say(f"{older}, so it may lack committed entries.", candidate)
+        if cause == "stale_term":
+            return [*parts, f"{'they know' if many else 'it knows'} a newer term."]
+        if cause != "already_voted":
+            return [*parts, f"{'they follow' if many else 'it follows'} a leader."]
+        parts.append("each voter has one vote in a term.")
+        for voter in sorted(event.who, key=natural_order):
             state = self._now.of(voter)
-            given = state["vote"] if state["term"] == term else None
-            if given == voter:
-                words = f"{{}} stands in term {term} itself, so {{}} does not get its vote. "
-                parts += say(words, voter, candidate)
-            elif given and given != candidate:
-                words = "{} has voted for {} already, and has only one vote in a term. "
-                parts += say(words, voter, str(given))
-            else:
-                silent.append(voter)
-        verb = "do" if len(silent) > 1 else "does"
-        return parts + (say(f"{{}} {verb} not vote for {{}}.", silent, candidate) if silent else [])
+            if state["term"] == term and state["vote"] == voter:
+                parts += say(" {} has voted for itself.", voter)
+            elif state["term"] == term and state["vote"]:
+                parts += say(" {} has voted for {}.", voter, str(state["vote"]))
+        return parts
+
+    def _say_appended(self, event: _Event) -> list[Part]:
+        index, term = event.about
+        words = f"{{}} appends entry {index} in term {term}. It reaches no majority, so it is not "
+        return say(words + "committed, and no client is told that it is.", event.who)
+
+    def _say_overwritten(self, event: _Event) -> list[Part]:
+        first, last, term = event.about
+        entries = f"entry {first}" if first == last else f"entries {first} to {last}"
+        drop = "drop" if len(event.who) > 1 else "drops"
+        words = (
+            f"{{}} {drop} the uncommitted {entries} of term {term}: the leader's log overwrites "
+        )
+        return say(words + ("it." if first == last else "them."), event.who)
 
     def _say_became_leader(self, event: _Event) -> list[Part]:
         leader, term = event.who[0], int(event.about[0])
@@ -499,6 +524,8 @@ def _read(rows: Sequence[Row], names: Sequence[str]) -> Iterable[_Event]:
             about = (term, node)
         elif kind == "voted":
             about = (subject, term)
+        elif kind == "vote_refused":
+            about = (subject, term, cause)
         elif kind in ("became_leader", "stepped_down"):
             about = (term,)
         elif kind == "followed":

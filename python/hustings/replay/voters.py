@@ -29,7 +29,8 @@ _DEAD = ("killed", "power", "disk")
 class Voters:
     """All nodes by name. Give it the rows in order."""
 
-    def __init__(self, name_of: Callable[[object], str]) -> None:
+    def __init__(self, name_of: Callable[[object], str], has_ranks: bool = True) -> None:
+        self._has_ranks = has_ranks
         self.all: dict[str, Voter] = {}
         self.ranked: list[str] = []
         """The newest table, best first."""
@@ -39,7 +40,7 @@ class Voters:
 
     def copy(self) -> Voters:
         """The same state, which goes its own way from now on."""
-        twin = Voters(self._name_of)
+        twin = Voters(self._name_of, self._has_ranks)
         twin.all = {name: dict(voter) for name, voter in self.all.items()}
         twin.ranked, twin._ranks, twin._term = list(self.ranked), dict(self._ranks), self._term
         return twin
@@ -111,7 +112,7 @@ class Voters:
     def _line_up(self) -> Iterator[Change]:
         """Who could follow the leader, in order."""
         line = [name for name in self.ranked if name != self.leader]
-        for name in self.ranked:
+        for name in self.ranked if self._has_ranks else ():
             yield name, "line", line.index(name) if name in line else None
 
     def _break(self, row: Row, name: str) -> Iterator[Change]:

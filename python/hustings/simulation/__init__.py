@@ -4,23 +4,10 @@
 among thousands of workers. ``verdict`` checks a history of tasks, simulated or real.
 """
 
-from .clusters import (
-    MAX_NODES,
-    MAX_SECONDS,
-    MAX_WORKERS,
-    NEIGHBOURS,
-    LeaderChange,
-    Outcome,
-    Run,
-    Simulation,
-    SimulationResult,
-    Step,
-    Sweep,
-    TaskFigures,
-    Violation,
-    Way,
-)
+from .clusters import MAX_NODES, MAX_SECONDS, MAX_WORKERS, NEIGHBOURS, Simulation, Step, Way
+from .results import LeaderChange, Outcome, Run, SimulationResult, TaskFigures, Violation
 from .scheduling import Stays, TaskRun, TaskSimulation, grid
+from .sweeps import Sweep
 from .workloads import WORKLOADS, Workload
 
 __all__ = [

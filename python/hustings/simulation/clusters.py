@@ -1,23 +1,22 @@
-"""Clusters that are imagined: the real election under virtual time, repeatable by its seed."""
+"""Simulated clusters: the real election in virtual time, repeatable by its seed."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from .. import _core
-from .._client.members import html_table
+from .. import _core, _ineffective
 from .._local.failures import RandomFailures
 from ..config import Config
-from ..errors import ConfigError, HustingsError, did_you_mean
+from ..errors import ConfigError, did_you_mean
 from ..history.events import EventLog
-from ..loads import LoadsArgument, resolve
+from ..loads import LoadsArgument, constant, resolve
 from ..node import cores
-
-if TYPE_CHECKING:
-    from ..replay import Replay
+from ..scoring import ScoreFn, check_score_fn
+from .results import LeaderChange, Run, SimulationResult, TaskFigures, Violation, call_native
+from .results import Outcome as Outcome
+from .sweeps import Sweep
+from .variants import expand
 
 MAX_NODES = 7
 """Nodes of one simulation; all of them vote."""
@@ -58,194 +57,8 @@ _ACTIONS: dict[str, tuple[int, int]] = {
 """Every action of a script and how many arguments it takes; the words are those of ``Cluster``."""
 
 
-@dataclass(frozen=True)
-class LeaderChange:
-    """One change of leader of a simulated cluster, by the simulation's own clock."""
-
-    term: int
-    leader: str
-    cause: str
-    """``"founding"``, ``"failover"``, ``"handover"``, or ``"needless"`` (the old one was well)."""
-    at_s: float
-    """When the new leader began, in virtual seconds."""
-    duration_s: float | None
-    """Since the old leader was lost, or began to hand over."""
-    accepted_s: float | None
-    """Since then until the first write was acknowledged; ``None``: nobody wrote."""
-    best: str | None
-    """The best-ranked survivor that could win; ``None``: the survivors' tables did not agree."""
-    terms: int
-    """Terms it took; 1 if the first candidate won."""
-
-    @property
-    def best_won(self) -> bool | None:
-        """Whether the best-ranked survivor leads now; ``None`` if there was no agreed best."""
-        return None if self.best is None else self.best == self.leader
-
-
-@dataclass(frozen=True)
-class Violation:
-    """A promise that was broken; there are none unless a bug was planted, or found."""
-
-    promise: str
-    """Its number: ``"G1"`` and so on."""
-    at_s: float
-    problem: str
-
-
-@dataclass(frozen=True)
-class TaskFigures:
-    """What became of the tasks of one run, by the checker's count (``docs/simulation.md``)."""
-
-    submitted: int
-    accepted: int
-    outcomes: int
-    """Tasks that have an outcome."""
-    attempts: int
-    """Attempts that began."""
-    lost: int
-    """Accepted, and they never came out."""
-    double: int
-    """One attempt of them began at two nodes."""
-    invented: int
-    """They came out, and nobody had put them in."""
-    contradicting: int
-    """Two of their outcomes differ."""
-    drained_s: float | None
-    """Virtual seconds from healing until everything accepted had its outcome."""
-
-
-@dataclass(frozen=True)
-class SimulationResult:
-    """The result of one simulation run, without its events."""
-
-    seed: int
-    duration_s: float
-    """Virtual seconds, healing included."""
-    changes: tuple[LeaderChange, ...]
-    violations: tuple[Violation, ...]
-    faults: Mapping[str, int]
-    """Faults injected and repaired, by kind."""
-    writes: tuple[int, int]
-    """Sent, and acknowledged."""
-    messages: int
-    facts: int
-    """What the promises were held against."""
-    trace: str
-    """A digest of every message and its time: the same seed gives the same trace."""
-    healed_s: float | None
-    """Virtual seconds from the end of all faults until every node served again; ``None`` if it was
-    not asked for, or never came."""
-    tasks: TaskFigures | None = None
-    """``None`` where nobody submitted any."""
-
-    def failovers(self) -> list[LeaderChange]:
-        """The unplanned changes of leader."""
-        return [change for change in self.changes if change.cause == "failover"]
-
-    def __repr__(self) -> str:
-        broken = f", {len(self.violations)} BROKEN PROMISES" if self.violations else ""
-        return (
-            f"{type(self).__name__}(seed={self.seed}, {self.duration_s:.0f} virtual s, "
-            f"{len(self.changes)} leaders, {len(self.failovers())} failovers{broken})"
-        )
-
-
-Outcome = SimulationResult
-"""Alias from earlier releases."""
-
-
-@dataclass(frozen=True, repr=False)
-class Run(SimulationResult):
-    """What one simulation did: the same rows a live cluster writes, in virtual time."""
-
-    events: EventLog = field(default_factory=lambda: EventLog([]))
-    task_rows: Sequence[Mapping[str, Any]] = ()
-    """What clients and nodes saw of tasks, in order, as a checker of histories wants it."""
-    _spec: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    """What it takes to run it again."""
-
-    def replay(self, term: int | None = None) -> Replay:
-        """A page that plays the elections in slow motion, message by message; in a notebook it
-        shows itself, and ``.save("election.html")`` writes it.
-
-        It opens with the election of ``term``; without one, with the first after the founding. The
-        run is repeated for it, since no run records messages that nobody may ask for.
-
-        Raises:
-            ConfigError: Nobody was elected in that term.
-            HustingsError: The run could not be repeated.
-            ValueError: There was no election.
-        """
-        from ..replay import replay, spans_s
-        from ..replay.messages import Recording
-
-        spec = {**self._spec, "recorded_s": spans_s(self.events, term)}
-        result = _core.run_simulation(spec)
-        if result["trace"] != self.trace:
-            raise HustingsError("the run did not repeat itself; replay it where it was made")
-        return replay(self.events, term, Recording.of(result))
-
-    def _repr_html_(self) -> str:
-        rows = [
-            (
-                f"{c.at_s:.2f}",
-                c.term,
-                c.leader,
-                c.cause,
-                "-" if c.duration_s is None else f"{c.duration_s * 1e3:.1f}",
-                {None: "-", True: "yes", False: "no"}[c.best_won],
-            )
-            for c in self.changes
-        ]
-        header = ("at, s", "term", "leader", "by", "without a leader, ms", "best won")
-        return html_table(repr(self), header, rows)
-
-
-class Sweep(Sequence[SimulationResult]):
-    """Many runs of one simulation, each with a seed of its own."""
-
-    def __init__(self, outcomes: Iterable[SimulationResult]) -> None:
-        self._outcomes = tuple(outcomes)
-
-    def changes(self) -> list[LeaderChange]:
-        """Every change of leader in every run."""
-        return [change for outcome in self._outcomes for change in outcome.changes]
-
-    def failovers(self) -> list[LeaderChange]:
-        """Every unplanned change of leader in every run."""
-        return [change for change in self.changes() if change.cause == "failover"]
-
-    @property
-    def violations(self) -> list[tuple[int, Violation]]:
-        """Every broken promise, with the seed that shows it."""
-        return [(o.seed, violation) for o in self._outcomes for violation in o.violations]
-
-    @property
-    def best_share(self) -> float:
-        """The share of failovers won by the best-ranked survivor, of those with an agreed best."""
-        judged = [c.best_won for c in self.failovers() if c.best_won is not None]
-        return sum(judged) / len(judged) if judged else math.nan
-
-    def __getitem__(self, index: Any) -> Any:
-        if isinstance(index, slice):
-            return Sweep(self._outcomes[index])
-        return self._outcomes[index]
-
-    def __len__(self) -> int:
-        return len(self._outcomes)
-
-    def __repr__(self) -> str:
-        hours = sum(o.duration_s for o in self._outcomes) / 3600
-        return (
-            f"Sweep({len(self)} runs, {hours:.1f} virtual hours, "
-            f"{len(self.failovers())} failovers, best won {self.best_share:.2%}, "
-            f"{len(self.violations)} broken promises)"
-        )
-
-
 class Simulation:
-    """A cluster that is imagined, ready to run.
+    """A simulated cluster, ready to run.
 
     It runs the very code that real nodes run for their elections (measuring, ranking, suspicion,
     poll, openraft) and for their tasks (placing, stealing, leases, fencing, retention) over an
@@ -256,8 +69,8 @@ class Simulation:
     Args:
         nodes: How many, from 1 to 7; all of them vote. They are called ``n1``, ``n2`` and so on.
         seed: From 0 to 2**64 - 1.
-        loads: As for ``Cluster.local``; ``None``: every node measures the same.
-        config: The knobs of every node; ``None``: ``Config.lan()``.
+        loads: As for ``Cluster.local``; ``None``: the same for every node.
+        config: The settings of every node; ``None``: ``Config.lan()``.
         latency_s: Least and greatest time of a message, one way, in seconds; at most 10. Or a
             mapping of pairs of nodes to that, ``{("n1", "n2"): (0.04, 0.045)}``: it counts both
             ways unless both are given, and pairs that are missing are neighbours.
@@ -269,17 +82,19 @@ class Simulation:
             ``(5, "kill", "leader")``, ``(8, "restart", "n1")``,
             ``(9, "partition", ["n1", "n2"], ["n3", "n4", "n5"])``, ``(12, "heal")``. Where a node
             is meant, ``"leader"`` is whoever leads then and ``"best"`` the best-ranked other one.
-        failures: What fails by chance.
+        failures: Random failures; ``None``: those of ``config.faults``.
         workers: Nodes that only work, from 0 to 64, called ``w1``, ``w2`` and so on.
         tasks_per_s: Tasks that three clients submit together, from 0 to 10 000 a second. They retry
             under the same id, follow, acknowledge, cancel, and submit some ids again.
         task_s: Mean seconds an attempt takes, from 0.001 to 3600.
         disk: ``True``: a node that comes back finds its log again. ``False``: it comes back empty,
-            under a new id, and is given its old seat. ``"imagined"``: voters keep log, vote and
-            snapshots through the product's own storage on imagined disks, which may forget what was
-            not synced, tear, rot, fill up, fail and be slow.
-        heal: Mend everything at the end and require that the cluster serves again.
+            under a new id, and is given its old seat. ``"simulated"``, or ``"imagined"``: voters
+            use the real storage on simulated disks, which may lose what was not synced, tear, rot,
+            fill up, fail and be slow.
+        heal: Repair everything at the end and require that the cluster serves again.
         bug: A rule that is broken on purpose, by name; for tests of the promises.
+        score_fn: Replaces the formula of the score: a function from a :class:`NodeLoad` to a number
+            from 0 to 1. If it raises, hangs or returns something else, the run raises.
 
     Raises:
         ConfigError: A value is out of bounds; the text names it.
@@ -310,7 +125,10 @@ class Simulation:
         disk: bool | str = True,
         heal: bool = True,
         bug: str | None = None,
+        score_fn: ScoreFn | None = None,
     ) -> None:
+        script = list(script)
+        self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
         if isinstance(nodes, bool) or not isinstance(nodes, int) or not 1 <= nodes <= MAX_NODES:
             raise ConfigError(
                 f"nodes={nodes!r}: give a whole number of voters from 1 to {MAX_NODES}"
@@ -319,22 +137,29 @@ class Simulation:
             raise ConfigError(f"config={config!r}: give a hustings.Config")
         if failures is not None and not isinstance(failures, RandomFailures):
             raise ConfigError(f"failures={failures!r}: give a hustings.RandomFailures")
-        if disk not in (True, False, "imagined"):
-            raise ConfigError(f'disk={disk!r}: give True, False or "imagined"')
+        if disk not in (True, False, "simulated", "imagined"):
+            raise ConfigError(f'disk={disk!r}: give True, False or "simulated"')
+        config = config or Config()
+        failures = failures or config.faults
+        unused = [_ineffective.SIMULATION] if tasks_per_s or workers else [_ineffective.NO_TASKS]
+        unused += [] if config.distances else [_ineffective.ONE_PLACE]
+        if config.faults is not None and failures != config.faults:
+            unused.append(_ineffective.Rule("failures= replaces it", "faults"))
+        config._warn_unused(*unused, has_score_fn=check_score_fn(score_fn) is not None)
         self.nodes = nodes
         self.seed = _seed(seed)
         names = [f"n{i + 1}" for i in range(nodes)]
         everybody = [*names, *(f"w{i + 1}" for i in range(_workers(workers)))]
-        given = resolve(loads, names)
-        measured = [load is None or load["kind"] == "measured" for load in given]
-        if any(measured) and loads is not None:
+        given = resolve(constant() if loads is None else loads, names)
+        if any(load is None or load["kind"] == "measured" for load in given):
             raise ConfigError("loads: give one for every node; a simulated node cannot measure")
         self._spec: dict[str, Any] = {
             "nodes": nodes,
             "seed": self.seed,
             "seconds": 0.0,
-            "loads": [load for load in given if load is not None],
-            "config": (config or Config()).resolved(),
+            "loads": given,
+            "score_fn": score_fn,
+            "config": config.resolved(),
             "latency_s": NEIGHBOURS if isinstance(latency_s, Mapping) else _way(latency_s),
             "ways_s": _ways(latency_s, names) if isinstance(latency_s, Mapping) else [],
             "loss": _number("loss", loss, 0.0, 0.5),
@@ -346,7 +171,7 @@ class Simulation:
             "tasks_per_s": _number("tasks_per_s", tasks_per_s, 0.0, 10_000.0),
             "task_s": _number("task_s", task_s, 1e-3, 3_600.0),
             "disk": bool(disk),
-            "storage": disk == "imagined",
+            "storage": isinstance(disk, str),
             "heal": bool(heal),
             "bug": bug,
             "stop_at_violation": bug is not None,
@@ -357,25 +182,53 @@ class Simulation:
         """Runs it for ``seconds`` of virtual time, at most a year. Blocks; a minute of five idle
         nodes takes well under a second."""
         spec = {**self._spec, "seconds": _number("seconds", seconds, 1e-3, MAX_SECONDS)}
-        result = _core.run_simulation(spec)
+        result = call_native(_core.run_simulation, spec)
         events = EventLog(result["rows"])
         rows = result["task_rows"]
-        return Run(**_outcome(self.seed, result), events=events, task_rows=rows, _spec=spec)
+        return Run(**self._outcome(self.seed, result), events=events, task_rows=rows, _spec=spec)
 
     def sweep(
-        self, seeds: Iterable[int], *, seconds: float = 60.0, threads: int | None = None
+        self,
+        seeds: Iterable[int],
+        *,
+        seconds: float = 60.0,
+        threads: int | None = None,
+        settings: Mapping[str, Any] | None = None,
     ) -> Sweep:
-        """Runs it once for every seed, on ``threads`` threads (default: all cores). Blocks; obeys
-        Ctrl-C between runs. Random failures are drawn from the run's seed as well."""
+        """Runs it once for every seed and setting. Blocks; obeys Ctrl-C between runs.
+
+        Args:
+            seeds: Each also seeds the random failures of its run.
+            seconds: Virtual time of each run.
+            threads: By default as many as there are cores.
+            settings: Variants by their labels: a ``Config``, ``ScoreWeights``, a score function, or
+                a map of this class's arguments and settings. Or lists of values by the name of an
+                argument or setting, ``{"score.cpu": [0, 0.5, 1], "loss": [0, 0.01]}``. All
+                combinations run.
+        """
         chosen = [_seed(seed) for seed in seeds]
         if not chosen:
             raise ConfigError("seeds: give at least one")
-        spec = {**self._spec, "seconds": _number("seconds", seconds, 1e-3, MAX_SECONDS)}
-        results = _core.run_sweep(spec, chosen, cores() if threads is None else threads)
-        return Sweep(
-            SimulationResult(**_outcome(seed, result))
-            for seed, result in zip(chosen, results, strict=True)
-        )
+        seconds = _number("seconds", seconds, 1e-3, MAX_SECONDS)
+        variants: list[tuple[Simulation, dict[str, Any]]] = [(self, {})]
+        if settings is not None:
+            variants = [
+                (Simulation(**arguments), {"setting": label, "values": values})
+                for label, values, arguments in expand(settings, self._arguments)
+            ]
+        threads = cores() if threads is None else threads
+        outcomes = []
+        for simulation, labels in variants:
+            spec = {**simulation._spec, "seconds": seconds}
+            results = call_native(_core.run_sweep, spec, chosen, threads)
+            outcomes += [
+                SimulationResult(**simulation._outcome(seed, result), **labels)
+                for seed, result in zip(chosen, results, strict=True)
+            ]
+        return Sweep(outcomes)
+
+    def _outcome(self, seed: int, result: Mapping[str, Any]) -> dict[str, Any]:
+        return {**_outcome(seed, result), "nodes": tuple(f"n{i + 1}" for i in range(self.nodes))}
 
     def __repr__(self) -> str:
         return f"Simulation({self.nodes} nodes, seed={self.seed})"

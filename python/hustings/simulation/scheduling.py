@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
-from .. import _core
+from .. import _core, _ineffective
 from .._client.members import html_table
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
-from ..node import cores
+from ..node import Position, check_position, cores
 from .workloads import Workload, number, whole
 
 MAX_WORKERS = 20_000
@@ -33,7 +33,7 @@ class Stays:
 
 @dataclass(frozen=True)
 class TaskRun:
-    """What one imagined run of tasks came to."""
+    """The result of one simulated run of tasks."""
 
     seed: int
     tasks: int
@@ -123,10 +123,10 @@ class TaskRun:
 
 
 class TaskSimulation:
-    """Tasks on imagined workers, ready to run.
+    """Tasks on simulated workers, ready to run.
 
     It runs the core's own leader (placing, stealing, leases, fencing), its replicated state and its
-    workers, event by event under virtual time. Imagined are wires, runners, a client, and the log:
+    workers, event by event under virtual time. Links, runners, a client and the log are simulated:
     an entry is committed after a drawn time, so no time goes into elections. A run of 64 workers
     and 4 000 tasks takes a fraction of a second; thousands of workers are possible. The same
     arguments and seed give the same run.
@@ -137,8 +137,9 @@ class TaskSimulation:
         workload: What there is to do; ``None``: a thousand tasks of about 0.1 s.
         slots: Tasks a worker runs at once, from 1 to 1024.
         speeds: Given to the workers in turn, each from 0.01 to 100; 1 is usual.
-        positions: Where each worker stands; ``None``: all at one place. See :func:`grid`.
-        config: The knobs; ``None``: ``Config.lan()``.
+        positions: Where each worker stands, in a list (see :func:`grid`) or by name; ``None``: all
+            at one place.
+        config: The settings; ``None``: ``Config.lan()``.
         seed: From 0 to 2**64 - 1.
         latency_s: Least and greatest seconds a word takes, one way, at most 10.
         commit_s: Least and greatest seconds until an entry of the log is committed.
@@ -165,7 +166,7 @@ class TaskSimulation:
         workload: Workload | None = None,
         slots: int = 1,
         speeds: Sequence[float] = (1.0,),
-        positions: Sequence[tuple[float, float]] | None = None,
+        positions: Sequence[tuple[float, float]] | Mapping[str, Position] | None = None,
         config: Config | None = None,
         seed: int = 0,
         latency_s: tuple[float, float] = (0.0002, 0.0006),
@@ -180,7 +181,13 @@ class TaskSimulation:
         config = config or Config()
         if not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
+        one_place = [] if positions or config.distances else [_ineffective.ONE_PLACE]
+        config._warn_unused(_ineffective.TASK_SIMULATION, *one_place)
         count = whole("workers", workers, 1, MAX_WORKERS)
+        if isinstance(positions, Mapping):
+            if unknown := positions.keys() - {f"w{i + 1}" for i in range(count)}:
+                raise ConfigError(f"positions: no worker is called {unknown.pop()!r}")
+            positions = [check_position(positions.get(f"w{i + 1}", 0)) for i in range(count)]
         given = [number(f"speeds[{i}]", speed, 0.01, 100.0) for i, speed in enumerate(speeds)]
         if not given:
             raise ConfigError("speeds: give at least one")

@@ -1,9 +1,9 @@
 """Pictures of what happened: who led when, how a failover went, how scores and ranks moved, how
 fast failovers are, how much work every node held; which node ran what, where nodes stand, and who
-stole from whom. Needs matplotlib.
+stole from whom; who wins the elections of a sweep. Needs matplotlib.
 
-Each takes a cluster, its events, a simulated run, rows or a data frame of rows (what it can be
-drawn from, each says); draws into ``ax`` or a figure of its own; returns the axes.
+Most take a cluster, nodes, their events, a simulated run, rows or a data frame of rows. Each draws
+into ``ax`` or a figure of its own, and returns the axes.
 """
 
 from .burdens import load
@@ -14,10 +14,12 @@ from .overview import picture
 from .plane import map, steals
 from .scores import scores
 from .timeline import elections
+from .winners import fairness, winners
 
 __all__ = [
     "elections",
     "failover_cdf",
+    "fairness",
     "leader_moves",
     "load",
     "map",
@@ -25,4 +27,5 @@ __all__ = [
     "scores",
     "steals",
     "tasks",
+    "winners",
 ]

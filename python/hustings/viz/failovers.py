@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from ..history.summary import quantile
+from ..node import Node
 from . import style
 from .story import log_of
 
@@ -32,10 +33,12 @@ def failover_cdf(
 
     Args:
         obj: a cluster, its events, a simulated run or sweep, failovers, or seconds; a list of
-            these, taken together; or a mapping of labels to any of them, one curve each.
+            these, taken together; or a mapping of labels to any of them, one curve each. A sweep
+            has a curve for each setting.
         ax: where to draw; without it, a figure of its own.
         goals: seconds that a share of failovers should not exceed, such as ``{0.5: 0.02}``.
     """
+    obj = obj.by_setting() if hasattr(obj, "by_setting") else obj
     named = obj if isinstance(obj, Mapping) else {"": obj}
     samples = {str(label): sorted(_seconds(source)) for label, source in named.items()}
     samples = {label: values for label, values in samples.items() if values}
@@ -70,7 +73,7 @@ def _seconds(source: Any) -> list[float]:
         return [] if source.duration_s is None else [float(source.duration_s)]
     if isinstance(source, Iterable) and not isinstance(source, (str, bytes, Mapping)):
         items = list(source)
-        if items and isinstance(items[0], Mapping):
+        if items and isinstance(items[0], (Mapping, Node)):
             return _seconds(log_of(items))
         return [seconds for item in items for seconds in _seconds(item)]
     raise TypeError(

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ..history.attempts import task_rows
 from ..history.events import EventLog
 from ..history.ordering import natural_order
 from . import style
@@ -28,8 +29,9 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     orange edges mark tasks that were stolen, red ones those that ran before.
 
     Args:
-        obj: a simulated run, or rows of a history of tasks: mappings with ``at_us``, ``kind``
-            (``"started"``, ``"ended"``), ``task``, ``node`` and ``token``.
+        obj: a live cluster, a simulated run, or rows of a history of tasks: mappings with
+            ``at_us``, ``kind`` (``"started"``, ``"ended"``), ``task``, ``node`` and ``token``. On a
+            live cluster a bar begins when its node had the task and a free slot.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
@@ -60,7 +62,7 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     busy = sum(attempt.until_s - attempt.since_s for attempt in attempts)
     share = busy / (len(names) * max(end - begin, 1e-9))
     last = (
-        f"{len(attempts)} attempts in {end - begin:.3g} s; "
+        f"{style.count(len(attempts), 'attempt')} in {end - begin:.3g} s; "
         f"{share:.2f} of them at once per node on average"
     )
     style.title(ax, f"Who ran what: {last}")
@@ -70,6 +72,8 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
 
 def _known(obj: Any) -> set[str]:
     """All nodes of a run, also those that never ran anything."""
+    if hasattr(obj, "members"):
+        return {member.name for member in obj.members()}
     return set(getattr(obj, "positions", None) or ())
 
 
@@ -203,9 +207,9 @@ def _mark(attempt: Attempt, seen: set[str]) -> Attempt:
 
 
 def _rows_of(obj: Any) -> Sequence[Mapping[str, Any]]:
-    rows = getattr(obj, "task_rows", obj)
+    rows = task_rows(obj) if hasattr(obj, "history") else getattr(obj, "task_rows", obj)
     wrong = TypeError(
-        f"{type(obj).__name__}: give a simulated run, or rows of a history of tasks "
+        f"{type(obj).__name__}: give a Cluster, a simulated run, or rows of a history of tasks "
         "(at_us, kind, task, node, token)"
     )
     if isinstance(rows, (str, bytes, Mapping)) or not isinstance(rows, Iterable):

@@ -13,8 +13,8 @@ from .story import log_of
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-LEAST_S = 0.05
-"""Anything quicker is drawn here: the axis is logarithmic."""
+LEAST_S = 0.0001
+"""The resolution of simulated time. Zero is drawn here, because the axis is logarithmic."""
 
 
 def leader_moves(
@@ -40,18 +40,19 @@ def leader_moves(
     rows: list[tuple[style.Look, list[str]]] = []
     for number, (label, (moves, hours)) in enumerate(rates.items()):
         look: style.Look = {"color": style.colour(number), "linewidth": 1.5, "zorder": 3}
-        took = sorted(reactions.get(label, ()))
-        # No move at all is drawn as half a move in the time that was watched.
-        rate = (moves or 0.5) / hours
+        took = sorted(s for s in reactions.get(label, ()) if s is not None)
+        # The axis has no zero: no move at all is drawn as fewer than one, by an arrow to the left.
+        rate = (moves or 1) / hours
+        marker = "o" if moves else "<"
         said = ["never", "never"]
         if took:
             middle, slow = (max(quantile(took, share), LEAST_S) for share in (0.5, 0.95))
             ax.plot((rate, rate), (middle, slow), **look)
             ax.plot(rate, slow, marker="_", markersize=12, **look)
-            ax.plot(rate, middle, marker="o", markersize=10, **look)
+            ax.plot(rate, middle, marker=marker, markersize=10, **look)
             said = [f"{quantile(took, share):.3g}" for share in (0.5, 0.95)]
         often = f"{moves / hours:.3g}" if moves < 1000 * hours else f"{moves / hours:.0f}"
-        rows.append(({**look, "marker": "o", "markersize": 7}, [label, often, *said]))
+        rows.append(({**look, "marker": marker, "markersize": 7}, [label, often, *said]))
     _dress(ax)
     style.table_below(ax, ("", "moves/hour", "p50", "p95 / s"), rows)
     return ax

@@ -7,9 +7,11 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from .._local.group import NodeGroup
 from ..history.events import EventLog, Steal
 from ..history.ordering import natural_order
 from . import style
+from .story import as_group
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -20,15 +22,21 @@ MAX_NODES = 512
 """Nodes drawn; more would be unreadable."""
 MAX_ARROWS = 160
 """Pairs of victim and thief drawn, the busiest first."""
+MAX_TASKS = 100_000
+"""Tasks of a live cluster that are counted."""
 BALANCE = 0.74
 """Diameter of a node between arrows, as a part of what there is room for."""
+FILL = "#F8CFAE"
+"""Light enough for the dark names on it."""
+GAINED = "#4DC9A0"
+"""Fill of the node that stole most. Its name must stay readable."""
 NAMES = 80
 """Up to so many nodes are named."""
 
 
 def map(obj: Any, ax: Axes | None = None) -> Axes:
-    """Nodes where they stand; the area of a node grows with the attempts it ran (or the tasks it
-    holds), the leader has a ring, and circles show how far it assigns and thieves steal.
+    """Nodes where they stand; the area of a node grows with the tasks that it ran, the
+    leader has a ring, and circles show how far it assigns and thieves steal.
 
     Args:
         obj: a run of ``TaskSimulation``, or a cluster.
@@ -38,22 +46,22 @@ def map(obj: Any, ax: Axes | None = None) -> Axes:
         TypeError: ``obj`` has no positions.
         ValueError: there is no node, or there are too many.
     """
-    places = _places(obj)
+    places = _places(obj := as_group(obj))
     ax = _axes(ax, places)
     work = _work(obj)
     leader = _leader(obj)
     _draw_reach(ax, obj, places, leader)
     _draw_nodes(ax, places, work, leader)
-    did = "ran" if getattr(obj, "task_rows", None) else "hold"
-    count, nodes = sum(work.values()), len(places)
-    style.title(ax, f"Where nodes stand, and what they {did}: {count} tasks on {nodes} nodes")
+    tasks, nodes = sum(work.values()), style.count(len(places), "node")
+    ran = f", and what they ran: {style.count(tasks, 'task')} on" if tasks else ":"
+    style.title(ax, f"Where nodes stand{ran} {nodes}")
     _dress(ax, places)
     return ax
 
 
 def steals(obj: Any, ax: Axes | None = None) -> Axes:
     """Who stole from whom: an arrow from each victim to each thief, the thicker the more tasks
-    moved; a node is the redder the more it lost, the greener the more it gained.
+    moved; a node is the bluer the more it lost, the greener the more it gained.
 
     Args:
         obj: a run of ``TaskSimulation``, or a cluster.
@@ -63,7 +71,7 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
         TypeError: ``obj`` has no positions.
         ValueError: there is no node, or there are too many.
     """
-    places = _places(obj)
+    places = _places(obj := as_group(obj))
     ax = _axes(ax, places)
     moved = Counter(_pairs(obj, places))
     most = max(moved.values(), default=1)
@@ -150,7 +158,10 @@ def _work(obj: Any) -> Counter[str]:
     rows = getattr(obj, "task_rows", None)
     if rows:
         return Counter(str(row["node"]) for row in rows if row["kind"] == "ended")
-    return Counter({member.name: member.queued + member.running for member in obj.members()})
+    if isinstance(obj, NodeGroup):
+        obj = obj[obj.wait_leader()]
+    tasks = obj.tasks(limit=MAX_TASKS) if hasattr(obj, "tasks") else ()
+    return Counter(str(task["node_name"]) for task in tasks if task["finished_at"] and task["node"])
 
 
 def _draw_reach(ax: Axes, obj: Any, places: Mapping[str, Place], leader: str | None) -> None:
@@ -184,7 +195,7 @@ def _draw_nodes(
     points = _node_points(ax, places)
     sizes = [points**2 * (0.15 + 0.85 * work[name] / most) for name in places]
     xs, ys = zip(*places.values(), strict=True)
-    ax.scatter(xs, ys, s=sizes, color=style.COLOURS[4], edgecolor="white", linewidth=0.8, zorder=3)
+    ax.scatter(xs, ys, s=sizes, color=FILL, edgecolor=style.COLOURS[4], linewidth=0.8, zorder=3)
     _ring_and_names(ax, places, leader, [f"{name}\n{work[name]}" for name in places])
 
 
@@ -194,9 +205,7 @@ def _draw_balance(
     from matplotlib.colors import LinearSegmentedColormap
 
     most = max((abs(count) for count in balance.values()), default=0) or 1
-    shades = LinearSegmentedColormap.from_list(
-        "balance", [style.COLOURS[5], "#E9E9E9", style.COLOURS[2]]
-    )
+    shades = LinearSegmentedColormap.from_list("balance", [style.COLOURS[5], "#E9E9E9", GAINED])
     fills = [shades(0.5 + balance[name] / most / 2) for name in places]
     xs, ys = zip(*places.values(), strict=True)
     size = (BALANCE * _node_points(ax, places)) ** 2
@@ -213,7 +222,7 @@ def _balance_legend(ax: Axes) -> None:
 
     handles = [
         dot(style.COLOURS[5], "gave more than it took"),
-        dot(style.COLOURS[2], "took more than it gave"),
+        dot(GAINED, "took more than it gave"),
         Line2D([], [], color=style.PURPLE, linewidth=3, label="from victim to thief"),
     ]
     style.legend_below(ax, handles)

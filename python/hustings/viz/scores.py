@@ -50,7 +50,7 @@ def scores(obj: Any, ax: Axes | None = None) -> Axes:
     ax.set_ylim(-depth - 0.01 * top, 1.09 * top)
     ticks = [top * i / 4 for i in range(5)] if top == 1.0 else ax.get_yticks()
     ax.set_yticks([tick for tick in ticks if 0.0 <= tick <= top])
-    ax.set_ylabel("score (higher is better)", fontsize=style.TEXT)
+    ax.set_ylabel(style.score_label(bool(story.log.synthetic)), fontsize=style.TEXT)
     style.title(ax, "Who would lead best, and who leads (thick line)")
     _label_ends(ax, time, [(_last(points), story.lanes[n]) for n, points in series.items()], top)
     return ax
@@ -224,7 +224,7 @@ def _label_ends(
             fontsize=style.TEXT,
             fontweight="bold",
             va="center",
-            color=style.colour_of(lane.name),
+            color=style.text_colour_of(lane.name),
             annotation_clip=False,
         )
 

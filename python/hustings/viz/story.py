@@ -8,10 +8,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._local.group import NodeGroup
 from ..history.elections import Election, Handover
 from ..history.events import EventLog
 from ..history.faults import Fault
 from ..history.ordering import natural_order
+from ..node import Node
 
 MAX_LANES = 64
 """Nodes drawn; more would be unreadable."""
@@ -64,7 +66,7 @@ class Story:
 
 
 def log_of(obj: Any) -> EventLog:
-    """The events of a cluster or a simulated run, of rows, of a data frame of them."""
+    """The events of a cluster, of nodes or a simulated run, of rows, of a data frame of them."""
     if isinstance(obj, EventLog):
         return obj
     events = getattr(obj, "events", None)
@@ -74,9 +76,17 @@ def log_of(obj: Any) -> EventLog:
         return EventLog(obj.astype(object).where(obj.notna(), None).to_dict("records"))
     if isinstance(obj, Iterable) and not isinstance(obj, (str, bytes, Mapping)):
         rows = list(obj)
+        if rows and all(isinstance(node, Node) for node in rows):
+            return NodeGroup(rows).events
         if all(isinstance(row, Mapping) and "kind" in row for row in rows):
             return EventLog(rows)
-    raise TypeError(f"{obj!r} ({type(obj).__name__}): give a cluster, its events, or rows")
+    raise TypeError(f"{obj!r} ({type(obj).__name__}): give a cluster, nodes, their events, or rows")
+
+
+def as_group(obj: Any) -> Any:
+    """Return a list of nodes as a group, which has their events and members; else ``obj``."""
+    is_list = isinstance(obj, (list, tuple)) and obj and all(isinstance(x, Node) for x in obj)
+    return NodeGroup(obj) if is_list else obj
 
 
 def tell_story(obj: Any) -> Story:

@@ -19,8 +19,8 @@ COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#D55E00", "#56B4E9", "#8
 yellow is darkened."""
 _TONES = ((0.0, "#000000"), (0.45, "#222222"), (0.45, "#FFFFFF"), (0.5, "#666666"))
 """What the colours of further names are mixed with, and how much of it."""
-_LIGHT = 2
-"""The tone on which white words cannot be read."""
+MIN_CONTRAST = 4.5
+"""The contrast ratio that WCAG asks of text."""
 RED = "#C1121F"
 FROZEN: Look = {"facecolor": "#CFE8F7", "edgecolor": "#5AA9D6", "hatch": "////"}
 ORANGE, PURPLE, INK, SOFT, FAINT = "#F28E2B", "#7B3294", "#222222", "#666666", "#C9CDD2"
@@ -52,20 +52,46 @@ def number_of(name: str) -> int:
     return (mixed + int(name[len(stem) :][-6:] or 1) - 1) % (len(COLOURS) * len(_TONES))
 
 
-def ink_on(name: str) -> str:
-    """The colour of words on the colour of a node."""
-    return INK if number_of(name) // len(COLOURS) == _LIGHT else "white"
-
-
 def colour_of(name: str) -> str:
     """The colour of a node: one of eight, or the same darker, lighter or greyer."""
     tone, hue = divmod(number_of(name), len(COLOURS))
     share, other = _TONES[tone]
-    mixed = (
-        round(int(COLOURS[hue][i : i + 2], 16) * (1 - share) + int(other[i : i + 2], 16) * share)
-        for i in (1, 3, 5)
-    )
-    return "#" + "".join(f"{part:02X}" for part in mixed)
+    return _mix(COLOURS[hue], other, share)
+
+
+def ink_on(name: str) -> str:
+    """Return black or white, whichever is easier to read on the colour of a node."""
+    return max(("#FFFFFF", "#000000"), key=lambda ink: contrast(ink, colour_of(name)))
+
+
+def text_colour_of(name: str) -> str:
+    """Return the colour of a node, darkened until text and thin lines can be read on white."""
+    darker = colour_of(name)
+    while contrast(darker, "#FFFFFF") < MIN_CONTRAST:
+        darker = _mix(darker, "#000000", 0.05)
+    return darker
+
+
+def contrast(one: str, other: str) -> float:
+    """Return WCAG's contrast ratio of two colours, from 1 to 21."""
+    low, high = sorted((_luminance(one), _luminance(other)))
+    return (high + 0.05) / (low + 0.05)
+
+
+def _luminance(colour: str) -> float:
+    shares = (part / 255 for part in bytes.fromhex(colour[1:]))
+    red, green, blue = (x / 12.92 if x <= 0.04045 else ((x + 0.055) / 1.055) ** 2.4 for x in shares)
+    return float(0.2126 * red + 0.7152 * green + 0.0722 * blue)
+
+
+def _mix(colour: str, other: str, share: float) -> str:
+    parts = zip(bytes.fromhex(colour[1:]), bytes.fromhex(other[1:]), strict=True)
+    return "#" + "".join(f"{round(a * (1 - share) + b * share):02X}" for a, b in parts)
+
+
+def score_label(synthetic: bool) -> str:
+    """Return the label of an axis or a legend entry that shows scores."""
+    return "score (synthetic load)" if synthetic else "score"
 
 
 def pyplot() -> Any:
@@ -103,6 +129,11 @@ def say_why_empty(ax: Axes, text: str) -> None:
 def title(ax: Axes, text: str) -> None:
     """A title at the left."""
     ax.set_title(literal(text), loc="left", fontsize=TITLE, color=INK)
+
+
+def count(number: int, noun: str) -> str:
+    """Return "1 node" or "2 nodes"."""
+    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def literal(text: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any
 
 from . import style
@@ -12,8 +13,12 @@ from .troubles import Troubles
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-BAR = 0.5
+BAR = 0.4
 """Height of a reign, in lanes."""
+BAND = 0.78
+"""Height of the highest score, in lanes."""
+SCALED = 24.0
+"""Points of height that a lane needs for a scale of its own; else only the first lane has one."""
 ROOM = 24.0
 """Points of width that the votes and polls of an election need; with less they are left out."""
 ARROWS, BATONS = 60, 200
@@ -80,19 +85,23 @@ class _Timeline:
     def draw(self) -> None:
         dress_lanes(self.story, self.ax)
         self.time.dress(self.ax)
+        scored = [lane for lane in self.story.lanes.values() if len(lane.scores) > 1]
+        top = max([1.0, *(score for lane in scored for _, score in lane.scores)])
+        for lane in scored:
+            self._score(lane, top, has_scale=lane is scored[0] or self.lane_points >= SCALED)
         for lane in self.story.lanes.values():
-            self._score(lane)
             self._reigns(lane)
         handles = [_patch("leads", color="#555555")]
         if any(lane.believed for lane in self.story.lanes.values()):
             handles.append(_patch("believes that it leads", **_BELIEF, edgecolor="#555555"))
         handles += Troubles(self.story, self.ax, self.x, self.points, self.lane_points).draw()
         handles += self._marks() + self._changes()
-        if any(len(lane.scores) > 1 for lane in self.story.lanes.values()):
-            handles.append(_patch("score", color="#555555", alpha=0.2))
+        if scored:
+            label = style.score_label(bool(self.story.log.synthetic))
+            handles.append(_patch(label, color="#555555", alpha=0.2))
         shown, nodes = len(self.story.lanes), self.story.nodes
-        counts = [_count(nodes, "node") if shown == nodes else f"{shown} of {nodes} nodes"]
-        counts.append(_count(len(self.story.elections), "election"))
+        counts = [style.count(nodes, "node") if shown == nodes else f"{shown} of {nodes} nodes"]
+        counts.append(style.count(len(self.story.elections), "election"))
         if not any(lane.led for lane in self.story.lanes.values()):
             style.say_why_empty(self.ax, "nobody led in this time")
         style.title(self.ax, f"Who led when: {', '.join(counts)}")
@@ -102,26 +111,32 @@ class _Timeline:
         """How long so many points of width are."""
         return points / self.points * self.story.end
 
-    def _score(self, lane: Lane) -> None:
-        """Each lane's floor is its score."""
-        if len(lane.scores) < 2:
-            return
-        top = max(1.0, *(s for other in self.story.lanes.values() for _, s in other.scores))
+    def _score(self, lane: Lane, top: float, has_scale: bool) -> None:
+        """Draw the score as a band behind the lane: 0 at its lower edge, ``top`` at the upper."""
         step = max(1, len(lane.scores) // 400)
         points = lane.scores[::step]
-        until = lane.scores[-1][0]
-        points = [*points, (until, points[-1][1])]
-        floor = lane.y - 0.46
-        self.ax.fill_between(
-            [self.x(at) for at, _ in points],
-            floor,
-            [floor + 0.3 * max(0.0, score) / top for _, score in points],
-            color=style.colour_of(lane.name),
-            alpha=0.18,
-            linewidth=0,
-            step="post",
-            zorder=0.5,
-        )
+        points = [*points, (lane.scores[-1][0], points[-1][1])]
+        floor = lane.y - BAND / 2
+        x = [self.x(at) for at, _ in points]
+        # The leader records 0 for a voter that it has not heard from.
+        y = [floor + BAND * score / top if score > 0.0 else math.nan for _, score in points]
+        look: style.Look = {"color": style.colour_of(lane.name), "zorder": 0.5}
+        self.ax.fill_between(x, floor, y, alpha=0.18, linewidth=0, step="post", **look)
+        self.ax.step(x, y, where="post", linewidth=0.6, **look)
+        if not has_scale:
+            return
+        for at, value in ((floor, 0.0), (floor + BAND, top)):
+            self.ax.axhline(at, color=style.GRID, linewidth=0.6, zorder=0.4)
+            self.ax.annotate(
+                f"{value:.3g}",
+                (1.0, at),
+                (3, -1 if value == 0.0 else 1),
+                xycoords=self.ax.get_yaxis_transform(),
+                textcoords="offset points",
+                va="bottom" if value == 0.0 else "top",
+                fontsize=min(style.SMALL, 0.45 * self.lane_points),
+                color=style.SOFT,
+            )
 
     def _reigns(self, lane: Lane) -> None:
         for since, until in lane.believed:
@@ -160,22 +175,21 @@ class _Timeline:
                     break
 
     def _marks(self) -> list[Any]:
-        """Suspicions above the lane's line, candidacies on it; near ones are one larger mark."""
+        """Draw the steps of elections on their lanes; near ones are one larger mark."""
         dense = len(self.story.elections) * ROOM > self.points
         crowded = len(self.story.elections) * ROOM > 6 * self.points
-        size = min(5.5, 0.35 * self.lane_points) * (0.75 if dense else 1.0)
+        size = min(7.0, 0.4 * self.lane_points) * (0.75 if dense else 1.0)
         gap = self.seconds(1.3 * size)
         handles = []
         for kind, (marker, fill, edge, label) in _MARKS.items():
             if (dense and kind in ("polled", "voted")) or (crowded and kind == "suspected"):
                 continue
-            above = 0.36 if kind in ("suspected", "misjudged") else -0.36
             places = []
             for lane in self.story.lanes.values():
                 moments = lane.marks.get(kind, [])
                 if kind == "campaigned":
                     moments = _in_vain(moments, lane)
-                places += [(at, lane.y + above, n) for at, n in style.gather(moments, gap)]
+                places += [(at, lane.y, n) for at, n in style.gather(moments, gap)]
             if not places:
                 continue
             area = [size**2 * min(2.5, n**0.3) for _, _, n in places]
@@ -243,10 +257,6 @@ def _in_vain(campaigns: list[float], lane: Lane) -> list[float]:
         if place == len(begins) or begins[place] - at > 0.5:
             vain.append(at)
     return vain
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def _patch(label: str, **look: Any) -> Any:

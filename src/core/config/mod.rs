@@ -65,11 +65,12 @@ pub struct ElectionConfig {
     pub(crate) handover_cooldown: Duration,
     /// How often the cool-down can double.
     pub(crate) handover_doublings: u32,
-    /// Plain randomised Raft: the Raft library's own timers start elections, and scores have no effect.
+    /// Raft as in its paper: a voter campaigns after a random silence between `suspicion_min` and `suspicion_max`.
+    /// Scores do not decide who leads.
     pub plain: bool,
 }
 
-/// Weights of the score. They are normalised to a sum of 1.
+/// Weights of the score. They are normalised to a sum of 1, except in the classic formula.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ScoreWeights {
     /// Available CPU.
@@ -78,8 +79,10 @@ pub struct ScoreWeights {
     pub memory: f64,
     /// Uptime.
     pub uptime: f64,
-    /// Size of the pseudo-random part that breaks ties. All nodes compute the same value.
+    /// Size of the random part. The classic formula adds it to each sample; otherwise it only orders close scores.
     pub jitter: f64,
+    /// Seeds the order of close scores. Real nodes need none, because their ids are random.
+    pub seed: u64,
     /// Use the classic, unbounded formula instead.
     pub(crate) classic: bool,
 }
@@ -206,6 +209,7 @@ impl Default for Config {
                 memory: 0.3,
                 uptime: 0.2,
                 jitter: 0.01,
+                seed: 0,
                 classic: false,
             },
             steal: StealPolicy {
@@ -276,8 +280,8 @@ impl Config {
     pub(crate) const PROFILES: &'static [&'static str] =
         &["lan", "lan_fast", "wan", "ci", "raft", "classic"];
 
-    /// Returns a profile: `lan` (default), `lan_fast`, `wan`, `ci` (busy shared machines), `raft` (plain randomised
-    /// Raft with openraft's own timers) or `classic` (leadership follows the highest score).
+    /// Returns a profile: `lan` (default), `lan_fast`, `wan`, `ci` (busy shared machines), `raft` (Raft as in its
+    /// paper) or `classic` (leadership follows the highest score).
     pub fn profile(name: &str) -> Result<Self> {
         let mut config = Config::default();
         let ms = Duration::from_millis;
@@ -308,7 +312,7 @@ impl Config {
                 config.election.lease = ms(300);
             }
             "classic" => {
-                config.score.classic = true;
+                (config.score.classic, config.score.jitter) = (true, 1.0);
                 config.election.score_tau = Duration::ZERO;
                 // The voter with the highest score leads. This is checked every 3 s.
                 config.election.handover_margin = 0.0;
@@ -406,6 +410,10 @@ impl Config {
                 "score",
                 "cpu, memory and uptime are all 0; at least one must be positive",
             ));
+        }
+        if !self.score.classic && self.score.jitter > 1.0 {
+            let problem = format!("{} is above 1, as only the classic score is", self.score.jitter);
+            return Err(Error::config("score.jitter", problem));
         }
         let l = &self.limits;
         if l.payload_bytes * 2 > l.message_bytes {

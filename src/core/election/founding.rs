@@ -8,6 +8,7 @@
 //! create it, and no vote depends on a score.
 
 use super::ranking::{RankEntry, Ranking};
+use super::score::TieBreak;
 use crate::MonotonicTime;
 use crate::config::Config;
 use crate::election::score_sanitizer::ScoreSanitizer;
@@ -193,11 +194,15 @@ impl Founding {
         let mut sanitizer = ScoreSanitizer::new(&config.score);
         let row = |(node, them): (&NodeId, &&Introduction)| RankEntry {
             node: *node,
-            score: them.score.map_or(0.0, |told| sanitizer.take(*node, told).0),
+            score: them
+                .score
+                .filter(|_| !config.election.plain)
+                .map_or(0.0, |told| sanitizer.take(*node, told).0),
             // A founder without a score ranks last.
             caught_up: them.score.is_some(),
         };
-        let ranking = Ranking::order(0, founders.iter().map(row).collect(), config.score.jitter);
+        let rows = founders.iter().map(row).collect();
+        let ranking = Ranking::order(0, rows, TieBreak::of(&config.score));
         let member = |row: &RankEntry| Some(founders.get(&row.node)?.member.clone());
         let list = ranking.rows().iter().filter_map(member).collect();
         self.take(list)

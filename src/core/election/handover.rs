@@ -201,6 +201,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::election::ranking::RankEntry;
+    use crate::election::score::TieBreak;
 
     const ME: NodeId = NodeId(1);
 
@@ -210,7 +211,7 @@ mod tests {
             score,
             caught_up,
         });
-        Ranking::order(1, rows.collect(), 0.01)
+        Ranking::order(1, rows.collect(), TieBreak::DEFAULT)
     }
 
     fn check(rows: &[(u64, f64, bool)], dead: &[u64], expected: Option<u64>) {

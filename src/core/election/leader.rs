@@ -52,7 +52,7 @@ impl Elector {
             return None;
         }
         let (term, own) = (self.view.term, (self.me, self.own_score));
-        self.ranking = self.peers.table(now, term, &self.view.voters, own, self.jitter);
+        self.ranking = self.peers.table(now, term, &self.view.voters, own, self.ties);
         for record in self.scored.rows(now, &self.ranking) {
             self.record(record);
         }

@@ -1,7 +1,7 @@
 //! Decides when this node suspects the leader, when it campaigns, and to whom a leader hands over. Pure functions.
 //!
 //! The score only decides *who polls first* and *to whom a leader hands over*. It never affects RequestVote: votes
-//! follow Raft's rules alone, so safety and liveness are those of Raft. With equal scores the result is plain Raft.
+//! follow Raft's rules alone, so safety and liveness are those of Raft.
 //!
 //! ```text
 //!   appends, ECONNREFUSED ──▶ suspicion ──▶ campaign ──Poll──▶ voters ──quorum──▶ Campaign (RequestVote)
@@ -17,12 +17,13 @@ mod leader;
 pub mod lease;
 pub mod membership;
 pub(crate) mod peer_scores;
+mod plain;
 pub mod ranking;
 pub mod score;
 pub(crate) mod score_sanitizer;
 mod scored;
 pub(crate) mod suspicion;
-mod voter;
+pub mod voter;
 pub(crate) mod watchdog;
 
 use crate::MonotonicTime;
@@ -37,7 +38,9 @@ use campaign::Campaign;
 use handover::{Stabiliser, Transfer};
 use lease::{Contacts, Told};
 use peer_scores::PeerScores;
-use ranking::{RankEntry, Ranking};
+use plain::ElectionTimer;
+use ranking::{MAX_RANKED, RankEntry, Ranking};
+use score::TieBreak;
 use score_sanitizer::ScoreSanitizer;
 use scored::Scored;
 use std::collections::BTreeSet;
@@ -80,11 +83,15 @@ pub struct RaftView {
 pub struct Elector {
     me: NodeId,
     plain: bool,
-    jitter: f64,
+    /// Only for plain Raft.
+    timer: ElectionTimer,
+    ties: TieBreak,
     heartbeat: Limit,
     lease: Limit,
     trips: RoundTrips<NodeId>,
     own_score: f64,
+    /// Voters whose loads are not measured.
+    synthetic: BTreeSet<NodeId>,
     view: RaftView,
     detector: Detector,
     campaign: Campaign,
@@ -110,11 +117,13 @@ impl Elector {
         Elector {
             me,
             plain: election.plain,
-            jitter: config.score.jitter,
+            timer: ElectionTimer::new(election, seed),
+            ties: TieBreak::of(&config.score),
             heartbeat: Limit::HEARTBEAT.at_least(election.heartbeat),
             lease: Limit::LEASE.at_least(election.lease),
             trips: RoundTrips::default(),
             own_score: 0.0,
+            synthetic: BTreeSet::new(),
             view: RaftView::default(),
             detector: Detector::new(election),
             campaign: Campaign::new(election, seed),
@@ -143,6 +152,21 @@ impl Elector {
 
     pub fn own_score(&self) -> f64 {
         self.own_score
+    }
+
+    /// Notes whether the load of `node` is synthetic, so that its score is labelled.
+    pub fn set_synthetic(&mut self, node: NodeId, is_synthetic: bool) {
+        if self.synthetic.len() >= MAX_RANKED {
+            self.synthetic.retain(|known| self.view.voters.contains(known));
+        }
+        match is_synthetic {
+            true => self.synthetic.insert(node),
+            false => self.synthetic.remove(&node),
+        };
+    }
+
+    pub fn is_synthetic(&self, node: NodeId) -> bool {
+        self.synthetic.contains(&node)
     }
 
     /// True if this node's score differs from the one that the leader was last told.
@@ -200,6 +224,9 @@ impl Elector {
         term: Term,
         is_heartbeat: bool,
     ) {
+        if self.plain {
+            self.timer.restart(now);
+        }
         if let Some(gap) = self.detector.on_append(now, leader, term, is_heartbeat) {
             let record = Record::new(RecordKind::FalseSuspicion).term(term).subject(leader);
             self.record(record.value(gap.as_secs_f64()));
@@ -220,6 +247,7 @@ impl Elector {
     #[must_use]
     pub fn on_vote_granted(&mut self, now: MonotonicTime, term: Term, to: NodeId) -> Record {
         self.campaign.on_vote_granted(now, term);
+        self.timer.restart(now);
         Record::new(RecordKind::Voted).term(term).subject(to)
     }
 
@@ -227,6 +255,10 @@ impl Elector {
         let was_leading = self.view.role == RaftRole::Leader;
         let leads = view.role == RaftRole::Leader;
         let new_term = view.term != self.view.term;
+        if new_term && view.role == RaftRole::Candidate && view.term != self.stood_in {
+            // The founding or a handover has begun this candidacy.
+            self.timer.restart(now);
+        }
         if was_leading && (!leads || new_term) {
             self.record(Record::new(RecordKind::SteppedDown).term(self.view.term).subject(self.me));
             self.stabiliser.on_following();
@@ -286,12 +318,17 @@ impl Elector {
     /// The leader that this follower hears, unless that leader has said that it lost its quorum.
     pub fn heard_leader(&self, now: MonotonicTime) -> Option<NodeId> {
         let follows = self.view.role == RaftRole::Follower && !self.suspects(now);
-        let heard = self.view.leader.filter(|leader| follows && self.watched() == Some(*leader));
+        let heard =
+            self.view.leader.filter(|leader| follows && self.detector.leader() == Some(*leader));
         heard.filter(|_| self.contacts.is_leased(self.view.term))
     }
 
-    /// True if this node suspects the leader, or leads itself after a failed handover. It may then ignore the lease for
-    /// a candidate that also suspects the leader.
+    /// True if this voter grants a vote before the lease of its leader has ended.
+    pub fn ignores_lease(&self, now: MonotonicTime) -> bool {
+        self.plain || self.suspects(now)
+    }
+
+    /// True if this node suspects the leader, or leads itself after a failed handover.
     pub fn suspects(&self, now: MonotonicTime) -> bool {
         match self.view.role {
             RaftRole::Leader => self.transfer.has_failed(),
@@ -300,12 +337,13 @@ impl Elector {
     }
 
     /// How long this voter still waits for a sign of its leader or, if it suspects the leader, for its turn to poll.
-    /// `None` if it leads, or if the Raft library decides.
+    /// `None` if it leads.
     pub fn patience(&self, now: MonotonicTime) -> Option<Duration> {
-        if self.plain || self.view.role == RaftRole::Leader {
+        if self.view.role == RaftRole::Leader {
             return None;
         }
         let due = match self.suspicion(now) {
+            _ if self.plain => self.timer.deadline(),
             Some(_) => self.campaign.deadline(),
             None => self.detector.deadline(now),
         };
@@ -364,14 +402,17 @@ impl Elector {
         } else {
             self.campaign.reset();
         }
-        // In plain Raft the Raft library always runs its own elections.
+        if self.view.role == RaftRole::Leader || !self.is_voter() {
+            self.timer.stop();
+        }
         if !self.plain {
             self.tick_watchdog(now);
         }
         let next = match self.view.role {
             RaftRole::Leader => self.next_duty(now),
-            _ if self.is_voter() && !self.plain => self.next_look(now),
-            _ => now.after(IDLE),
+            _ if !self.is_voter() => now.after(IDLE),
+            _ if self.plain => self.tick_plain(now),
+            _ => self.next_look(now),
         };
         self.detector.promise(next);
         std::mem::take(&mut self.pending)
@@ -474,7 +515,7 @@ impl Elector {
         enough.or(trips.last()).copied().unwrap_or_default()
     }
 
-    /// Since when and why the leader is suspected. `None` in plain Raft, where the Raft library decides.
+    /// Since when and why the leader is suspected. `None` in plain Raft, which has only its timer.
     fn suspicion(&self, now: MonotonicTime) -> Option<(MonotonicTime, Cause)> {
         self.detector.suspected(now).filter(|_| !self.plain)
     }
@@ -500,7 +541,17 @@ impl Elector {
         self.view.voters.iter().filter(agrees).count()
     }
 
-    fn record(&mut self, record: Record) {
+    fn record(&mut self, mut record: Record) {
+        let scored = match record.kind {
+            RecordKind::Scored | RecordKind::Campaigned | RecordKind::BecameLeader => {
+                Some(record.subject)
+            }
+            RecordKind::Polled => Some(self.me),
+            _ => None,
+        };
+        if scored.is_some_and(|node| self.is_synthetic(node)) {
+            record = record.cause(record::Cause::SYNTHETIC).detail("synthetic load");
+        }
         self.push(ElectionEffect::Record(record));
     }
 

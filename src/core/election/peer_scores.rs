@@ -1,6 +1,7 @@
 //! Collects the scores that the voters report to the leader, and builds the table from them.
 
 use super::ranking::{MAX_RANKED, RankEntry, Ranking};
+use super::score::TieBreak;
 use crate::MonotonicTime;
 use crate::ids::{LogIndex, NodeId, Term};
 use std::collections::BTreeMap;
@@ -75,7 +76,7 @@ impl PeerScores {
         term: Term,
         voters: &[NodeId],
         (me, own): (NodeId, f64),
-        jitter: f64,
+        ties: TieBreak,
     ) -> Ranking {
         let row = |node: NodeId| {
             if node == me {
@@ -90,7 +91,7 @@ impl PeerScores {
                 if stale > 0.0 { heard.score * (-stale / FADE_S).exp() } else { heard.score };
             RankEntry { node, score, caught_up: heard.caught_up && age <= STALE_AFTER }
         };
-        Ranking::order(term, voters.iter().take(MAX_RANKED).copied().map(row).collect(), jitter)
+        Ranking::order(term, voters.iter().take(MAX_RANKED).copied().map(row).collect(), ties)
     }
 }
 
@@ -105,8 +106,13 @@ mod tests {
     fn check(log: (Term, LogIndex), age_s: u64, expected: (f64, bool)) {
         let mut scores = PeerScores::default();
         scores.note(MonotonicTime(0), NodeId(2), 0.8, log, (2, 1000));
-        let table =
-            scores.table(MonotonicTime(age_s * 1_000_000), 2, &VOTERS, (NodeId(1), 0.5), 0.01);
+        let table = scores.table(
+            MonotonicTime(age_s * 1_000_000),
+            2,
+            &VOTERS,
+            (NodeId(1), 0.5),
+            TieBreak::DEFAULT,
+        );
         let row = table.row(NodeId(2)).unwrap();
         assert!((row.score - expected.0).abs() < 1e-3, "{row:?}");
         assert_eq!(row.caught_up, expected.1);
@@ -134,7 +140,8 @@ mod tests {
         let mut scores = PeerScores::default();
         scores.inherit(MonotonicTime(9_000_000), &old, Some(NodeId(1)));
         assert!(!scores.is_live(MonotonicTime(9_000_000), NodeId(3), FRESH_FOR));
-        let table = scores.table(MonotonicTime(9_000_000), 3, &VOTERS, (NodeId(2), 0.8), 0.01);
+        let table =
+            scores.table(MonotonicTime(9_000_000), 3, &VOTERS, (NodeId(2), 0.8), TieBreak::DEFAULT);
         let order: Vec<u64> = table.rows().iter().map(|row| row.node.0).collect();
         assert_eq!(order, [2, 3, 1]);
     }

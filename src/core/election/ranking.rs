@@ -1,7 +1,7 @@
 //! The table of ranked voters. The leader sends it while it lives, so that the voters need not talk about ranks once it
 //! is gone.
 
-use super::score::tie_break;
+use super::score::TieBreak;
 use crate::ids::{NodeId, Term};
 
 /// Most rows of a table. A Raft group has fewer voters.
@@ -24,16 +24,16 @@ pub struct Ranking {
 }
 
 impl Ranking {
-    /// Sorts `rows`: caught-up voters first, then by score. A pseudo-random part below `jitter` breaks ties. All nodes
-    /// compute the same value, and it is too small to outweigh a relevant difference.
-    pub fn order(term: Term, mut rows: Vec<RankEntry>, jitter: f64) -> Self {
+    /// Sorts `rows`: caught-up voters first, then by score. `ties` orders those with close scores.
+    pub fn order(term: Term, mut rows: Vec<RankEntry>, ties: TieBreak) -> Self {
         rows.truncate(MAX_RANKED);
         let key = |row: &RankEntry| {
             let score = if row.score.is_finite() { row.score } else { f64::MIN };
-            score + tie_break(term, row.node, jitter)
+            ties.key(term, row.node, score)
         };
         rows.sort_by(|a, b| {
-            b.caught_up.cmp(&a.caught_up).then(key(b).total_cmp(&key(a))).then(a.node.cmp(&b.node))
+            let (x, y) = (key(a), key(b));
+            b.caught_up.cmp(&a.caught_up).then(y.0.total_cmp(&x.0)).then(y.1.total_cmp(&x.1))
         });
         Ranking { term, rows }
     }
@@ -89,7 +89,7 @@ mod tests {
 
     fn check(of: &[(u64, f64, bool)], expected: &[u64]) {
         for term in 0..50 {
-            let ranking = Ranking::order(term, rows(of), 0.01);
+            let ranking = Ranking::order(term, rows(of), TieBreak::DEFAULT);
             let got: Vec<u64> = ranking.rows().iter().map(|r| r.node.0).collect();
             assert_eq!(got, expected, "term {term}");
         }
@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn equal_scores_are_ordered_by_chance_that_all_share() {
-        let first = |term| Ranking::order(term, rows(&[(1, 0.5, true), (2, 0.5, true)]), 0.01);
+        let first =
+            |term| Ranking::order(term, rows(&[(1, 0.5, true), (2, 0.5, true)]), TieBreak::DEFAULT);
         assert_eq!(first(7), first(7));
         let winners: std::collections::BTreeSet<u64> =
             (0..50).map(|term| first(term).rows()[0].node.0).collect();
@@ -127,7 +128,7 @@ mod tests {
 
     #[test]
     fn ranks_close_up_over_the_dead() {
-        let ranking = Ranking::order(1, rows(&[(1, 0.9, true), (2, 0.5, true)]), 0.01);
+        let ranking = Ranking::order(1, rows(&[(1, 0.9, true), (2, 0.5, true)]), TieBreak::DEFAULT);
         assert_eq!(ranking.rank_of(NodeId(2), None), 1);
         assert_eq!(ranking.rank_of(NodeId(2), Some(NodeId(1))), 0);
         assert_eq!(ranking.rank_of(NodeId(9), None), 2);

@@ -14,7 +14,7 @@ const UPTIME_SCALE_S: f64 = 300.0;
 /// A measurement that is NaN counts as 0, which means nothing available.
 pub fn score(load: &Load, weights: &ScoreWeights) -> f64 {
     if weights.classic {
-        return classic_score(load, 0.0);
+        return classic_score(load, weights, 0.0);
     }
     let (c, m, u) = (weight(weights.cpu), weight(weights.memory), weight(weights.uptime));
     let sum = c + m + u;
@@ -26,13 +26,13 @@ pub fn score(load: &Load, weights: &ScoreWeights) -> f64 {
     ratio(total / sum)
 }
 
-/// The classic formula, unbounded: CPU percent, thousands of MiB, minutes, and a jitter in [-1, 1].
-pub(crate) fn classic_score(load: &Load, jitter: f64) -> f64 {
+/// The classic formula, unbounded: the weighted sum of idle percent, thousands of MiB, minutes, and `draw` in [-1, 1].
+fn classic_score(load: &Load, weights: &ScoreWeights, draw: f64) -> f64 {
     let idle = 100.0 - amount(load.cpu_percent).min(100.0);
-    0.5 * idle
-        + 0.3 * amount(load.available_mb) / 1000.0
-        + 0.2 * amount(load.uptime_s) / 60.0
-        + if jitter.is_finite() { jitter } else { 0.0 }
+    weight(weights.cpu) * idle
+        + weight(weights.memory) * amount(load.available_mb) / 1000.0
+        + weight(weights.uptime) * amount(load.uptime_s) / 60.0
+        + weight(weights.jitter) * if draw.is_finite() { draw } else { 0.0 }
 }
 
 /// Computes the score from each sample and smooths it.
@@ -51,20 +51,44 @@ impl Scorer {
     /// Returns the smoothed score. Only the classic formula uses `jitter`, which is in [-1, 1].
     pub fn update(&mut self, now: MonotonicTime, load: &Load, jitter: f64) -> f64 {
         let sampled = match self.weights.classic {
-            true => classic_score(load, jitter),
+            true => classic_score(load, &self.weights, jitter),
             false => score(load, &self.weights),
         };
+        self.smooth(now, sampled)
+    }
+
+    /// Adds a score that was computed elsewhere, and returns the smoothed one.
+    pub fn smooth(&mut self, now: MonotonicTime, sampled: f64) -> f64 {
         self.smoothed.update(now, sampled)
     }
 }
 
-/// A pseudo-random value in [0, `size`) that breaks ties. All nodes compute the same value for a term and node.
-pub(crate) fn tie_break(term: Term, node: NodeId, size: f64) -> f64 {
-    let mut key = [0; 16];
-    key[..8].copy_from_slice(&term.to_le_bytes());
-    key[8..].copy_from_slice(&node.0.to_le_bytes());
-    let unit = (xxhash_rust::xxh3::xxh3_64(&key) >> 11) as f64 / (1u64 << 53) as f64;
-    unit * ratio(size)
+/// Orders nodes with close scores by a draw that depends on term and node.
+#[derive(Clone, Copy, Debug)]
+pub struct TieBreak {
+    size: f64,
+    seed: u64,
+}
+
+impl TieBreak {
+    #[cfg(test)]
+    pub(crate) const DEFAULT: TieBreak = TieBreak { size: 0.01, seed: 0 };
+
+    /// The classic score contains its jitter already, so there the draw orders only equal scores.
+    pub fn of(weights: &ScoreWeights) -> Self {
+        let size = if weights.classic { 0.0 } else { ratio(weights.jitter) };
+        TieBreak { size, seed: weights.seed }
+    }
+
+    /// Returns the key by which a node is ranked: its score with the jitter, and the draw in [0, 1).
+    pub(crate) fn key(self, term: Term, node: NodeId, score: f64) -> (f64, f64) {
+        let mut key = [0; 16];
+        key[..8].copy_from_slice(&term.to_le_bytes());
+        key[8..].copy_from_slice(&node.0.to_le_bytes());
+        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(&key, self.seed);
+        let draw = (hash >> 11) as f64 / (1u64 << 53) as f64;
+        (score + draw * self.size, draw)
+    }
 }
 
 fn ratio(x: f64) -> f64 {
@@ -145,7 +169,7 @@ mod tests {
             let mut weights = Config::default().score;
             let got = score(&load, &weights);
             assert!((0.0..=1.0).contains(&got), "{bad}: {got}");
-            assert!(classic_score(&load, bad).is_finite());
+            assert!(classic_score(&load, &weights, bad).is_finite());
             weights.cpu = bad;
             assert!((0.0..=1.0).contains(&score(&load, &weights)));
         }
@@ -155,18 +179,22 @@ mod tests {
     fn the_classic_formula_is_the_courseworks() {
         let load =
             Load { cpu_percent: 20.0, available_mb: 8000.0, uptime_s: 600.0, ..Load::default() };
-        assert!((classic_score(&load, 0.5) - (40.0 + 2.4 + 2.0 + 0.5)).abs() < 1e-9);
         let weights = Config::profile("classic").unwrap().score;
+        assert!((classic_score(&load, &weights, 0.5) - (40.0 + 2.4 + 2.0 + 0.5)).abs() < 1e-9);
         assert!((score(&load, &weights) - 44.4).abs() < 1e-9);
+        let own = ScoreWeights { cpu: 0.1, memory: 2.0, uptime: 3.0, jitter: 10.0, ..weights };
+        assert!((classic_score(&load, &own, -0.5) - (8.0 + 16.0 + 30.0 - 5.0)).abs() < 1e-9);
     }
 
     #[test]
-    fn the_jitter_is_small_and_shared_but_differs_by_term_and_node() {
-        let a = tie_break(3, NodeId(1), 0.01);
-        assert_eq!(a, tie_break(3, NodeId(1), 0.01));
+    fn the_jitter_is_small_and_shared_but_differs_by_term_node_and_seed() {
+        let jitter = |term, node, seed| {
+            TieBreak { seed, ..TieBreak::DEFAULT }.key(term, NodeId(node), 0.0).0
+        };
+        let a = jitter(3, 1, 0);
+        assert_eq!(a, jitter(3, 1, 0));
         assert!((0.0..0.01).contains(&a));
-        assert_ne!(a, tie_break(4, NodeId(1), 0.01));
-        assert_ne!(a, tie_break(3, NodeId(2), 0.01));
+        assert!(![jitter(4, 1, 0), jitter(3, 2, 0), jitter(3, 1, 1)].contains(&a));
     }
 
     #[test]

@@ -36,6 +36,7 @@ impl Scored {
 mod tests {
     use super::*;
     use crate::election::ranking::RankEntry;
+    use crate::election::score::TieBreak;
     use crate::ids::NodeId;
 
     #[test]
@@ -45,7 +46,7 @@ mod tests {
         for ms in (0..2_000).step_by(20) {
             let row = |n, score| RankEntry { node: NodeId(n), score, caught_up: true };
             let second = if ms >= 840 { 0.9 } else { 0.1 + ms as f64 / 1e4 };
-            let table = Ranking::order(3, vec![row(1, 0.5), row(2, second)], 0.01);
+            let table = Ranking::order(3, vec![row(1, 0.5), row(2, second)], TieBreak::DEFAULT);
             let rows = scored.rows(MonotonicTime(ms * 1_000), &table);
             if let Some(best) = rows.first() {
                 assert_eq!((rows.len(), best.rank, rows[1].rank, best.term), (2, 0, 1, 3));

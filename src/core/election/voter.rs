@@ -1,9 +1,11 @@
-//! How a voter answers a poll: Raft's rules come first, then the preference for a better candidate, which lasts only
-//! milliseconds.
+//! How a voter answers a poll, and why it refused a vote. Raft's rules come first, then the preference for a better
+//! candidate, which lasts only milliseconds.
 
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
 use crate::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
+use crate::ids::{LogIndex, NodeId, Term};
+use crate::record::{Cause, Record, RecordKind};
 use std::time::Duration;
 
 /// A candidate that is better by this much is worth a short wait. Smaller differences do not matter.
@@ -86,6 +88,28 @@ impl Elector {
     }
 }
 
+/// The term of a candidate or voter, and the end of its log.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    pub term: Term,
+    pub last_log: (Term, LogIndex),
+}
+
+/// The record of a vote that Raft has refused. `follows`: the voter knows the leader of its term.
+pub fn refusal(candidate: NodeId, its: Position, own: Position, follows: bool) -> Record {
+    let (cause, detail) = if its.term < own.term {
+        (Cause::STALE_TERM, "the candidate's term is older")
+    } else if its.last_log < own.last_log {
+        (Cause::STALE_LOG, "the candidate's log is older")
+    } else if its.term == own.term && !follows {
+        (Cause::ALREADY_VOTED, "already voted in this term")
+    } else {
+        (Cause::LEADER_HEARD, "follows a leader")
+    };
+    let record = Record::new(RecordKind::VoteRefused).term(its.term).subject(candidate);
+    record.cause(cause).detail(detail)
+}
+
 /// Summary of the answers to a lost poll, for the history.
 pub(super) fn describe(answers: &[PreVoteResponse]) -> String {
     let word = |answer: &PreVoteResponse| match answer {
@@ -110,7 +134,6 @@ mod tests {
     use crate::config::Config;
     use crate::election::RaftView;
     use crate::election::ranking::RankEntry;
-    use crate::ids::NodeId;
 
     const T0: MonotonicTime = MonotonicTime(1_000_000);
 
@@ -181,13 +204,29 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_voter_never_suspects_and_leaves_the_lease_alone() {
+    fn a_plain_voter_takes_no_part_in_polls_and_has_no_lease() {
         let mut v = voter_of("raft", &[]);
         run(&mut v, 5_000);
         check(&mut v, 5_000, question(3, (3, 100), 0.9, 0), Some(PollRefusal::LeaderAlive));
         v.on_connection_evidence(at(5_000), NodeId(1));
         assert!(!v.suspects(at(5_000)) && v.watched().is_none());
+        assert!(v.ignores_lease(at(5_000)) && !voter(&[]).ignores_lease(at(400)));
         assert!(voter(&[]).watched().is_some());
+    }
+
+    #[test]
+    fn a_refused_vote_has_its_reason() {
+        let own = Position { term: 3, last_log: (2, 10) };
+        for (term, last_log, follows, cause) in [
+            (2, (2, 10), false, Cause::STALE_TERM),
+            (4, (1, 99), true, Cause::STALE_LOG),
+            (3, (2, 10), false, Cause::ALREADY_VOTED),
+            (3, (2, 10), true, Cause::LEADER_HEARD),
+            (4, (2, 11), true, Cause::LEADER_HEARD),
+        ] {
+            let record = refusal(NodeId(1), Position { term, last_log }, own, follows);
+            assert_eq!(record.fields.cause, cause);
+        }
     }
 
     #[test]

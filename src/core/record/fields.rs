@@ -24,6 +24,14 @@ impl Cause {
     pub(crate) const LEADER_HEARD: Cause = Cause(Cow::Borrowed("leader_heard"));
     pub(crate) const YIELDED: Cause = Cause(Cow::Borrowed("yielded"));
 
+    // Why else a vote was refused.
+    pub(crate) const STALE_TERM: Cause = Cause(Cow::Borrowed("stale_term"));
+    pub(crate) const STALE_LOG: Cause = Cause(Cow::Borrowed("stale_log"));
+    pub(crate) const ALREADY_VOTED: Cause = Cause(Cow::Borrowed("already_voted"));
+
+    // The row's score comes from a load that was given, not measured.
+    pub(crate) const SYNTHETIC: Cause = Cause(Cow::Borrowed("synthetic"));
+
     // Why a leader hands over.
     pub(crate) const REQUESTED: Cause = Cause(Cow::Borrowed("requested"));
     pub(crate) const DRAIN: Cause = Cause(Cow::Borrowed("drain"));
@@ -71,7 +79,7 @@ pub struct Fields {
     pub groups: Vec<Vec<String>>,
 }
 
-/// The texts that releases without typed fields wrote. They never change.
+/// The texts of rows without typed fields, as in earlier releases and saved tables. They never change.
 const RELEASED_TEXTS: &[(&str, Cause)] = &[
     ("silence", Cause::SILENCE),
     ("connection refused", Cause::REFUSED),
@@ -87,6 +95,11 @@ const RELEASED_TEXTS: &[(&str, Cause)] = &[
     ("removal", Cause::REMOVAL),
     ("a better voter leads", Cause::BETTER_VOTER),
     ("the first choice did not take over", Cause::NO_TAKEOVER),
+    ("the candidate's term is older", Cause::STALE_TERM),
+    ("the candidate's log is older", Cause::STALE_LOG),
+    ("already voted in this term", Cause::ALREADY_VOTED),
+    ("follows a leader", Cause::LEADER_HEARD),
+    ("synthetic load", Cause::SYNTHETIC),
 ];
 
 impl Fields {
@@ -99,7 +112,8 @@ impl Fields {
         };
         let named = |name: &str| Fields { name: name.to_owned(), ..Fields::default() };
         match kind {
-            "suspected" | "poll_lost" | "handover_started" => {
+            "suspected" | "poll_lost" | "handover_started" | "scored" | "polled" | "campaigned"
+            | "became_leader" | "vote_refused" => {
                 Fields { cause: known(detail), ..Fields::default() }
             }
             "member_joined" | "stolen" | "copied" => named(detail),

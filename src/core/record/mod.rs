@@ -24,6 +24,8 @@ pub enum RecordKind {
     Campaigned,
     /// This voter granted its vote in `term` to `subject`.
     Voted,
+    /// This voter refused its vote in `term` to `subject`; `cause` says why.
+    VoteRefused,
     /// This node became leader of `term`.
     BecameLeader,
     SteppedDown,
@@ -32,7 +34,7 @@ pub enum RecordKind {
     /// The leader hands over to `subject`; `cause` says why.
     HandoverStarted,
     /// The leader's table, about four times a second for each node, and sooner if the order changed: `subject`,
-    /// `score`, `rank`.
+    /// `score`, `rank`. Rows with the score of a synthetic load have that `cause`.
     Scored,
     /// `subject` reported an impossible score. `score`: the value used instead; `value`: number of corrections so far,
     /// recorded for the first, second, fourth and so on; `detail`: the reported score.
@@ -67,6 +69,7 @@ pub enum RecordKind {
     /// A schedule left out runs. `value`: how many; `detail`: its name.
     ScheduleSkipped,
     /// A fault of `subject`, or of the link from the writer to `subject`, was injected or ended: `cause`, `groups`.
+    /// Without a `subject` it concerns the whole network.
     Fault,
 }
 
@@ -81,6 +84,7 @@ impl RecordKind {
             RecordKind::PollLost => "poll_lost",
             RecordKind::Campaigned => "campaigned",
             RecordKind::Voted => "voted",
+            RecordKind::VoteRefused => "vote_refused",
             RecordKind::BecameLeader => "became_leader",
             RecordKind::SteppedDown => "stepped_down",
             RecordKind::Followed => "followed",

@@ -14,6 +14,9 @@ use crate::values::ValueChange;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Former members whose names are kept.
+const MAX_FORMER: usize = 256;
+
 impl Scheduler {
     pub(super) fn on_change(
         &mut self,
@@ -102,6 +105,10 @@ impl Scheduler {
             Change::Removed { member } => {
                 self.regrouped = true;
                 self.on_removed(member.id, out);
+                if self.former.len() == MAX_FORMER {
+                    self.former.pop_front();
+                }
+                self.former.push_back((member.id, member.name));
             }
         }
     }
@@ -224,6 +231,7 @@ impl Scheduler {
         let charge = self.cost_of(&spec);
         let Some(worker) = self.workers.get_mut(&to) else { return };
         worker.holds.hold(now, task, token, charge);
+        worker.assignments += u64::from(cause != AssignCause::Stolen);
         if self.cancellations.is_proposed(task) {
             // The node never hears of this attempt, not even after its next inventory.
             worker.holds.leave(task);
@@ -358,7 +366,7 @@ fn requeue_record(
         RequeueReason::Crashed => (RecordKind::Retried, "its runner died"),
         RequeueReason::HandedBack => (RecordKind::Reassigned, "handed back"),
         RequeueReason::Stopped => (RecordKind::Reassigned, "its node stopped"),
-        RequeueReason::NodeLost => (RecordKind::Reassigned, "its node died"),
+        RequeueReason::NodeLost => (RecordKind::Reassigned, "its node was lost"),
         RequeueReason::NotLoaded => (RecordKind::Reassigned, "its function could not be loaded"),
         RequeueReason::Suspended => return None,
     };

@@ -62,7 +62,7 @@ use crate::state::command::{AssignCause, Command, Member, ReleaseCause, Rules};
 use crate::state::journal;
 
 use crate::values::capacity::Capacity;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,6 +94,8 @@ pub struct Scheduler {
     rebuilt_at: LogIndex,
     chance: SeededRng,
     workers: Workers,
+    /// Names of the last members that have left, for the histories of tasks.
+    former: VecDeque<(NodeId, String)>,
     reach: Reach,
     /// Distances must be computed again, because a node joined, moved or left.
     moved: bool,
@@ -177,6 +179,7 @@ impl Scheduler {
             chance: SeededRng::seeded(seed),
             workers: Workers::default(),
             moved: true,
+            former: VecDeque::new(),
             leases: Leases::default(),
             durations: Durations::default(),
             pools: Pools::default(),
@@ -594,9 +597,9 @@ impl Scheduler {
     }
 
     fn name_of(&self, node: NodeId) -> String {
-        self.workers
-            .get(&node)
-            .map_or_else(|| node.to_string(), |worker| worker.member.name.clone())
+        let former = || self.former.iter().find(|(id, _)| *id == node).map(|(_, name)| name);
+        let name = self.workers.get(&node).map(|worker| &worker.member.name).or_else(former);
+        name.map_or_else(|| node.to_string(), String::clone)
     }
 }
 

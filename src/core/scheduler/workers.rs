@@ -29,6 +29,8 @@ pub struct WorkerState {
     pub status: NodeStatus,
     /// Assigned and proposed attempts.
     pub holds: Holdings,
+    /// Number of attempts that this leader has assigned to the node, without steals.
+    pub assignments: u64,
     /// Tasks that were asked back and not answered yet. `Some`: the thief that will get the task.
     pub(crate) revoking: BTreeMap<TaskId, Option<NodeId>>,
     /// Speed relative to other nodes.
@@ -51,6 +53,7 @@ impl WorkerState {
             heard: now,
             status: NodeStatus::default(),
             holds: Holdings::default(),
+            assignments: 0,
             revoking: BTreeMap::new(),
             speed: Speed::default(),
             hops: None,

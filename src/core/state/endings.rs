@@ -39,7 +39,7 @@ impl ClusterState {
                 // The thread may have killed the node before anybody heard that the attempt had started.
                 self.leave_threads(task);
                 if started {
-                    self.note_death(task, replaces, "the node died");
+                    self.note_death(task, replaces, "the node was lost");
                 }
                 RequeueReason::NodeLost
             }

@@ -4,7 +4,7 @@ use crate::client::messages::{
     Counters, ExplainResponse, LimitStatus, LinkFault, Load, Member, MemberStatus, RankedVoter,
     Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
 };
-use crate::client::words::{node_text, number, role_text, state_text, task_text};
+use crate::client::words::{author, node_text, number, role_text, state_text, task_text};
 use hustings_core::ids::ClusterId;
 use hustings_core::proto::StoreStatus;
 use hustings_core::record::Fields;
@@ -18,11 +18,12 @@ fn text(value: &str) -> Option<&str> {
 /// A history record that stands for `count` similar ones.
 pub fn record(row: &Record, count: u64) -> Value {
     let Fields { cause, name, groups } = Fields::of(row);
+    let (node, node_name) = author(row);
     json!({
         "seq": row.seq,
         "at_us": row.at_us,
-        "node": node_text(row.node),
-        "node_name": row.node_name,
+        "node": node,
+        "node_name": node_name,
         "kind": row.kind,
         "term": row.term,
         "subject": node_text(row.subject),
@@ -120,6 +121,8 @@ fn member(status: &MemberStatus) -> Value {
         ("queued", json!(status.queued)),
         ("running", json!(status.running)),
         ("missing_copies", json!(status.missing_copies)),
+        ("assignments", json!(status.assignments)),
+        ("synthetic", json!(status.synthetic || status.load.is_some_and(|load| load.synthetic))),
         ("load", load(status.load.as_ref())),
     ];
     fields.extend(rest.into_iter().map(|(name, value)| (name.to_owned(), value)));

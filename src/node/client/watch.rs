@@ -4,9 +4,11 @@
 use super::Shared;
 use super::found::own_id;
 use super::peers::STATUS_TIMEOUT;
+use crate::log::names;
 use crate::platform::lock;
 use crate::proto::{Record, WatchRequest};
 use hustings_core::ids::NodeId;
+use hustings_core::record::Fields;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -47,6 +49,9 @@ impl Records {
             return;
         }
         seen.seq = row.seq;
+        if row.kind == "member_joined" {
+            names::learn(NodeId(row.subject), &Fields::of(&row).name);
+        }
         if self.rows.len() >= MAX_RECORDS {
             self.rows.pop_front();
         }
@@ -138,6 +143,9 @@ async fn watch_member(shared: &Shared, address: &str) {
         match shared.peers.status(address, STATUS_TIMEOUT).await {
             Ok(status) => {
                 silent = 0;
+                for member in status.members.iter().filter_map(|status| status.member.as_ref()) {
+                    names::learn(NodeId(member.id), &member.name);
+                }
                 let incarnation = status.me.as_ref().map_or(0, |me| me.incarnation);
                 follow_records(shared, address, own_id(&status), incarnation).await;
             }

@@ -21,6 +21,14 @@ pub fn node_text(id: u64) -> Option<String> {
     (id != 0).then(|| NodeId(id).to_string())
 }
 
+/// Id and name of the node that a record is from. A fault of the whole network is from none, whichever node stores it.
+pub fn author(row: &Record) -> (Option<String>, &str) {
+    match row.kind == "fault" && row.subject == 0 {
+        true => (Some(String::new()), ""),
+        false => (node_text(row.node), &row.node_name),
+    }
+}
+
 /// A task's id as a UUID; `None` if there is none.
 pub fn task_text(id: &[u8]) -> Option<String> {
     TaskId::from_bytes(id).map(|id| id.to_string())

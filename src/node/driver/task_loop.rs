@@ -350,6 +350,7 @@ impl TaskLoop {
             if let ToWorker::Members(members) = &message {
                 self.host.values.see_members(members);
                 self.told_members = members.to_vec();
+                members.iter().for_each(|member| self.history.learn_name(member.id, &member.name));
             } else if let (ToWorker::Settle(tasks), Some(upstream)) = (&message, &mut self.upstream)
             {
                 upstream.settled(tasks.len());

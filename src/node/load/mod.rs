@@ -16,12 +16,14 @@
 mod cgroup;
 mod cores;
 mod own;
+mod own_score;
 mod pressure;
 mod source;
 mod window;
 
 pub use cores::usable_cores;
 pub(crate) use own::TasksCpu;
+pub use own_score::OwnScore;
 pub use source::LoadSource;
 
 use cgroup::Cgroups;

@@ -3,6 +3,7 @@
 //! Writers never wait for readers: the lock is held only for one push, or to copy at most [`MAX_READ`] pointers. A
 //! reader that is too slow misses the oldest records and sees a gap in `seq`.
 
+use super::names;
 use crate::clock::Clock;
 use hustings_core::ids::NodeId;
 use hustings_core::record::{Record, RecordKind};
@@ -57,6 +58,7 @@ struct Kept {
 impl History {
     /// The history of `node` with at most `limit` records (`limits.events`).
     pub fn new(node: NodeId, node_name: &str, limit: u64) -> Self {
+        names::learn(node, node_name);
         History::build(node, node_name, limit, true, Box::new(Clock::wall_us))
     }
 
@@ -89,10 +91,20 @@ impl History {
         History { shared: Arc::new(shared) }
     }
 
+    /// Lets log lines call this node by its name.
+    pub(crate) fn learn_name(&self, node: NodeId, name: &str) {
+        if self.shared.aloud {
+            names::learn(node, name);
+        }
+    }
+
     /// Adds a record and returns its `seq`. Never waits. Drops the oldest record if the history is full.
     pub fn push(&self, mut record: Record) -> u64 {
         cut(&mut record.detail);
         cut(&mut record.fields.name);
+        if record.kind == RecordKind::MemberJoined {
+            self.learn_name(record.subject, &record.fields.name);
+        }
         if self.shared.aloud {
             log(&self.shared.node_name, &record);
         }
@@ -179,15 +191,15 @@ fn log(node: &str, record: &Record) {
     const TASKS: &str = super::subscriber::TASKS;
     let Record { kind, term, subject, task, detail, .. } = record;
     let task = task.map(tracing::field::display);
-    let (kind, subject) =
-        (kind.as_str(), (subject.0 != 0).then(|| tracing::field::display(subject)));
+    let node = if *kind == K::Fault && subject.0 == 0 { "network" } else { node };
+    let (kind, name) = (kind.as_str(), || (subject.0 != 0).then(|| names::name_of(*subject)));
     match record.kind {
         K::Scored | K::Loaded | K::Stolen | K::Retried | K::Reassigned | K::LateCompletion => {
-            tracing::debug!(target: TARGET, term, subject, task, detail, "{node} {kind}");
+            tracing::debug!(target: TARGET, term, subject = name(), task, detail, "{node} {kind}");
         }
         K::TaskFailed => tracing::info!(target: TASKS, task, "{node} {kind} {detail}"),
         K::StorageFailed => tracing::error!(target: TARGET, detail, "{node} {kind}"),
-        _ => tracing::info!(target: TARGET, term, subject, detail, "{node} {kind}"),
+        _ => tracing::info!(target: TARGET, term, subject = name(), detail, "{node} {kind}"),
     }
 }
 

@@ -3,4 +3,5 @@
 pub mod filter;
 pub mod history;
 pub mod lines;
+pub mod names;
 pub mod subscriber;

@@ -103,6 +103,7 @@ pub const TABLE: &[Row] = &[
     row("grpc.health.v1.Health/List", MEMBER),
     row("grpc.health.v1.Health/Watch", MEMBER),
     row("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", OPERATOR_HERE),
+    row("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", OPERATOR_HERE),
 ];
 
 /// Metadata key of a forwarded call; its value is the node that forwarded it. Such a call is not forwarded again.

@@ -58,6 +58,8 @@ pub struct Heartbeat {
     pub table: Vec<RankEntry>,
     /// The state of the leader's quorum.
     pub told: Told,
+    /// Voters of the table whose loads are synthetic.
+    pub synthetic: Vec<NodeId>,
 }
 
 /// A voter's answer to the leader.

@@ -97,6 +97,7 @@ pub fn heartbeat_request(
         table: heartbeat.table.iter().take(MAX_RANKED).map(rank).collect(),
         leased: heartbeat.told.leased,
         reachable: heartbeat.told.reachable,
+        synthetic: heartbeat.synthetic.iter().map(|node| node.0).collect(),
     }
 }
 
@@ -111,6 +112,7 @@ pub fn heartbeat(request: &proto::HeartbeatRequest) -> Heartbeat {
         term: request.term,
         table: request.table.iter().take(MAX_RANKED).map(row).collect(),
         told: Told { term: request.term, leased: request.leased, reachable: request.reachable },
+        synthetic: request.synthetic.iter().take(MAX_RANKED).copied().map(NodeId).collect(),
     }
 }
 
@@ -184,7 +186,12 @@ mod tests {
     fn heartbeats_survive_the_wire() {
         let row = |score| RankEntry { node: NodeId(1), score, caught_up: true };
         let told = Told { term: 2, leased: true, reachable: 4 };
-        let sent = Heartbeat { term: 2, table: vec![row(0.5), row(-3.0)], told };
+        let sent = Heartbeat {
+            term: 2,
+            table: vec![row(0.5), row(-3.0)],
+            told,
+            synthetic: vec![NodeId(3)],
+        };
         let got = heartbeat(&heartbeat_request(proto::Envelope::default(), &sent));
         assert_eq!(got, sent);
         let load = Load { cpu_available: 0.3, uptime_s: 9.0, ..Load::default() };

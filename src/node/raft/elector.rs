@@ -212,11 +212,14 @@ impl Consensus {
     fn broadcast_table(self: &Arc<Self>, term: Term, table: &[RankEntry]) {
         let reachable = self.reachable_voters() as u32;
         let told = Told { term, leased: self.may_dispatch(), reachable };
+        let ranked = table.iter().map(|row| row.node);
+        let synthetic: Vec<NodeId> = ranked.filter(|node| self.is_synthetic(*node)).collect();
         for target in self.others() {
             if !lock(&self.in_flight.heartbeats).insert(target.node) {
                 continue;
             }
-            let heartbeat = Heartbeat { term, table: table.to_vec(), told };
+            let heartbeat =
+                Heartbeat { term, table: table.to_vec(), told, synthetic: synthetic.clone() };
             let begun = self.clock.now();
             let ttl = self.elector().limit(Limit::TABLE, target.node);
             let answer = self.peers.heartbeat(&target, heartbeat, ttl);
@@ -229,6 +232,7 @@ impl Consensus {
                     this.observe_raft();
                     let now = this.clock.now();
                     let (score, log) = (reply.score, reply.last_log);
+                    this.elector().set_synthetic(target.node, reply.load.synthetic);
                     if this.elector().on_peer_score(now, target.node, score, log) {
                         this.wake.notify_one();
                     }

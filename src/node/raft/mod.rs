@@ -224,9 +224,7 @@ impl Consensus {
             return;
         }
         self.keep(tokio::spawn(self.clone().run_elector()));
-        if !self.config.election.plain {
-            self.keep(tokio::spawn(self.clone().run_heart()));
-        }
+        self.keep(tokio::spawn(self.clone().run_heart()));
     }
 
     /// True if the log contains the voters; then there is nothing to found.
@@ -271,6 +269,7 @@ impl Consensus {
 
     /// Stores this node's smoothed score and load.
     pub fn set_score(&self, score: f64, load: Load) {
+        self.elector().set_synthetic(self.me, load.synthetic);
         let news = self.elector().set_score(score);
         if news {
             self.news.notify_one();
@@ -281,6 +280,11 @@ impl Consensus {
     /// This node's last score.
     pub fn own_score(&self) -> f64 {
         self.elector().own_score()
+    }
+
+    /// True if the score of this voter comes from a synthetic load.
+    pub(crate) fn is_synthetic(&self, node: NodeId) -> bool {
+        self.elector().is_synthetic(node)
     }
 
     /// The ranking of voters that the leader distributes, best first. Empty before the first leader.
@@ -341,19 +345,13 @@ impl Consensus {
     }
 }
 
-/// The settings of openraft. It manages the log and the leases; elections are ours unless `election.plain` is set.
+/// The settings of openraft. It manages the log and the leases; elections are ours.
 fn settings(config: &Config, clock: &Clock) -> Result<openraft::Config> {
     let ms = |d: Duration| (clock.stretch(d).as_millis() as u64).max(1);
     let election = &config.election;
-    let (heartbeat, patience, lease) = match election.plain {
-        // Plain Raft needs random timeouts. openraft's usual range is half of the lease.
-        true => (election.heartbeat, election.lease / 2, election.lease),
-        false => {
-            let heartbeat = election.heartbeat.max(HEARTBEAT_TTL);
-            let lease = election.lease.max(LONGEST_LEASE);
-            (heartbeat, VOTE_TTL.max((heartbeat + lease) / 2), lease)
-        }
-    };
+    let (heartbeat, lease) =
+        (election.heartbeat.max(HEARTBEAT_TTL), election.lease.max(LONGEST_LEASE));
+    let patience = VOTE_TTL.max((heartbeat + lease) / 2);
     let entries = config.limits.log_entries;
     let settings = openraft::Config {
         cluster_name: "hustings".into(),
@@ -361,13 +359,13 @@ fn settings(config: &Config, clock: &Clock) -> Result<openraft::Config> {
         // Also the timeout of RequestVote and TransferLeader.
         election_timeout_min: ms(patience).min(ms(lease).saturating_sub(1)),
         election_timeout_max: ms(lease),
-        enable_elect: election.plain,
+        enable_elect: false,
         // openraft's timer wakes five times per heartbeat, on followers too. Our heartbeats run on the leader only.
-        enable_tick: election.plain,
+        enable_tick: false,
         enable_pre_vote: Some(false),
         enable_leader_restore: Some(false),
         // Our leader stops by itself when its lease ends. The lease follows the measured round trips.
-        quorum_loss_probe_interval: election.plain.then_some(ms(lease) * 2),
+        quorum_loss_probe_interval: None,
         // openraft's policy would make all nodes take their snapshots at the same entry; see `compaction`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: entries / KEPT_BEHIND_SNAPSHOT,

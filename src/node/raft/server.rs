@@ -9,6 +9,7 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::membership::is_stranger;
+use hustings_core::election::voter::{Position, refusal};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
@@ -30,8 +31,8 @@ fn stranger(node: NodeId) -> Error {
 }
 
 impl Consensus {
-    /// RequestVote. Only Raft's rules decide. If this voter itself suspects the leader, it does not wait for the end of
-    /// the lease; openraft has a flag for this, meant for leadership transfers.
+    /// RequestVote. Only Raft's rules decide. A voter that suspects the leader, or runs plain Raft, does not wait for
+    /// the end of the lease; openraft has a flag for this, meant for leadership transfers.
     pub async fn on_request_vote(&self, request: pb::VoteRequest) -> Result<pb::VoteResponse> {
         let mut request = VoteRequest::<TypeConfig>::from_proto(request)?;
         let leader_id = *request.vote.leader_id();
@@ -40,16 +41,20 @@ impl Consensus {
             return Err(stranger(NodeId(*leader_id.node_id())));
         }
         self.observe_raft();
-        if self.suspects() {
+        if self.elector().ignores_lease(self.clock.now()) {
             request.leadership_transfer = true;
         }
         let response = self.raft.vote(request).await.map_err(stopped)?;
-        if response.vote_granted {
-            let now = self.clock.now();
-            let candidate = NodeId(*leader_id.node_id());
-            let record = self.elector().on_vote_granted(now, leader_id.term, candidate);
-            (self.records)(record);
-        }
+        let (candidate, term) = (NodeId(*leader_id.node_id()), leader_id.term);
+        let record = if response.vote_granted {
+            self.elector().on_vote_granted(self.clock.now(), term, candidate)
+        } else {
+            let last_log = position(response.last_log_id.as_ref());
+            let own = Position { term: response.vote.leader_id().term, last_log };
+            let its = Position { term, last_log: its_log };
+            refusal(candidate, its, own, response.vote.is_committed())
+        };
+        (self.records)(record);
         Ok(response.to_proto())
     }
 
@@ -194,6 +199,9 @@ impl Consensus {
         let view = self.raft_view();
         let mut elector = self.elector();
         if heartbeat.term >= view.term {
+            for row in heartbeat.table.iter().filter(|row| row.node != self.me) {
+                elector.set_synthetic(row.node, heartbeat.synthetic.contains(&row.node));
+            }
             elector.on_table(heartbeat.term, heartbeat.table);
             elector.on_told(heartbeat.told);
         }

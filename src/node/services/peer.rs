@@ -3,6 +3,7 @@
 use super::unavailable;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle, upstream};
+use crate::log::names;
 use crate::membership::ClusterView;
 use crate::membership::admission::{self, AdmissionCalls};
 use crate::membership::envelope::EnvelopeCheck;
@@ -304,6 +305,7 @@ impl Peer {
         admission::check_protocol(request.protocol, request.oldest_protocol)?;
         let member = wire::member_in(request.me.unwrap_or_default())?;
         access::check_name(&member.name)?;
+        names::learn(member.id, &member.name);
         let is_founded = self.view.cluster().is_some();
         let ours = self.admission.founding.lock().addresses().to_vec();
         let differ = !ours.is_empty() && ours != request.founders;

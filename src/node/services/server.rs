@@ -68,10 +68,11 @@ pub(crate) async fn serve_all(
     let (reporter, health) = tonic_health::server::health_reporter();
     reporter.set_serving::<ClientServiceServer<Client>>().await;
     reporter.set_serving::<PeerServiceServer<Peer>>().await;
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(crate::proto::DESCRIPTORS)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1();
+    let reflection = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(crate::proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
     let server = Server::builder()
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW)
@@ -84,7 +85,9 @@ pub(crate) async fn serve_all(
         .http2_max_local_error_reset_streams(Some(FAULTY_RESETS))
         .layer(GateLayer(entrance))
         .add_service(health)
-        .add_optional_service(reflection.ok())
+        .add_optional_service(reflection().build_v1().ok())
+        // Python's client of reflection speaks only this version.
+        .add_optional_service(reflection().build_v1alpha().ok())
         .add_service(peer)
         .add_service(client)
         .add_service(BlobServiceServer::new(Blobs { room: Room::default(), ..services.blobs }))

@@ -99,6 +99,13 @@ impl StatusService {
             for member in response.members.iter_mut().filter_map(|m| m.member.as_mut()) {
                 member.voter = voters.contains(&member.id) || (voters.is_empty() && member.voter);
             }
+            // A follower knows the scores of the voters from the leader's table.
+            for status in response.members.iter_mut().filter(|status| status.load.is_none()) {
+                let id = status.member.as_ref().map_or(0, |member| member.id);
+                let row = response.ranking.iter().find(|row| row.node == id);
+                status.score = row.map_or(0.0, |row| row.score);
+                status.synthetic = consensus.is_synthetic(NodeId(id));
+            }
             let gone = self.gone_voters(&view.voters, &response.members);
             response.members.extend(gone);
             // A voter names the leader that it hears from, or none.

@@ -110,6 +110,12 @@ impl LogStore {
         self.lock().entries.get(&index).cloned()
     }
 
+    /// Index and term of the last `count` entries, the last one first.
+    pub fn tail(&self, count: usize) -> Vec<(u64, u64)> {
+        let place = |entry: &Entry| (entry.log_id.index(), position(Some(&entry.log_id)).0);
+        self.lock().entries.values().rev().take(count).map(place).collect()
+    }
+
     /// True if the log contains the entry with this id.
     pub fn holds(&self, id: &LogId) -> bool {
         self.lock().entries.get(&id.index()).is_some_and(|entry| entry.log_id == *id)

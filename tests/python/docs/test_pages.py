@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -19,6 +20,8 @@ NEEDED = {
     "elections.md": (),
     "functions.md": (),
     "futures.md": (),
+    "lab.md": ("matplotlib", "pandas"),
+    "messages.md": ("grpc_reflection",),
     "migrating.md": (),
     "observing.md": (),
     "output.md": (),
@@ -96,3 +99,9 @@ def test_every_setting_error_and_name_is_on_its_page() -> None:
     api = (DOCS / "api.md").read_text()
     names = set(hs.__all__) - set(hs.errors.__all__)
     assert [name for name in sorted(names) if not re.search(rf"`hs\.{name}\b", api)] == []
+
+
+def test_the_reference_is_that_of_the_docstrings() -> None:
+    pytest.importorskip("griffe")
+    reference = runpy.run_path(str(ROOT / "tests" / "reference.py"))
+    assert reference["PAGE"].read_text() == reference["render"](), "run `make fix`"

@@ -91,7 +91,7 @@ function succession(source) {
       const stuck = !model.leader && there < need;
       why.toggleAttribute("data-stuck", stuck);
       setText(why, stuck ? `Nobody can lead: ${there} of ${voters} voters are there, and it takes ${need}.`
-        : inLine.length > 1 ? reason(inLine) : "");
+        : `${inLine.length > 1 ? reason(inLine) : ""}${model.synthetic ? " The loads are synthetic." : ""}`);
       const broken = [...model.members.values()].sort(byName).map((member) => [member.name, ailment(model, member)])
         .filter(([, word]) => word);
       const held = list.contains(document.activeElement);

@@ -26,9 +26,10 @@ const LAPSE_US = 1e6; // a leader that has no majority for less leads on: an ele
 const DOWN = new Map([["killed", true], ["frozen", true], ["restarted", false], ["resumed", false]]);
 const MOST_ARROWS = 80;
 const MOST_IN_RING = 12;
+const AROUND_MAP = 320; // pixels of the first screen for the head, the sides of a partition, and the diagnosis
 const MANY = new Set(["stolen", "copied", "retried", "reassigned", "task_failed", "late_completion"]);
 const ELECTION = new Set(["suspected", "false_suspicion", "polled", "poll_lost", "campaigned", "voted",
-  "became_leader", "stepped_down", "followed", "handover_started", "score_corrected"]);
+  "vote_refused", "became_leader", "stepped_down", "followed", "handover_started", "score_corrected"]);
 const TASK = MANY;
 const POLL = new Set(["polled", "poll_lost"]);
 const DOUBT = new Set(["suspected", "false_suspicion"]);
@@ -136,10 +137,12 @@ function sentence(row, name, change) {
     node_stopped: () => say`${by} stops`,
     suspected: () => say`${by} hears nothing of ${about} (${detail}, ${duration(row.value)})${times}`,
     false_suspicion: () => say`${by} hears ${about} again${times}`,
-    polled: () => say`${by} asks the voters: score ${row.score.toFixed(2)}, rank ${row.rank + 1}`,
+    polled: () => say`${by} asks the voters: ${row.cause === "synthetic" ? "synthetic " : ""}score ${
+      row.score.toFixed(2)}, rank ${row.rank + 1}`,
     poll_lost: () => say`${by} found no majority${count > 1 ? ` in ${count} polls` : ""}; the answers: ${detail}`,
     campaigned: () => say`${by} stands for term ${row.term}`,
     voted: () => say`${by} votes for ${about} in term ${row.term}`,
+    vote_refused: () => say`${by} does not vote for ${about} in term ${row.term}: ${detail}`,
     became_leader: () => [...say`${by} leads in term ${row.term}`,
       ...(change ? say`, ${duration(change.after_s)} after ${quote(name(change.old))} ${change.how}` : [])],
     stepped_down: () => say`${by} leads no more`,
@@ -157,7 +160,8 @@ function sentence(row, name, change) {
     reassigned: () => say`${plural(count, "task")} taken from ${about}: ${detail}`,
     task_failed: () => say`${plural(count, "task")} failed: ${detail}`,
     late_completion: () => say`${plural(count, "late result")} of ${about} refused`,
-    fault: () => row.cause === "partitioned" ? parted(row) : say`${by}: ${detail} ${row.subject && row.subject !== row.node ? about : ""}`,
+    fault: () => row.cause === "partitioned" ? parted(row) : !row.subject ? say`the network: ${detail}`
+      : say`${by}: ${detail} ${row.subject !== row.node ? about : ""}`,
   };
   return (words[row.kind] ?? (() => say`${by}: ${row.kind} ${detail}`))();
 }
@@ -232,7 +236,7 @@ export class Model {
       const known = this.members.get(member.id);
       if (known && !member.alive && !member.slots) Object.assign(member, { x: known.x, y: known.y, slots: known.slots });
       // Only the leader reports all nodes; otherwise the last known figures stay.
-      const figures = from_leader || !known ? {} : { score: known.score, load: known.load,
+      const figures = from_leader || !known ? {} : { score: known.score, load: known.load, synthetic: known.synthetic,
         alive: member.alive && (known.alive || leaderless), draining: known.draining, queued: known.queued,
         running: known.running };
       const now_alive = figures.alive ?? member.alive;
@@ -503,6 +507,11 @@ export class Model {
     return this.status ? this.members.get(this.status.leader_node) ?? null : null;
   }
 
+  /** True if the load of some node is given, not measured. */
+  get synthetic() {
+    return [...this.members.values()].some((member) => member.synthetic);
+  }
+
   name(id) {
     return this.known.get(id)?.name ?? (id ? `${id.slice(0, 6)}…` : "nobody");
   }
@@ -652,8 +661,8 @@ function ribbon() {
 /** One unit of the map is one pixel, so that its text has the normal size at any width. */
 function frameOf(width) {
   const narrow = width < 560;
-  return { width, height: Math.round(Math.max(300, Math.min(520, width * 0.56))), narrow, margin: narrow ? 64 : 92,
-    size: narrow ? 0.8 : 1 };
+  const height = Math.round(Math.max(300, Math.min(520, width * 0.56, innerHeight - AROUND_MAP)));
+  return { width, height, narrow, margin: narrow ? 64 : 92, size: narrow ? 0.8 : 1 };
 }
 
 function placeAll(members, frame) {
@@ -723,7 +732,7 @@ function nodeFigure(member) {
       slots.setAttribute("width", (52 * busy).toFixed(1));
       const queue = now.queued > 0 ? ` + ${whole.format(now.queued)}${narrow ? "" : " queued"}` : "";
       setText(figures, !BROKEN.has(standing) ? `${now.running}/${now.slots}${narrow ? "" : " running"}${queue}` : standing);
-      setText(title, `${standing}, score ${now.score.toFixed(2)}, ${now.address}: ${now.name}`);
+      setText(title, `${standing}, ${now.synthetic ? "synthetic " : ""}score ${now.score.toFixed(2)}, ${now.address}: ${now.name}`);
     },
     flash(kind) {
       group.classList.remove(`hst-${kind}`);
@@ -737,16 +746,18 @@ function nodeFigure(member) {
 function map() {
   const arrows = draw("g", { class: "hst-arrows" });
   const nodes = draw("g");
-  const tips = ["steal", "vote", "hand"].map((kind) => draw("marker", { id: `hst-tip-${kind}`, viewBox: "0 0 8 8",
+  const tips = ["assign", "steal", "vote", "hand"].map((kind) => draw("marker", { id: `hst-tip-${kind}`, viewBox: "0 0 8 8",
     refX: 6, refY: 4, markerUnits: "userSpaceOnUse", markerWidth: 14, markerHeight: 14, orient: "auto" },
   draw("path", { d: "M0 0 8 4 0 8Z", class: `hst-a-${kind} hst-tip` })));
   let frame = frameOf(800);
   const picture = draw("svg", { class: "hst-map", viewBox: `0 0 ${frame.width} ${frame.height}`, role: "img",
     "aria-label": "the nodes where they stand; the table below says the same" }, draw("defs", {}, ...tips), arrows, nodes);
   const hint = make("span", { class: "hst-hint" });
+  const ring = make("span", { text: "ring: score" });
   const key = make("ul", { class: "hst-key" },
-    make("li", {}, make("i", { class: "hst-k-ring" }), "ring: score"),
+    make("li", {}, make("i", { class: "hst-k-ring" }), ring),
     make("li", {}, make("i", { class: "hst-k-bar" }), "bar: slots in use, and queued"),
+    make("li", {}, make("i", { class: "hst-k-assign" }), "assignment"),
     make("li", {}, make("i", { class: "hst-k-steal" }), "steal"),
     make("li", {}, make("i", { class: "hst-k-vote" }), "vote"),
     make("li", {}, make("i", { class: "hst-k-hand" }), "handover"));
@@ -756,6 +767,7 @@ function map() {
   const ways = new Map();
   let places = new Map();
   let latest = null;
+  let assigned = { term: null, counts: new Map() };
   new ResizeObserver(() => {
     const width = Math.round(picture.clientWidth);
     if (width < 80 || width === frame.width) return;
@@ -770,7 +782,7 @@ function map() {
     const [dx, dy] = [b.x - a.x, b.y - a.y];
     const length = Math.hypot(dx, dy) || 1;
     const [ux, uy] = [dx / length, dy / length];
-    const bend = kind === "steal" ? 0.18 : kind === "hand" ? -0.14 : 0.06;
+    const bend = kind === "steal" ? 0.18 : kind === "hand" ? -0.14 : kind === "assign" ? 0 : 0.06;
     const room = 36 * a.size;
     const [x1, y1, x2, y2] = [a.x + ux * room, a.y + uy * room, b.x - ux * (room + 6), b.y - uy * (room + 6)];
     const [mx, my] = [(x1 + x2) / 2 - uy * length * bend, (y1 + y2) / 2 + ux * length * bend];
@@ -792,11 +804,23 @@ function map() {
     }, kind === "hand" ? 4000 : 2200);
   }
 
+  /** Assignments are too many for the history, so they are read from the growth of each node's count. */
+  function showAssignments({ leader, status }) {
+    const counted = status.members.filter((member) => member.load);
+    for (const { id, assignments } of assigned.term === status.term && leader ? counted : []) {
+      const count = assignments - (assigned.counts.get(id) ?? assignments);
+      if (count > 0 && id === leader.id) figures.get(id)?.flash("takes");
+      else if (count > 0 && counted.length <= MOST_IN_RING) arrow("assign", leader.id, id, count);
+    }
+    assigned = { term: status.term, counts: new Map(counted.map(({ id, assignments }) => [id, assignments])) };
+  }
+
   const panel = {
     elements: [element],
     update(model) {
       const members = [...model.members.values()].sort(byName);
       if (members.length === 0) return;
+      setText(ring, model.synthetic ? "ring: score, from a synthetic load" : "ring: score");
       latest = model;
       const placed = placeAll(members, frame);
       places = placed.places;
@@ -819,6 +843,7 @@ function map() {
           figures.delete(id);
         }
       }
+      showAssignments(model);
     },
     happen(rows, model) {
       for (const row of rows) {
@@ -889,7 +914,7 @@ function table() {
       setText(role, standing);
       row.dataset.state = stateOf(member, standing);
       bar.value = Math.max(0, Math.min(1, member.score));
-      setText(figure, member.score.toFixed(2));
+      setText(figure, `${member.score.toFixed(2)}${member.synthetic ? " (synthetic)" : ""}`);
       setText(cpu, member.load ? percent(member.load.cpu_available) : "–");
       setText(memory, member.load ? percent(member.load.memory_available) : "–");
       setText(running, `${member.running} of ${member.slots}`);
@@ -1045,9 +1070,9 @@ export function mount(root, source) {
   const panels = [top, trouble, next, led, all, mapped, figures, nodes, happened, asked];
   root.classList.add("hst");
   root.replaceChildren(...top.elements, ...trouble.elements,
-    make("div", { class: "hst-grid" },
-      make("div", { class: "hst-main" }, ...next.elements, ...figures.elements, ...mapped.elements, ...led.elements,
-        ...all.elements, ...nodes.elements),
+    make("div", { class: "hst-grid" }, ...next.elements,
+      make("div", { class: "hst-main" }, ...mapped.elements, ...figures.elements, ...led.elements, ...all.elements,
+        ...nodes.elements),
       make("div", { class: "hst-side" }, ...happened.elements)),
     ...asked.elements);
   mapped.elements[0].addEventListener("click", (event) => next.choose(event.target.closest(".hst-node")?.dataset.name));

@@ -72,6 +72,8 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             load: Some(wire::load_out(&worker.status.load)),
             draining: worker.status.draining,
             missing_copies: worker.status.values.missing,
+            synthetic: worker.status.load.synthetic,
+            assignments: worker.assignments,
         },
         // Only the leader receives the status of all nodes; the others show what the log contains.
         None => pb::MemberStatus {

@@ -1,0 +1,270 @@
+"""The native node behind a ``Node``: its replacement, random failures and restarts."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from .. import _core
+from .._client.members import Snapshot
+from ..errors import BindError, DataDirLockedError, HustingsError, WaitTimeoutError
+from ..scoring import ScoreFn, keep_scoring
+from .failures import RandomFailures
+from .injector import FailureInjector, fault_row
+
+RELEASE_TIMEOUT_S = 5.0
+"""How long a node of this process may take to release its port and its data directory."""
+_RETRY_S = 0.01
+_SLICE_S = 0.2
+DOWN = ("killed", "frozen")
+"""The states of a node that a random failure has stopped for a while."""
+
+_lock = threading.RLock()
+"""Guards the states of all single nodes, which each other's threads read and change."""
+_nodes: weakref.WeakSet[SingleNode] = weakref.WeakSet()
+_names: dict[str, str] = {}
+"""The name of the last node of this process at each address."""
+_kept: set[SingleNode] = set()
+"""Nodes that run on although nothing else refers to them."""
+
+
+class SingleNode:
+    """The native nodes that have run under one name, one after another."""
+
+    def __init__(
+        self, options: dict[str, Any], score_fn: ScoreFn | None, failures: RandomFailures | None
+    ) -> None:
+        self._options, self._score_fn, self._failures = options, score_fn, failures
+        self._setup: dict[object, Callable[[_core.Node], object]] = {}
+        self._entry: dict[str, Any] = {}
+        self._rows: deque[dict[str, Any]] = deque(maxlen=int(options["config"]["limits.events"]))
+        """The events of earlier lives, and the faults."""
+        self._status: dict[str, Any] = {}
+        self._injector: FailureInjector | None = None
+        self._is_cut_off = False
+        self.state = "new"
+        self.core = self._create()
+
+    def set_up(self, key: object, action: Callable[[_core.Node], object]) -> None:
+        """Register something with the native node, now and after each restart."""
+        with _lock:
+            action(self.core)
+            self._setup[key] = action
+
+    def abort_namesake(self) -> bool:
+        """End this process's node of the same name and address. Return True if there was one."""
+        with _lock:
+            place = self.core.name, self._options["listen"]
+            found = [
+                other
+                for other in _nodes
+                if other.state != "stopped" and place == (other.core.name, other._options["listen"])
+            ]
+            for other in found:
+                other.abort()
+        return bool(found)
+
+    def bind(self) -> str:
+        """Listen, and return the address."""
+        with _lock:
+            address = self._bind()
+            if self._options["advertise"] is None and self._options["listen"].endswith(":0"):
+                self._options["listen"] = address
+            _names[address] = _names[self._options["listen"]] = self.core.name
+            _nodes.add(self)
+            self.state = "bound"
+        return address
+
+    def enter(self, *, has_replaced: bool, **entry: Any) -> None:
+        """Found or join the cluster, and begin to fail at random."""
+        with _lock:
+            self._entry = entry
+            if has_replaced:
+                self._refound_if_lost()
+            self.core.enter(**entry)
+            self.state = "running"
+            if self._failures is not None:
+                self._injector = FailureInjector(self, self._failures, [self.core.name])
+
+    def wait_ready(self, timeout: float) -> None:
+        """Block until it is a member and knows a leader, in this life or a later one."""
+        end = time.monotonic() + timeout
+        while self._failures is not None and time.monotonic() + _SLICE_S < end:
+            with contextlib.suppress(WaitTimeoutError):
+                return self.core.wait_ready(_SLICE_S)
+        return self.core.wait_ready(timeout if self._failures is None else min(timeout, _SLICE_S))
+
+    def keep(self) -> None:
+        """Let it run until it is stopped."""
+        _kept.add(self)
+
+    def release(self) -> None:
+        """Its ``Node`` is gone. The thread of its failures must not keep it alive."""
+        if self._injector is not None and self not in _kept:
+            self._injector.cancel()
+
+    def leave(self) -> str:
+        """From now on it counts as stopped, and fails no more. Return its state before."""
+        with _lock:
+            if self.state == "frozen" or self._is_cut_off:
+                self._up(self.core.name, "freeze" if self.state == "frozen" else "partition")
+            before, self.state = self.state, "stopped"
+            _kept.discard(self)
+            if self._injector is not None:
+                self._injector.cancel()
+        return before
+
+    def abort(self) -> None:
+        """End it at once."""
+        with _lock:
+            before = self.leave()
+            if before == "running":
+                self._note("killed")
+            if before in ("bound", "running"):
+                self.core.abort()
+
+    def status(self) -> dict[str, Any]:
+        """Return its status. While it is down, that is the last one, with its state as the role."""
+        with _lock:
+            if self.state in DOWN:
+                return {**self._status, "role": self.state, "leader_node": None}
+            return self.core.status()
+
+    def rows(self) -> list[dict[str, Any]]:
+        """Return the events of all its lives."""
+        with _lock:
+            return [*self._rows, *self.core.records()]
+
+    # --- restarts
+
+    def _create(self) -> _core.Node:
+        core = _core.Node(**self._options, own_score=self._score_fn is not None)
+        for action in self._setup.values():
+            action(core)
+        return core
+
+    def _bind(self) -> str:
+        was_here = _names.get(self._options["listen"]) == self.core.name
+        end = time.monotonic() + (RELEASE_TIMEOUT_S if was_here else 0.0)
+        while True:
+            try:
+                address = self.core.bind()
+                break
+            except (BindError, DataDirLockedError):
+                if time.monotonic() >= end:
+                    raise
+                time.sleep(_RETRY_S)
+                self.core = self._create()
+        if self._score_fn is not None:
+            period_s = self._options["config"]["election.score_period_s"]
+            keep_scoring(self.core, self._score_fn, period_s)
+        return address
+
+    def _kill(self) -> None:
+        if self.state != "killed":
+            self._status = self.status()
+            self._note("killed")
+            self.core.abort()
+            self.state, self._is_cut_off = "killed", False
+
+    def _restart(self) -> None:
+        old, self.core = self.core, self._create()
+        try:
+            self._bind()
+        except BaseException:
+            self.core = old
+            raise
+        self._rows += old.records()
+        self._note("restarted")
+        self.state = "running"
+        for other in _nodes:
+            if other._is_cut_off:
+                other._cut_links()  # this node may have a new id
+        self.core.enter(**self._entry)
+
+    def _refound_if_lost(self) -> None:
+        """A cell that runs again replaces founders one by one, until their cluster has no majority
+        and cannot go on. Then the others start anew, so that all found a new one."""
+        founders = self._entry["founders"]
+        if self._options["data_dir"] is not None or not all(map(_names.get, founders)):
+            return
+        others = [x for x in _nodes if x.state in ("running", *DOWN) and founders]
+        others = [x for x in others if x._entry["founders"] == founders and not x.core.failure]
+        statuses = [other.status() for other in others]
+        voters = [x["voters"] for x in statuses if x["role"] not in ("worker", "killed")]
+        if not voters or 2 * len(voters) <= max(voters):
+            for other in others:
+                other._kill()
+            for other in others:
+                other._restart()
+
+    # --- random failures: the injector's FaultTarget
+
+    def snapshot(self) -> Snapshot:
+        """Return the leader's view if the leader is in this process, else this node's."""
+        with _lock:
+            own, *others = [self.status(), *(other.status() for other in self._peers())]
+        return Snapshot.from_status(next((x for x in others if x["role"] == "leader"), own))
+
+    def _standing(self) -> set[str]:
+        with _lock:
+            if self.state != "running" or self.core.is_stopped:
+                return set()
+            own = self.status()
+            is_needed = 2 * (own["voters_reachable"] - 1) <= own["voters"]
+            if is_needed and own["role"] != "worker":
+                return {self.core.name}
+            down = {x.core.name for x in self._peers() if x.state in DOWN or x._is_cut_off}
+            return {self.core.name, *(member["name"] for member in own["members"])} - down
+
+    def _down(self, name: str, kind: str) -> None:
+        with _lock:
+            if self.state != "running":
+                return
+            self._status = self.status()
+            if kind == "kill":
+                self._kill()
+            elif kind == "freeze":
+                self.core.freeze()
+                self.state = "frozen"
+                self._note("frozen")
+            else:
+                self._cut_links()
+                others = {member["name"] for member in self._status["members"]} - {name}
+                self._note("partitioned", [name], sorted(others))
+
+    def _up(self, _name: str, kind: str) -> None:
+        with _lock:
+            if kind == "kill" and self.state == "killed":
+                self._restart()
+            elif kind == "freeze" and self.state == "frozen":
+                self.core.resume()
+                self.state = "running"
+                self._note("resumed")
+            elif self._is_cut_off:
+                self.core.isolate([])
+                self._is_cut_off = False
+                self._note("healed")
+
+    def _cut_links(self) -> None:
+        known = {member["id"] for member in self._status["members"]}
+        self.core.isolate(list((known | {other.core.id for other in _nodes}) - {self.core.id}))
+        self._is_cut_off = True
+
+    def _peers(self) -> list[SingleNode]:
+        """Return the other nodes of its cluster in this process."""
+        cluster, found = self.status()["cluster_id"], []
+        for other in _nodes:
+            with contextlib.suppress(HustingsError):  # it has ended by itself
+                is_started = other is not self and other.state in ("running", *DOWN)
+                if is_started and other.status()["cluster_id"] == cluster:
+                    found.append(other)
+        return found
+
+    def _note(self, what: str, *groups: list[str]) -> None:
+        self._rows.append(fault_row(self.core.id, self.core.name, what, groups))

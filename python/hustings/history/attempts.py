@@ -1,0 +1,67 @@
+"""The attempts of a live cluster's tasks, from what its leader has logged."""
+
+from __future__ import annotations
+
+import time
+import warnings
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from ..errors import HustingsWarning
+
+MAX_TASKS = 5_000
+"""Tasks that are read, the latest ones; each costs a request."""
+_MAX_LISTED = 100_000
+_GIVEN = ("assigned", "stolen", "copied")
+
+
+class _Stay(NamedTuple):
+    given_s: float
+    ended_s: float
+    task: str
+    attempt: int
+
+
+def task_rows(cluster: Any) -> list[dict[str, Any]]:
+    """Return the ``started`` and ``ended`` rows of the tasks that a cluster still knows.
+
+    The log says when a node was given an attempt and when that ended, but not when it started. It
+    counts as started once the node had it and a slot was free.
+    """
+    tasks = [task for task in cluster.tasks(limit=_MAX_LISTED) if task["attempt"]]
+    if len(tasks) > MAX_TASKS:
+        text = f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn"
+        warnings.warn(text, HustingsWarning, stacklevel=2)
+    stays: dict[str, list[_Stay]] = defaultdict(list)
+    for task in sorted(tasks, key=lambda task: task["submitted_at"] or 0.0)[-MAX_TASKS:]:
+        for node, stay in _stays(task["task_id"], cluster.history(task["task_id"])):
+            stays[node].append(stay)
+    slots = {member.name: member.slots for member in cluster.members()}
+    rows = []
+    for node, found in stays.items():
+        free_at = [0.0] * (slots.get(node) or max(slots.values(), default=1) or 1)
+        for stay in sorted(found, key=lambda stay: stay.ended_s):
+            # Of the slots that were free in time, the one that was used last.
+            slot = max((at for at in free_at if at <= stay.given_s), default=free_at[0])
+            free_at.remove(slot)
+            free_at.append(stay.ended_s)
+            row = {"task": stay.task, "node": node, "token": stay.attempt}
+            for kind, at in (("started", max(slot, stay.given_s)), ("ended", stay.ended_s)):
+                rows.append({"at_us": round(at * 1e6), "kind": kind, **row})
+    return rows
+
+
+def _stays(task: str, history: list[Any]) -> Iterator[tuple[str, _Stay]]:
+    """Yield each time that a node held the task, unless it gave the task up before its start."""
+    held: dict[str, Any] = {}
+    for event in history:
+        if event.kind == "stolen":
+            held.clear()
+        if event.kind in _GIVEN:
+            held[event.node] = event
+        elif given := held.pop(event.node, None):
+            yield given.node, _Stay(given.at, event.at, task, given.attempt)
+    end = time.time() if history and history[-1].kind in _GIVEN else None
+    for given in held.values():
+        yield given.node, _Stay(given.at, end or history[-1].at, task, given.attempt)

@@ -1,0 +1,182 @@
+"""The result of one run of a ``Simulation``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .. import _core
+from .._client.members import html_table
+from ..errors import HustingsError
+from ..history.events import EventLog
+from ..scoring import SimulatedScore
+
+if TYPE_CHECKING:
+    from ..replay import Replay
+    from ..replay.messages import Recording
+
+T = TypeVar("T")
+
+
+def call_native(run: Callable[..., T], spec: Mapping[str, Any], *arguments: Any) -> T:
+    """Run a native simulation. Raises the error of its ``score_fn``, if that has failed."""
+    score = None if spec["score_fn"] is None else SimulatedScore(spec["score_fn"])
+    try:
+        return run({**spec, "score_fn": score}, *arguments)
+    finally:
+        if score is not None and score.error is not None:
+            raise score.error
+
+
+@dataclass(frozen=True)
+class LeaderChange:
+    """One change of leader of a simulated cluster, by the simulation's own clock."""
+
+    term: int
+    leader: str
+    cause: str
+    """``"founding"``, ``"failover"``, ``"handover"``, or ``"needless"`` (the old one was well)."""
+    at_s: float
+    """When the new leader began, in virtual seconds."""
+    duration_s: float | None
+    """Since the old leader was lost, or began to hand over."""
+    accepted_s: float | None
+    """Since then until the first write was acknowledged; ``None``: nobody wrote."""
+    best: str | None
+    """The best-ranked survivor that could win; ``None``: the survivors' tables did not agree."""
+    terms: int
+    """Terms it took; 1 if the first candidate won."""
+
+    @property
+    def best_won(self) -> bool | None:
+        """Whether the best-ranked survivor leads now; ``None`` if there was no agreed best."""
+        return None if self.best is None else self.best == self.leader
+
+
+@dataclass(frozen=True)
+class Violation:
+    """A promise that was broken; there are none unless a bug was planted, or found."""
+
+    promise: str
+    """Its number: ``"G1"`` and so on."""
+    at_s: float
+    problem: str
+
+
+@dataclass(frozen=True)
+class TaskFigures:
+    """What became of the tasks of one run, by the checker's count (``docs/simulation.md``)."""
+
+    submitted: int
+    accepted: int
+    outcomes: int
+    """Tasks that have an outcome."""
+    attempts: int
+    """Attempts that began."""
+    lost: int
+    """Accepted, and they never came out."""
+    double: int
+    """One attempt of them began at two nodes."""
+    invented: int
+    """They came out, and nobody had put them in."""
+    contradicting: int
+    """Two of their outcomes differ."""
+    drained_s: float | None
+    """Virtual seconds from healing until everything accepted had its outcome."""
+
+
+@dataclass(frozen=True)
+class SimulationResult:
+    """The result of one simulation run, without its events."""
+
+    seed: int
+    duration_s: float
+    """Virtual seconds, healing included."""
+    changes: tuple[LeaderChange, ...]
+    violations: tuple[Violation, ...]
+    faults: Mapping[str, int]
+    """Faults injected and repaired, by kind."""
+    writes: tuple[int, int]
+    """Sent, and acknowledged."""
+    messages: int
+    facts: int
+    """What the promises were held against."""
+    trace: str
+    """A digest of every message and its time: the same seed gives the same trace."""
+    healed_s: float | None
+    """Virtual seconds from the end of all faults until every node served again; ``None`` if it was
+    not asked for, or never came."""
+    tasks: TaskFigures | None = None
+    """``None`` where nobody submitted any."""
+    nodes: tuple[str, ...] = ()
+    """The names of the voters."""
+    setting: str = ""
+    """Its label in a sweep over settings."""
+    values: Mapping[str, Any] = field(default_factory=dict)
+    """The values that such a sweep gave it from lists."""
+
+    def failovers(self) -> list[LeaderChange]:
+        """The unplanned changes of leader."""
+        return [change for change in self.changes if change.cause == "failover"]
+
+    def __repr__(self) -> str:
+        broken = f", {len(self.violations)} BROKEN PROMISES" if self.violations else ""
+        return (
+            f"{type(self).__name__}(seed={self.seed}, {self.duration_s:.0f} virtual s, "
+            f"{len(self.changes)} leaders, {len(self.failovers())} failovers{broken})"
+        )
+
+
+Outcome = SimulationResult
+"""Alias from earlier releases."""
+
+
+@dataclass(frozen=True, repr=False)
+class Run(SimulationResult):
+    """What one simulation did: the same rows a live cluster writes, in virtual time."""
+
+    events: EventLog = field(default_factory=lambda: EventLog([]))
+    task_rows: Sequence[Mapping[str, Any]] = ()
+    """What clients and nodes saw of tasks, in order, as a checker of histories wants it."""
+    _spec: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """What it takes to run it again."""
+
+    def replay(self, term: int | None = None) -> Replay:
+        """A page that plays the elections in slow motion, message by message; in a notebook it
+        shows itself, and ``.save("election.html")`` writes it.
+
+        It opens with the election of ``term``; without one, with the first after the founding. The
+        run is repeated for it, since no run records messages that nobody may ask for.
+
+        Raises:
+            ConfigError: Nobody was elected in that term.
+            HustingsError: The run could not be repeated.
+            ValueError: There was no election.
+        """
+        from ..replay import replay, spans_s
+
+        return replay(self.events, term, self._record(spans_s(self.events, term)))
+
+    def _record(self, spans_s: Sequence[tuple[float, float]]) -> Recording:
+        from ..replay.messages import Recording
+
+        result = call_native(_core.run_simulation, {**self._spec, "recorded_s": spans_s})
+        if result["trace"] != self.trace:
+            raise HustingsError("the run did not repeat itself; replay it where it was made")
+        return Recording.of(result)
+
+    def _repr_html_(self) -> str:
+        rows = [
+            (
+                f"{c.at_s:.2f}",
+                c.term,
+                c.leader,
+                c.cause,
+                "-" if c.duration_s is None else f"{c.duration_s * 1e3:.1f}",
+                {None: "-", True: "yes", False: "no"}[c.best_won],
+            )
+            for c in self.changes
+        ]
+        header = ("at, s", "term", "leader", "by", "without a leader, ms", "best won")
+        return html_table(repr(self), header, rows)

@@ -1,0 +1,102 @@
+"""Who wins the elections of a sweep, and how evenly the wins are shared."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from ..history.ordering import natural_order
+from ..simulation.sweeps import Sweep
+from . import style
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+_LEAST_NAMED = 0.07
+"""A smaller share has no room for its label."""
+
+
+def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Axes:
+    """The share of the elections that each node won, as one bar for each setting.
+
+    Args:
+        obj: a sweep, or a mapping of labels to sweeps.
+        ax: where to draw; without it, a figure of its own.
+        cause: only these elections, such as ``"failover"``.
+    """
+    wins = {label: runs.wins(cause) for label, runs in _sweeps(obj, cause).items()}
+    ax = ax or style.new_axes(1.6 + 0.45 * len(wins))
+    from matplotlib.patches import Patch
+    from matplotlib.ticker import PercentFormatter
+
+    for row, won in enumerate(wins.values()):
+        left, total = 0.0, sum(won.values())
+        for name, count in won.items():
+            share = count / max(total, 1)
+            ax.barh(-row, share, left=left, color=style.colour_of(name), edgecolor="white")
+            if share >= _LEAST_NAMED:
+                words = f"{name}\n{share:.0%}"
+                look: style.Look = {"fontsize": style.TEXT, "color": style.ink_on(name)}
+                ax.text(left + share / 2, -row, words, ha="center", va="center", **look)
+            left += share
+    labels = [f"{label} ({sum(won.values())})".strip() for label, won in wins.items()]
+    ax.set_yticks([-row for row in range(len(wins))], [style.literal(label) for label in labels])
+    ax.set_xlim(0.0, 1.0)
+    ax.xaxis.set_major_formatter(PercentFormatter(1.0))
+    style.plain(ax)
+    ax.tick_params(axis="y", length=0)
+    ax.set_xlabel(
+        f"share of the {_elections(cause)} (their number in brackets)", fontsize=style.TEXT
+    )
+    style.title(ax, "Who wins")
+    names = sorted({name for won in wins.values() for name in won}, key=natural_order)
+    style.legend_below(ax, [Patch(color=style.colour_of(name), label=name) for name in names])
+    return ax
+
+
+def fairness(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Axes:
+    """A Lorenz curve for each setting: the share of the elections that the nodes with the fewest
+    wins have won. The diagonal is perfect fairness. The table has Jain's index.
+
+    Args:
+        obj: a sweep, or a mapping of labels to sweeps.
+        ax: where to draw; without it, a figure of its own.
+        cause: only these elections, such as ``"failover"``.
+    """
+    sweeps = _sweeps(obj, cause)
+    ax = ax or style.new_axes(4.0 + 0.18 * len(sweeps), 7.0)
+    from matplotlib.ticker import PercentFormatter
+
+    even: style.Look = {"color": style.SOFT, "linestyle": ":", "linewidth": 1.2}
+    ax.plot((0, 1), (0, 1), **even)
+    rows: list[tuple[style.Look, list[str]]] = []
+    for number, (label, runs) in enumerate(sweeps.items()):
+        wins = sorted(runs.wins(cause).values())
+        look: style.Look = {"color": style.colour(number), "linewidth": 2.0, "marker": "o"}
+        if sum(wins):
+            shares = [count / sum(wins) for count in itertools.accumulate(wins, initial=0)]
+            ax.plot([i / len(wins) for i in range(len(shares))], shares, **look)
+        rows.append((look, [label, str(sum(wins)), f"{runs.fairness(cause):.2f}"]))
+    for axis in (ax.xaxis, ax.yaxis):
+        axis.set_major_formatter(PercentFormatter(1.0))
+    style.plain(ax, "both")
+    ax.set_xlabel("share of the nodes, those with the fewest wins first", fontsize=style.TEXT)
+    ax.set_ylabel(f"share of the {_elections(cause)} won", fontsize=style.TEXT)
+    style.title(ax, "How evenly the wins are shared")
+    rows.append((even, ["all equal", "", "1.00"]))
+    style.table_below(ax, ("", _elections(cause), "Jain's index"), rows)
+    return ax
+
+
+def _sweeps(obj: Any, cause: str | None) -> Mapping[str, Sweep]:
+    found = obj.by_setting() if isinstance(obj, Sweep) else obj
+    if not isinstance(found, Mapping) or not all(isinstance(x, Sweep) for x in found.values()):
+        raise TypeError(f"{type(obj).__name__}: give a sweep, or a mapping of labels to sweeps")
+    if not any(sum(runs.wins(cause).values()) for runs in found.values()):
+        raise ValueError(f"there are no {_elections(cause)}: nothing to draw")
+    return {str(label): runs for label, runs in found.items()}
+
+
+def _elections(cause: str | None) -> str:
+    return {None: "elections", "needless": "needless elections"}.get(cause, f"{cause}s")

@@ -1,0 +1,93 @@
+"""Writes docs/reference.md from the docstrings: ``make fix`` runs it, and a test compares."""
+
+import inspect
+import pydoc
+import re
+from pathlib import Path
+
+import griffe
+
+import hustings as hs
+
+ROOT = Path(__file__).parent.parent
+PAGE = ROOT / "docs" / "reference.md"
+HEAD = """# API reference
+
+Generated from the docstrings by `make fix`. [Python API](api.md) is the overview, and
+[Errors](errors.md) has the exceptions.
+"""
+SECTION = re.compile(r"^(Args|Raises|Returns|Yields|Example):\n((?:    .*\n?|\n(?=    ))+)", re.M)
+
+
+def prose(found):
+    """Return a docstring as Markdown."""
+    text = found.docstring.value if found.docstring else ""
+    if not text and found.path.startswith("hustings._core.") and "._" not in found.path[14:]:
+        text = inspect.getdoc(pydoc.locate(found.path)) or ""  # the stub has only the signature
+    text = text.replace("\n::\n\n", "\n").replace("::\n", ":\n")
+    text = re.sub(r":\w+:`~?([^`]+)`", r"`\1`", text).replace("``", "`")
+    return SECTION.sub(section, text).strip()
+
+
+def section(match):
+    title, body = match[1], re.sub(r"^    ", "", match[2], flags=re.M).rstrip()
+    if title == "Example":
+        return f"```pycon\n{body}\n```\n"
+    items = re.split(r"\n(?! )", body)
+    lines = [re.sub(r"^([\w*.]+):", r"`\1`:", " ".join(item.split())) for item in items]
+    return f"{title}:\n\n" + "".join(f"- {line}\n" for line in lines)
+
+
+def signature(function):
+    parts, has_star = [], False
+    for parameter in function.parameters:
+        kind = parameter.kind.name
+        if kind == "keyword_only" and not has_star:
+            parts.append("*")
+        has_star |= kind in ("keyword_only", "var_positional")
+        stars = {"var_positional": "*", "var_keyword": "**"}.get(kind, "")
+        default = "" if stars or parameter.default is None else f"={parameter.default}"
+        if parameter.name not in ("self", "cls") and not parameter.name.startswith("_"):
+            parts.append(f"{stars}{parameter.name}{default}")
+    return f"({', '.join(parts)})"
+
+
+def entry(name, found, level):
+    """Yield the paragraphs for a module, class, function or attribute."""
+    found = resolve(found)
+    yield f"{'#' * level} `{name}`"
+    made = found.all_members.get("__init__") if found.is_class else found
+    if made is not None and made.is_function and (found.is_function or found.docstring):
+        yield f"```text\n{name}{signature(made)}\n```"
+    yield prose(found)
+    if found.is_module or found.is_class:
+        members = {k: resolve(x) for k, x in found.all_members.items() if is_public(k, x, found)}
+        attributes = {key: x for key, x in members.items() if x.is_attribute}
+        lines = [f"- `{key}`: {' '.join(prose(x).split())}" for key, x in attributes.items()]
+        yield "\n".join(line.rstrip(": ") for line in lines)
+        for key, member in members.items():
+            if key not in attributes:
+                yield from entry(f"{name}.{key}", member, level + 1)
+
+
+def resolve(found):
+    return found.final_target if found.is_alias else found
+
+
+def is_public(name, member, parent):
+    if parent.is_module and parent.exports is not None:
+        return name in parent.exports
+    return not name.startswith("_") and not (member.is_alias and not member.inherited)
+
+
+def render():
+    package = griffe.load("hustings", search_paths=[ROOT / "python"], allow_inspection=False)
+    paragraphs = [HEAD.rstrip()]
+    for name in sorted(set(hs.__all__) - {*hs.errors.__all__, "errors"}, key=str.lower):
+        if not name.startswith("_"):
+            paragraphs += entry(f"hs.{name}", package[name], 2)
+    return "\n\n".join(filter(None, paragraphs)) + "\n"
+
+
+if __name__ == "__main__":
+    PAGE.write_text(render())
