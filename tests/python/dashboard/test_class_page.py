@@ -3,6 +3,7 @@ term, and buttons that work without a mouse."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -138,3 +139,26 @@ def test_a_class_kills_leaders_and_heals_them_by_keyboard(
             eventually(lambda: sum(m.alive for m in lesson.members()) == 3)
             tab.page.focus(".hst-desk select")
         assert tab.complaints == looking.complaints == []
+
+
+def test_a_projector_shows_all_nodes_and_their_assignments_and_steals(browser: Any) -> None:  # noqa: F811
+    config = hs.Config.ci(placement="random")
+    options = {"name": "projector", "slots": 1, "loads": hs.loads.constant(), "config": config}
+    with hs.Cluster.local(5, on_exit="cancel", **options) as cluster, cluster.serve_page() as page:
+        tab = Tab(browser, page.url, 1366, "light")
+        tab.page.set_viewport_size({"width": 1366, "height": 768})
+
+        def work_until_seen() -> bool:
+            nap = cluster.options(run_in="thread")
+            hs.gather(*(nap.submit(time.sleep, 0.05) for _ in range(20)))
+            seen = " ".join(tab.page.evaluate("[...window.seen]"))
+            return "hst-a-assign" in seen and "hst-a-steal" in seen
+
+        eventually(work_until_seen, 60)
+        assert "synthetic" in tab.text(".hst-key")
+        cluster.partition(["n1"], ["n2", "n3", "n4", "n5"])
+        tab.wait_text(".hst-broken", "n1 cut off")
+        boxes = [part.bounding_box() for part in tab.page.locator(".hst-node, .hst-desk").all()]
+        assert len(boxes) == 6
+        assert max(box["y"] + box["height"] for box in boxes) <= 768
+        assert "cut off" in cluster._repr_html_()

@@ -298,3 +298,21 @@ def test_the_picture_is_saved_without_a_display(tmp_path: Path) -> None:
 def test_nothing_to_draw_is_an_error(bad: Any, error: type[Exception]) -> None:
     with pytest.raises(error):
         hs.viz.elections(bad)
+
+
+def test_marks_stand_on_their_lanes_and_scores_have_a_scale_and_a_label() -> None:
+    run = hs.Simulation(3, script=[(1, "freeze", "leader")], heal=False).run(seconds=2)
+    ax = hs.viz.elections(run, zoom=False)
+    marks = [drawn for drawn in ax.collections if type(drawn).__name__ == "PathCollection"]
+    assert {y for drawn in marks for _, y in drawn.get_offsets()} == {0, 1, 2}
+    assert [text.get_text() for text in ax.texts if text.get_text() in "01"] == ["0", "1"] * 3
+    assert "score (synthetic load)" in legend(ax)
+    assert hs.viz.scores(run).get_ylabel() == "score (synthetic load)"
+
+
+@pytest.mark.parametrize("name", [f"n{i}" for i in range(1, 33, 3)])
+def test_text_on_and_in_the_colour_of_a_node_can_be_read(name: str) -> None:
+    style = hs.viz.style
+    assert style.contrast("#000000", "#FFFFFF") == pytest.approx(21)
+    assert style.contrast(style.ink_on(name), style.colour_of(name)) >= 4.5
+    assert style.contrast(style.text_colour_of(name), "#FFFFFF") >= 4.5

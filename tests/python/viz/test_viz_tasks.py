@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from hustings.viz.gantt import read_attempts
 from legibility import check_legible
 
 matplotlib = pytest.importorskip("matplotlib")
@@ -81,3 +82,14 @@ def test_what_cannot_be_drawn_is_refused(
 ) -> None:
     with pytest.raises(error, match=text):
         draw(obj)
+
+
+def test_the_tasks_of_a_live_cluster_are_drawn_on_the_nodes_that_ran_them() -> None:
+    places = {"n1": (0, 0), "n2": (1, 0), "n3": (0, 1)}
+    with hs.Cluster.local(3, slots=1, positions=places, config=hs.Config.ci()) as cluster:
+        futures = [cluster.options(run_in="thread").submit(abs, -i) for i in range(12)]
+        assert hs.gather(*futures) == list(range(12))
+        drawn = sorted(attempt.node for attempt in read_attempts(cluster))
+        assert drawn == sorted(future.node_name for future in futures)
+        assert "12 attempts" in hs.viz.tasks(cluster).get_title(loc="left")
+        assert "12 tasks on 3 nodes" in hs.viz.map(cluster).get_title(loc="left")
