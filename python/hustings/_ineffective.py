@@ -28,6 +28,7 @@ class Rule(NamedTuple):
 
 OWN_SCORE = Rule("score_fn replaces the formula", "score.cpu score.memory score.uptime")
 OWN_CLASSIC_SCORE = Rule("score_fn replaces the classic formula, with its jitter", "score.jitter")
+PLAIN_OWN_SCORE = Rule("plain Raft elects without scores", "score_fn")
 NO_TASKS = Rule(
     "this simulation has no tasks; give tasks_per_s=",
     "steal.* placement assign_reach out_of_reach speculate distances limits.*",
@@ -45,8 +46,8 @@ _NOT_SIMULATED = (
 )
 SIMULATION = Rule("a simulation has no runners, streams, steps or large values", _NOT_SIMULATED)
 TASK_SIMULATION = Rule(
-    "a TaskSimulation has no elections, loads, log, runners or large values, and fails by churn=",
-    f"election.* score.* steal.cpu_floor faults limits.log_* limits.message_bytes {_NOT_SIMULATED}",
+    "a TaskSimulation has no elections, log, runners or large values, and fails by churn=",
+    f"election.* score.* faults limits.log_* limits.message_bytes {_NOT_SIMULATED}",
 )
 
 

@@ -227,7 +227,9 @@ class Config(_Section):
         """Warn of the arguments that have no effect where this configuration is used."""
         own = [_ineffective.OWN_SCORE] if has_score_fn else []
         own += [_ineffective.OWN_CLASSIC_SCORE] if has_score_fn and self.score.classic else []
-        _ineffective.warn(self.__dict__.get("_arguments", ()), *rules, *own)
+        given = self.__dict__.get("_arguments", set()) | ({"score_fn"} if has_score_fn else set())
+        own += [_ineffective.PLAIN_OWN_SCORE] if self.election.plain else []
+        _ineffective.warn(given, *rules, *own)
 
     def _with(self, settings: Mapping[str, Any]) -> Config:
         """Return a copy with other values of these settings, given by their full names."""

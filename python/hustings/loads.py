@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
+from ._numbers import plain
 from .errors import ConfigError
 from .text_file import read_text
 
@@ -279,6 +280,7 @@ def _shifted(
 
 def resolve(loads: LoadsArgument | None, names: Sequence[str]) -> list[dict[str, Any] | None]:
     """One mapping (or ``None``: measure) per node, from whatever ``loads=`` was given."""
+    loads = plain(loads)
     if loads is None:
         return [None] * len(names)
     if isinstance(loads, LoadSource):
@@ -298,13 +300,14 @@ def resolve(loads: LoadsArgument | None, names: Sequence[str]) -> list[dict[str,
         picked = list(loads)
     else:
         raise ConfigError(f"loads={loads!r}: give a source from hustings.loads, or one per node")
-    return [None if p is None else _source(i, p).for_node(i) for i, p in enumerate(picked)]
+    sources = [None if x is None else _source(f"loads[{i}]", x) for i, x in enumerate(picked)]
+    return [None if source is None else source.for_node(i) for i, source in enumerate(sources)]
 
 
-def _source(index: int, value: LoadSource | float) -> LoadSource:
+def _source(name: str, value: LoadSource | float) -> LoadSource:
     if isinstance(value, LoadSource):
         return value
-    level = _ratio(f"loads[{index}]", value)
+    level = _ratio(name, value)
     return constant(level, level)
 
 
@@ -336,6 +339,7 @@ def _checked_trace(
 
 
 def _ratio(name: str, value: object) -> float:
+    value = plain(value)
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0.0 <= value <= 1.0:
         raise ConfigError(f"{name}={value!r}: give an availability from 0 (busy) to 1 (idle)")
     return float(value)

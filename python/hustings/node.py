@@ -17,14 +17,16 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from . import _core, certs
 from ._client.members import Leader, Member, Snapshot, html_table, score_text
+from ._durations import Duration, as_seconds
 from ._local.group import NodeGroup
 from ._local.injector import check_live
 from ._local.runners import pack_initializer, runner_argv, runner_env, runner_settings
 from ._local.single import DOWN, SingleNode
+from ._numbers import plain
 from ._portable import refuse_import
 from .config import Config
 from .errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
-from .loads import LoadSource, resolve
+from .loads import LoadSource, _source
 from .options import check_labels, check_resources
 from .registry import check_modules, declare_schedules, import_tasks, own_options
 from .scoring import ScoreFn, check_score_fn
@@ -55,12 +57,13 @@ def cores() -> int:
 
 def check_position(value: object) -> tuple[float, float]:
     """A position is two finite numbers, or one on a line. Raises ``ConfigError``."""
+    value = plain(value)
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         value = (value, 0.0)
     elif isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 1:
         value = (value[0], 0.0)
     if isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 2:
-        x, y = value
+        x, y = map(plain, value)
         if all(
             isinstance(c, (int, float)) and not isinstance(c, bool) and abs(c) < 1e12
             for c in (x, y)
@@ -92,6 +95,7 @@ def check_endpoint(name: str, value: object, is_open: object) -> tuple[str, bool
 
 def check_slots(value: object) -> int:
     """Slots are a whole number from 1 to ``MAX_SLOTS``."""
+    value = plain(value)
     if isinstance(value, bool) or not isinstance(value, int) or not 1 <= value <= MAX_SLOTS:
         raise ConfigError(f"slots={value!r}: give a whole number from 1 to {MAX_SLOTS}")
     return value
@@ -140,10 +144,8 @@ def _own_position(name: str, position: Position | Mapping[str, Position]) -> Pos
     return position[name]
 
 
-def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) -> Any:
-    if isinstance(load, (int, float)):
-        return resolve([load], [name])[0]
-    return load.for_node(0) if isinstance(load, LoadSource) else load
+def _own_load(load: LoadSource | float | Mapping[str, Any] | None) -> Any:
+    return load if load is None or isinstance(load, Mapping) else _source("load", load).for_node(0)
 
 
 class Node:
@@ -176,8 +178,8 @@ class Node:
     its last score and warns. ``load`` is synthetic: a number from 0 (busy) to 1 (idle), or a source
     from :mod:`hustings.loads`. With ``config=Config(faults=...)`` the node fails at random.
 
-    A node that starts replaces this process's node of the same name and address, so a notebook's
-    cell can run again.
+    A node that starts replaces this process's node of the same name and address or data directory,
+    so a notebook's cell can run again.
 
     With ``data_dir`` (a folder of its own, made if missing) its log, vote and state are on disk:
     nothing is confirmed before it is synced, and a node that is started again with it, also at
@@ -270,7 +272,7 @@ class Node:
             allow_pickle=bool(allow_pickle),
             allow_threads=bool(allow_threads),
             allow_faults=bool(allow_faults),
-            load=_own_load(name, load),
+            load=_own_load(load),
             config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
             data_dir=check_data_dir(data_dir),
             runner_argv=runner_argv(),
@@ -337,7 +339,7 @@ class Node:
 
         return decorate if fn is None else decorate(fn)
 
-    def start(self, timeout: float = 30.0, *, wait: bool = True) -> Node:
+    def start(self, timeout: Duration = 30.0, *, wait: bool = True) -> Node:
         """Listens, founds, joins or resumes, and waits until a leader is known.
 
         With ``wait=False`` it returns at once, and the node runs until it is stopped. Founders need
@@ -345,6 +347,7 @@ class Node:
 
         Raises ``WaitTimeoutError``, and whatever :meth:`bind` raises.
         """
+        self._single.may_defer = not wait
         self._begin()
         if wait:
             self.wait_ready(timeout)
@@ -360,7 +363,7 @@ class Node:
         return self
 
     @staticmethod
-    def start_all(nodes: Iterable[Node], timeout: float = 30.0) -> NodeGroup:
+    def start_all(nodes: Iterable[Node], timeout: Duration = 30.0) -> NodeGroup:
         """Starts several nodes at once, and waits until each knows a leader. Those without ``join``
         and ``voters`` found one cluster together. After an error all are ended.
 
@@ -369,7 +372,7 @@ class Node:
             ...     nodes.leader.name in "abc"
             True
         """
-        group, end = NodeGroup(nodes), time.monotonic() + timeout
+        group, end = NodeGroup(nodes), time.monotonic() + as_seconds("timeout", timeout)
         if not group or not all(isinstance(node, Node) for node in group):
             raise ConfigError("start_all: give a list of nodes, [hs.Node('a'), hs.Node('b'), ...]")
         if used := [node.name for node in group if node.state != "new"]:
@@ -451,10 +454,10 @@ class Node:
             voter=bool(founders) or self._voter,
         )
 
-    def wait_ready(self, timeout: float = 30.0) -> None:
+    def wait_ready(self, timeout: Duration = 30.0) -> None:
         """Blocks until this node is a member and knows a leader."""
         with self._advice():
-            self._single.wait_ready(timeout)
+            self._single.wait_ready(as_seconds("timeout", timeout))
 
     def stop(self, grace: float = 30.0) -> bool:
         """Hands over, finishes running tasks for up to ``grace`` seconds and ends. True: nothing

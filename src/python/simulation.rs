@@ -286,6 +286,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         work: work_from(spec)?,
         disk: spec.get_item("disk")?.extract()?,
         storage: spec.get_item("storage")?.extract()?,
+        random_phase: true,
         heal: spec.get_item("heal")?.extract()?,
         bug,
         stop_at_violation: spec.get_item("stop_at_violation")?.extract()?,

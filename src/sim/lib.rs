@@ -71,6 +71,8 @@ pub(crate) const MAX_DURATION: Duration = Duration::from_secs(366 * 86_400);
 /// Longest delay of one message.
 const LONGEST_WAY: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Bound of `Spec::random_phase`, for configurations with rare heartbeats.
+const LATEST_START: Duration = Duration::from_millis(250);
 
 /// Parameters of a simulation.
 #[derive(Debug)]
@@ -105,6 +107,9 @@ pub struct Spec {
     pub disk: bool,
     /// True if voters use the product's storage on simulated disks, which can fail.
     pub storage: bool,
+    /// Start the nodes at a random time within the first heartbeat interval. Otherwise a scripted fault meets the same
+    /// phase of the heartbeats with every seed, which biases the time to elect.
+    pub random_phase: bool,
     /// Repair all faults at the end, and require that the cluster serves again.
     pub heal: bool,
     /// A bug that is planted on purpose.
@@ -136,6 +141,7 @@ impl Default for Spec {
             work: None,
             disk: true,
             storage: false,
+            random_phase: false,
             heal: true,
             bug: None,
             stop_at_violation: false,
@@ -240,7 +246,7 @@ impl Spec {
             return bound("failures", problem.to_owned());
         }
         if failures.is_some_and(|f| !self.storage && f.kinds.iter().any(|k| k.needs_disk())) {
-            let problem = "disks fail only where there are some; imagine them";
+            let problem = "disks fail only where they are simulated";
             return bound("failures.kinds", problem.to_owned());
         }
         Ok(())
@@ -276,6 +282,10 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
         loads,
         spec.score_fn.clone(),
     );
+    if spec.random_phase {
+        let interval = config.election.heartbeat.min(LATEST_START).as_micros() as u64;
+        world.clock.sleep(Duration::from_micros(random::random_u64() % interval.max(1))).await;
+    }
     nodes.found(&names).await?;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
     workers.iter().for_each(|name| nodes.hire(name));

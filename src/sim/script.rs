@@ -79,13 +79,23 @@ impl Director {
         &self.nodes.world
     }
 
-    /// Performs `steps` in order of time.
+    /// Performs `steps` in order of time. To restart or resume the leader means the last one that a step has stopped.
     pub(super) async fn play(self, mut steps: Vec<Step>) {
         steps.sort_by_key(|step| step.at);
+        let mut stopped = Who::Leader;
         for step in steps {
             let now = self.world().elapsed();
             self.world().clock.sleep(step.at.saturating_sub(now)).await;
-            self.perform(step.action).await;
+            let action = match step.action {
+                Action::Restart(Who::Leader) => Action::Restart(stopped.clone()),
+                Action::Resume(Who::Leader) => Action::Resume(stopped.clone()),
+                action @ (Action::Kill(Who::Leader) | Action::Freeze(Who::Leader)) => {
+                    stopped = self.name(&Who::Leader).map_or(stopped, Who::Named);
+                    action
+                }
+                action => action,
+            };
+            self.perform(action).await;
         }
     }
 

@@ -58,7 +58,7 @@ class NodeGroup(Sequence["Node"]):
     def members(self) -> list[Member]:
         """The members as the leader knows them, or another node if the leader is elsewhere."""
         running = sorted(self._running(), key=lambda node: node.role != "leader")
-        return running[0].members() if running else []
+        return (running or self._nodes)[0]._known_members()
 
     def stop(self, grace: float = 30.0) -> None:
         """Stop all nodes, the leader last. Each may take ``grace`` seconds to finish its tasks."""

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias, TypeVar
 
 from .. import _core, errors
+from .._numbers import plain
 from ..errors import (
     BindError,
     ConfigError,
@@ -76,6 +77,7 @@ def plan_places(
 
 
 def _per_node(what: str, given: PerNode[T] | None, names: Sequence[str], default: T) -> list[T]:
+    given = plain(given)
     if given is None:
         return [default] * len(names)
     if isinstance(given, Mapping):
@@ -430,7 +432,7 @@ class LocalNodes:
 def _pack_score_fn(fn: ScoreFn | None) -> str | None:
     if fn is None:
         return None
-    import cloudpickle
+    import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
     try:
         return base64.b64encode(cloudpickle.dumps(fn)).decode()

@@ -19,6 +19,8 @@ from .injector import FailureInjector, fault_row
 
 RELEASE_TIMEOUT_S = 5.0
 """How long a node of this process may take to release its port and its data directory."""
+SETTLE_S = 0.7
+"""Founders that are replaced within this time of each other found a new cluster together."""
 _RETRY_S = 0.01
 _SLICE_S = 0.2
 DOWN = ("killed", "frozen")
@@ -29,6 +31,8 @@ _lock = threading.RLock()
 _nodes: weakref.WeakSet[SingleNode] = weakref.WeakSet()
 _names: dict[str, str] = {}
 """The name of the last node of this process at each address."""
+_replaced_at = 0.0
+"""When a node of this process was last replaced."""
 _kept: set[SingleNode] = set()
 """Nodes that run on although nothing else refers to them."""
 
@@ -46,7 +50,11 @@ class SingleNode:
         """The events of earlier lives, and the faults."""
         self._status: dict[str, Any] = {}
         self._injector: FailureInjector | None = None
-        self._is_cut_off = False
+        self._is_cut_off = self._has_entered = self._has_met_old = False
+        self._old_peers: list[weakref.ref[SingleNode]] = []
+        """The other founders of the node that this one has replaced."""
+        self.may_defer = False
+        """Its starter does not wait, and so may replace more nodes."""
         self.state = "new"
         self.core = self._create()
 
@@ -57,17 +65,31 @@ class SingleNode:
             self._setup[key] = action
 
     def abort_namesake(self) -> bool:
-        """End this process's node of the same name and address. Return True if there was one."""
+        """End this process's node of the same name and the same address or data directory. Return
+        True if there was one."""
+        global _replaced_at
         with _lock:
-            place = self.core.name, self._options["listen"]
-            found = [
-                other
-                for other in _nodes
-                if other.state != "stopped" and place == (other.core.name, other._options["listen"])
-            ]
+            found = [x for x in _nodes if x.state != "stopped" and self._replaces(x)]
             for other in found:
                 other.abort()
+                _replaced_at = time.monotonic()
+                self._old_peers += [weakref.ref(x) for x in other._cofounders()]
+                if self._options["listen"].endswith(":0"):  # its peers know it by the old port
+                    self._options["listen"] = other._options["listen"]
+                    self.core = self._create()
         return bool(found)
+
+    def _replaces(self, other: SingleNode) -> bool:
+        places = [(self._options[key], other._options[key]) for key in ("listen", "data_dir")]
+        return self.core.name == other.core.name and any(a and a == b for a, b in places)
+
+    def _cofounders(self) -> list[SingleNode]:
+        """Return the other nodes of this process that have entered with the same founders."""
+        founders = self._entry.get("founders")
+        others = [x for x in _nodes if x is not self and x.state in ("running", *DOWN)]
+        return [
+            x for x in others if founders and x._has_entered and x._entry["founders"] == founders
+        ]
 
     def bind(self) -> str:
         """Listen, and return the address."""
@@ -84,20 +106,48 @@ class SingleNode:
         """Found or join the cluster, and begin to fail at random."""
         with _lock:
             self._entry = entry
-            if has_replaced:
-                self._refound_if_lost()
-            self.core.enter(**entry)
+            if self.may_defer and self._must_defer():
+                threading.Thread(
+                    target=self._enter_later, name="hustings-enter", daemon=True
+                ).start()
+            else:
+                self._enter(has_replaced)
             self.state = "running"
-            if self._failures is not None:
-                self._injector = FailureInjector(self, self._failures, [self.core.name])
+
+    def _must_defer(self) -> bool:
+        """Return True while a loop may be about to replace the other founders too. This node must
+        not join their cluster, which would end with its majority."""
+        return time.monotonic() < _replaced_at + SETTLE_S and self._has_old_peers()
+
+    def _has_old_peers(self) -> bool:
+        peers = [peer() for peer in self._old_peers]
+        return any(peer is not None and peer.state != "stopped" for peer in peers)
+
+    def _enter_later(self) -> None:
+        while self._must_defer():
+            time.sleep(_RETRY_S)
+        with _lock:
+            if self.state == "running" and not self._has_entered:
+                self._enter(has_replaced=True)
+
+    def _enter(self, has_replaced: bool) -> None:
+        if has_replaced:
+            self._refound_if_lost()
+        self.core.enter(**self._entry)
+        self._has_entered, self._has_met_old = True, self._has_old_peers()
+        if self._failures is not None:
+            self._injector = FailureInjector(self, self._failures, [self.core.name])
 
     def wait_ready(self, timeout: float) -> None:
         """Block until it is a member and knows a leader, in this life or a later one."""
         end = time.monotonic() + timeout
-        while self._failures is not None and time.monotonic() + _SLICE_S < end:
-            with contextlib.suppress(WaitTimeoutError):
-                return self.core.wait_ready(_SLICE_S)
-        return self.core.wait_ready(timeout if self._failures is None else min(timeout, _SLICE_S))
+        while True:
+            try:
+                return self.core.wait_ready(min(timeout, _SLICE_S))
+            except WaitTimeoutError as error:
+                if time.monotonic() >= end:
+                    what = str(error).partition(" waiting ")[2]
+                    raise WaitTimeoutError(f"timed out after {timeout:g}s waiting {what}") from None
 
     def keep(self) -> None:
         """Let it run until it is stopped."""
@@ -113,7 +163,8 @@ class SingleNode:
         with _lock:
             if self.state == "frozen" or self._is_cut_off:
                 self._up(self.core.name, "freeze" if self.state == "frozen" else "partition")
-            before, self.state = self.state, "stopped"
+            is_deferred = self.state == "running" and not self._has_entered
+            before, self.state = "bound" if is_deferred else self.state, "stopped"
             _kept.discard(self)
             if self._injector is not None:
                 self._injector.cancel()
@@ -188,13 +239,14 @@ class SingleNode:
         self.core.enter(**self._entry)
 
     def _refound_if_lost(self) -> None:
-        """A cell that runs again replaces founders one by one, until their cluster has no majority
-        and cannot go on. Then the others start anew, so that all found a new one."""
+        """A slow loop may replace founders just so that their cluster loses its majority and cannot
+        go on. Then the others start anew, so that all found a new one."""
         founders = self._entry["founders"]
         if self._options["data_dir"] is not None or not all(map(_names.get, founders)):
             return
-        others = [x for x in _nodes if x.state in ("running", *DOWN) and founders]
-        others = [x for x in others if x._entry["founders"] == founders and not x.core.failure]
+        others = [x for x in self._cofounders() if not x.core.failure]
+        if not any(x._has_met_old for x in others):
+            return
         statuses = [other.status() for other in others]
         voters = [x["voters"] for x in statuses if x["role"] not in ("worker", "killed")]
         if not voters or 2 * len(voters) <= max(voters):

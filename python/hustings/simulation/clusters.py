@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from .. import _core, _ineffective
 from .._local.failures import RandomFailures
+from .._numbers import plain
 from ..config import Config
-from ..errors import ConfigError, did_you_mean
+from ..errors import ConfigError, HustingsWarning, did_you_mean
 from ..history.events import EventLog
 from ..loads import LoadsArgument, constant, resolve
 from ..node import cores
@@ -17,6 +19,7 @@ from .results import LeaderChange, Run, SimulationResult, TaskFigures, Violation
 from .results import Outcome as Outcome
 from .sweeps import Sweep
 from .variants import expand
+from .workloads import number, whole
 
 MAX_NODES = 7
 """Nodes of one simulation; all of them vote."""
@@ -82,6 +85,7 @@ class Simulation:
             ``(5, "kill", "leader")``, ``(8, "restart", "n1")``,
             ``(9, "partition", ["n1", "n2"], ["n3", "n4", "n5"])``, ``(12, "heal")``. Where a node
             is meant, ``"leader"`` is whoever leads then and ``"best"`` the best-ranked other one.
+            To restart or resume ``"leader"`` means the one that was killed or frozen last.
         failures: Random failures; ``None``: those of ``config.faults``.
         workers: Nodes that only work, from 0 to 64, called ``w1``, ``w2`` and so on.
         tasks_per_s: Tasks that three clients submit together, from 0 to 10 000 a second. They retry
@@ -127,7 +131,7 @@ class Simulation:
         bug: str | None = None,
         score_fn: ScoreFn | None = None,
     ) -> None:
-        script = list(script)
+        nodes, script = plain(nodes), list(script)
         self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
         if isinstance(nodes, bool) or not isinstance(nodes, int) or not 1 <= nodes <= MAX_NODES:
             raise ConfigError(
@@ -162,14 +166,14 @@ class Simulation:
             "config": config.resolved(),
             "latency_s": NEIGHBOURS if isinstance(latency_s, Mapping) else _way(latency_s),
             "ways_s": _ways(latency_s, names) if isinstance(latency_s, Mapping) else [],
-            "loss": _number("loss", loss, 0.0, 0.5),
-            "writes_per_s": _number("writes_per_s", writes_per_s, 0.0, 10_000.0),
-            "reads_per_s": _number("reads_per_s", reads_per_s, 0.0, 10_000.0),
+            "loss": number("loss", loss, 0.0, 0.5),
+            "writes_per_s": number("writes_per_s", writes_per_s, 0.0, 10_000.0),
+            "reads_per_s": number("reads_per_s", reads_per_s, 0.0, 10_000.0),
             "script": [_step(step, everybody) for step in script],
             "failures": None if failures is None else _failures(failures),
             "workers": _workers(workers),
-            "tasks_per_s": _number("tasks_per_s", tasks_per_s, 0.0, 10_000.0),
-            "task_s": _number("task_s", task_s, 1e-3, 3_600.0),
+            "tasks_per_s": number("tasks_per_s", tasks_per_s, 0.0, 10_000.0),
+            "task_s": number("task_s", task_s, 1e-3, 3_600.0),
             "disk": bool(disk),
             "storage": isinstance(disk, str),
             "heal": bool(heal),
@@ -181,7 +185,7 @@ class Simulation:
     def run(self, *, seconds: float = 60.0) -> Run:
         """Runs it for ``seconds`` of virtual time, at most a year. Blocks; a minute of five idle
         nodes takes well under a second."""
-        spec = {**self._spec, "seconds": _number("seconds", seconds, 1e-3, MAX_SECONDS)}
+        spec = self._spec_for(seconds)
         result = call_native(_core.run_simulation, spec)
         events = EventLog(result["rows"])
         rows = result["task_rows"]
@@ -206,10 +210,11 @@ class Simulation:
                 argument or setting, ``{"score.cpu": [0, 0.5, 1], "loss": [0, 0.01]}``. All
                 combinations run.
         """
+        if not isinstance(seeds, Iterable):
+            raise ConfigError(f"seeds={seeds!r}: give several, such as range({seeds!r})")
         chosen = [_seed(seed) for seed in seeds]
         if not chosen:
             raise ConfigError("seeds: give at least one")
-        seconds = _number("seconds", seconds, 1e-3, MAX_SECONDS)
         variants: list[tuple[Simulation, dict[str, Any]]] = [(self, {})]
         if settings is not None:
             variants = [
@@ -219,13 +224,21 @@ class Simulation:
         threads = cores() if threads is None else threads
         outcomes = []
         for simulation, labels in variants:
-            spec = {**simulation._spec, "seconds": seconds}
+            spec = simulation._spec_for(seconds)
             results = call_native(_core.run_sweep, spec, chosen, threads)
             outcomes += [
                 SimulationResult(**simulation._outcome(seed, result), **labels)
                 for seed, result in zip(chosen, results, strict=True)
             ]
         return Sweep(outcomes)
+
+    def _spec_for(self, seconds: float) -> dict[str, Any]:
+        seconds = number("seconds", seconds, 1e-3, MAX_SECONDS)
+        steps = self._spec["script"]
+        if steps and min(at for at, *_ in steps) > seconds:
+            text = f"script has no effect: its first step comes after seconds={seconds:g}"
+            warnings.warn(text, HustingsWarning, stacklevel=3)
+        return {**self._spec, "seconds": seconds}
 
     def _outcome(self, seed: int, result: Mapping[str, Any]) -> dict[str, Any]:
         return {**_outcome(seed, result), "nodes": tuple(f"n{i + 1}" for i in range(self.nodes))}
@@ -270,27 +283,20 @@ def _failures(failures: RandomFailures) -> dict[str, Any]:
 
 
 def _workers(value: object) -> int:
-    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value <= MAX_WORKERS:
-        raise ConfigError(f"workers={value!r}: give a whole number from 0 to {MAX_WORKERS}")
-    return value
+    return whole("workers", value, 0, MAX_WORKERS)
 
 
 def _seed(value: object) -> int:
+    value = plain(value)
     if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value < 2**64:
         raise ConfigError(f"seed={value!r}: give a whole number from 0 to 2**64 - 1")
     return value
 
 
-def _number(name: str, value: object, least: float, most: float) -> float:
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or not least <= value <= most:
-        raise ConfigError(f"{name}={value!r}: give a number from {least:g} to {most:g}")
-    return float(value)
-
-
 def _way(value: object) -> Way:
     if not isinstance(value, (tuple, list)) or len(value) != 2:
         raise ConfigError(f"latency_s={value!r}: give (least, greatest) seconds")
-    least, most = (_number("latency_s", part, 0.0, 10.0) for part in value)
+    least, most = (number("latency_s", part, 0.0, 10.0) for part in value)
     if least > most:
         raise ConfigError(f"latency_s={value!r}: the least is greater than the greatest")
     return least, most
@@ -308,7 +314,7 @@ def _step(step: object, names: Sequence[str]) -> Step:
     if not isinstance(step, (tuple, list)) or len(step) < 2:
         raise ConfigError(f"script: {step!r} is no step; give (seconds, action, *arguments)")
     at, action, *arguments = step
-    at = _number(f"script: the time of {step!r}", at, 0.0, MAX_SECONDS)
+    at = number(f"script: the time of {step!r}", at, 0.0, MAX_SECONDS)
     if action not in _ACTIONS:
         hint = did_you_mean(str(action), list(_ACTIONS))
         raise ConfigError(f"script: {action!r} is none of {', '.join(_ACTIONS)}{hint}")
@@ -321,15 +327,15 @@ def _step(step: object, names: Sequence[str]) -> Step:
     if action == "partition":
         return at, action, [[_who(name, names) for name in group] for group in arguments]
     if action == "clock_rate":
-        rate = _number("script: the rate of clock_rate", arguments[1], 0.01, 100.0)
+        rate = number("script: the rate of clock_rate", arguments[1], 0.01, 100.0)
         return at, action, [_who(arguments[0], names), rate]
     if action in ("cut", "delay", "drop"):
         ends = [None if end is None else _who(end, names) for end in arguments[:2]]
         bound = 1.0 if action == "drop" else 60.0
-        figures = [_number(f"script: {action}", figure, 0.0, bound) for figure in arguments[2:]]
+        figures = [number(f"script: {action}", figure, 0.0, bound) for figure in arguments[2:]]
         return at, action, [*ends, *figures, *([0.0] if len(figures) == 1 else [])]
     if action == "slow_disk":
-        slow = _number("script: the seconds of slow_disk", arguments[1], 0.0, 60.0)
+        slow = number("script: the seconds of slow_disk", arguments[1], 0.0, 60.0)
         return at, action, [_who(arguments[0], names), slow]
     if action in ("handover", "power_cut"):
         return at, action, [_who(arguments[0], names) if arguments else None]

@@ -11,6 +11,7 @@ from typing import Any
 
 from .. import _core, _ineffective
 from .._client.members import html_table
+from .._numbers import plain
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
@@ -181,6 +182,7 @@ class TaskSimulation:
         config = config or Config()
         if not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
+        positions = plain(positions)
         one_place = [] if positions or config.distances else [_ineffective.ONE_PLACE]
         config._warn_unused(_ineffective.TASK_SIMULATION, *one_place)
         count = whole("workers", workers, 1, MAX_WORKERS)

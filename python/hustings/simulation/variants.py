@@ -7,8 +7,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from .._numbers import plain
 from ..config import Config, ScoreWeights
 from ..errors import ConfigError
+
+MAX_LABEL = 40
+"""A value with a longer text is labelled by its index."""
 
 
 class Variant(NamedTuple):
@@ -27,15 +31,16 @@ def expand(settings: Mapping[str, Any], base: Mapping[str, Any]) -> list[Variant
             f'settings={settings!r}: give a map, {{"plain": hs.Config.raft(), "mine": score_fn}} '
             'or {"score.cpu": [0, 0.5, 1]}'
         )
-    lists = {name: list(given) for name, given in settings.items() if _is_list(given)}
+    lists = {name: [*map(plain, given)] for name, given in settings.items() if _is_list(given)}
     if empty := [name for name, values in lists.items() if not values]:
         raise ConfigError(f"settings[{empty[0]!r}]: give at least one value")
     labelled = {str(label): given for label, given in settings.items() if label not in lists}
+    choices = [[*zip(_words(name, x), x, strict=True)] for name, x in lists.items()]
     variants = []
     for label, given in (labelled or {"": {}}).items():
-        for combination in itertools.product(*lists.values()):
-            values = {name: _plain(x) for name, x in zip(lists, combination, strict=True)}
-            words = [label, *(f"{name}={value}" for name, value in values.items())]
+        for combination in itertools.product(*choices):
+            values = {name: x for name, (_, x) in zip(lists, combination, strict=True)}
+            words = [label, *(word for word, _ in combination)]
             arguments = _apply(base, {**_changes(label, given, base), **values})
             variants.append(Variant(", ".join(filter(None, words)), values, arguments))
     return variants
@@ -45,9 +50,12 @@ def _is_list(given: object) -> bool:
     return isinstance(given, Iterable) and not isinstance(given, (str, Mapping))
 
 
-def _plain(value: Any) -> Any:
-    """Return the number in one of NumPy's scalars."""
-    return value.item() if getattr(value, "shape", None) == () else value
+def _words(name: str, values: list[Any]) -> list[str]:
+    """Return a short and distinct label for each value."""
+    short = [x.profile if isinstance(x, Config) else getattr(x, "__name__", x) for x in values]
+    texts = [str(x) for x in short]
+    is_clear = len(set(texts)) == len(texts) and max(map(len, texts)) <= MAX_LABEL
+    return [f"{name}={text}" if is_clear else f"{name}[{i}]" for i, text in enumerate(texts)]
 
 
 def _changes(label: str, given: object, base: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -69,6 +77,10 @@ def _changes(label: str, given: object, base: Mapping[str, Any]) -> Mapping[str,
 
 def _apply(base: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
     arguments = {**base, **{name: value for name, value in changes.items() if name in base}}
+    # A Config that is compared with the others must meet the same failures.
+    faults = base["config"] and base["config"].faults
+    if faults and not (arguments["config"] and arguments["config"].faults):
+        arguments["failures"] = arguments["failures"] or faults
     if settings := {name: value for name, value in changes.items() if name not in base}:
         arguments["config"] = (arguments["config"] or Config())._with(settings)
     return arguments

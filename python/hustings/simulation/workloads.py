@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from .._numbers import plain
 from ..errors import ConfigError, did_you_mean
 
 SIZES = ("constant", "uniform", "exponential", "pareto", "bimodal")
@@ -97,6 +98,7 @@ tasks and their mean."""
 
 def number(name: str, value: object, least: float, most: float) -> float:
     """A number within its bounds; raises ``ConfigError`` by name."""
+    value = plain(value)
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not least <= value <= most:
         raise ConfigError(f"{name}={value!r}: give a number from {least:g} to {most:g}")
     return float(value)
@@ -104,6 +106,7 @@ def number(name: str, value: object, least: float, most: float) -> float:
 
 def whole(name: str, value: object, least: int, most: int) -> int:
     """A whole number within its bounds; raises ``ConfigError`` by name."""
+    value = plain(value)
     if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
         raise ConfigError(f"{name}={value!r}: give a whole number from {least} to {most}")
     return value

@@ -94,8 +94,8 @@ def test_every_fault_is_a_row_and_shows_until_it_is_mended(broken: hs.Cluster) -
         ("n2", "n3", "lossy", 0.25),
         ("n3", "n3", "clock", 1.25),
         ("n2", "n3", "delayed", 0.0),
-        ("n1", "", "partitioned: n1 | n2 n3", 0.0),
-        ("n1", "", "healed", 0.0),
+        ("", "", "partitioned: n1 | n2 n3", 0.0),
+        ("", "", "healed", 0.0),
         ("n3", "n3", "clock", 1.0),
     ]
     eventually(lambda: len(rows(broken, before)) == len(expected))

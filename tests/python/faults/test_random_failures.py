@@ -11,7 +11,7 @@ import hustings as hs
 import sample_tasks
 from fault_views import check_one_leader_per_term, settle
 from harness import eventually
-from hustings._local.faults import spares_majority
+from hustings._local.injector import spares_majority
 
 
 def test_it_is_a_frozen_description() -> None:

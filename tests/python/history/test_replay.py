@@ -93,7 +93,7 @@ def test_a_split_vote_is_told_with_its_reason() -> None:
         made = simulation.run(seconds=8)
         if any(change.terms > 1 for change in made.changes[1:]):
             told = made.replay().text
-            if "stands in term" in told or "only one vote in a term" in told:
+            if "each voter has one vote in a term" in told:
                 return
     pytest.fail("no split vote in 40 runs")
 

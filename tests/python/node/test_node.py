@@ -127,11 +127,13 @@ def test_a_taken_port_is_said_plainly(alone: hs.Node) -> None:
         hs.Node("second", listen=alone.address).bind()
 
 
-def test_a_function_that_cannot_be_imported_needs_pickle() -> None:
-    node = hs.Node("strict", config=hs.Config.ci())
-    with pytest.raises(hs.ConfigError, match="allow_pickle"):
+def test_a_node_without_pickle_runs_its_own_lambda_but_not_a_clients() -> None:
+    with hs.Node.start_all([hs.Node("strict", slots=1, config=hs.Config.ci())]) as (node,):
         node.register("local", lambda: 1)
-    node.abort()
+        with hs.Cluster.connect(node.address, allow_pickle=True) as client:
+            assert client.options(codec="safe").submit("local").result(timeout=60) == 1
+            with pytest.raises(hs.HustingsError, match="pickle"):
+                client.submit(lambda: 2).result(timeout=60)
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="arenas are glibc's")

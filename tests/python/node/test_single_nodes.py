@@ -18,9 +18,12 @@ def free_addresses(count):
     return [f"127.0.0.1:{port}" for port in free_ports(count)]
 
 
-def founders(addresses):
+def founders(addresses, folder=None):
     options = {"voters": len(addresses), "join": addresses, "config": CI, "slots": 1}
-    return [hs.Node(f"n{i + 1}", listen=address, **options) for i, address in enumerate(addresses)]
+    return [
+        hs.Node(f"n{i}", listen=address, data_dir=folder and folder / f"n{i}", **options)
+        for i, address in enumerate(addresses, 1)
+    ]
 
 
 def test_a_founder_that_waits_alone_names_both_ways_to_start_several():
@@ -30,10 +33,11 @@ def test_a_founder_that_waits_alone_names_both_ways_to_start_several():
     node.abort()
 
 
-def test_founders_start_in_a_loop_and_the_cell_can_run_again():
-    addresses, rounds = free_addresses(3), []
-    for _ in range(3):
-        rounds.append([node.start(wait=False) for node in founders(addresses)])
+def test_founders_start_in_a_loop_and_the_cell_can_run_again(tmp_path):
+    free, rounds = free_addresses(5), []
+    for count, folder in (3, None), (3, None), (3, tmp_path), (3, tmp_path), (5, None):
+        addresses = free[:count]
+        rounds.append([node.start(wait=False) for node in founders(addresses, folder)])
         for node in rounds[-1]:
             node.register("triple", lambda x: 3 * x)
             node.wait_ready()
@@ -43,6 +47,32 @@ def test_founders_start_in_a_loop_and_the_cell_can_run_again():
             assert alive <= {node.id for node in rounds[-1]}
     assert {node.state for nodes in rounds[:-1] for node in nodes} == {"stopped"}
     hs.NodeGroup(rounds[-1]).stop()
+
+
+def test_a_founder_that_is_replaced_alone_takes_its_seat_and_the_cluster_goes_on(gate):
+    addresses = free_addresses(3)
+    made = founders(addresses)
+    for node in made:
+        node.register("wait", "fault_tasks:wait_here")
+    with hs.Node.start_all(made) as nodes, hs.Cluster.connect(*addresses) as cluster:
+        future = cluster.submit("wait", gate.path)
+        future.accepted(timeout=60)
+        with founders(addresses)[0].start(wait=False) as new:
+            eventually(lambda: new.role in ("follower", "leader"))
+            gate.open()
+            assert future.result(timeout=60) > 0
+            assert [node.state for node in nodes] == ["stopped", "running", "running"]
+
+
+def test_a_group_with_data_directories_replaces_its_namesakes(tmp_path):
+    def start():
+        return hs.Node.start_all(hs.Node(x, config=CI, data_dir=tmp_path / x) for x in "abc")
+
+    old = start()
+    with start() as new:
+        assert [node.id for node in new] == [node.id for node in old]
+        assert {node.state for node in old} == {"stopped"}
+    assert {member.name for member in new.members()} <= {"a", "b", "c"}
 
 
 def test_a_node_that_does_not_wait_runs_on_without_a_reference():

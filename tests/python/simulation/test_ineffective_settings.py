@@ -77,7 +77,7 @@ def elections(config, **options):
 
 def placing(config, **options):
     work = hs.Workload(tasks=120, mean_s=0.1, **hs.WORKLOADS["stragglers"])
-    simulation = hs.TaskSimulation(6, workload=work, config=config, **options)
+    simulation = hs.TaskSimulation(6, workload=work, config=config, cpu_available=0.9, **options)
     return lambda: sorted((x["task"], x.get("node") or "") for x in simulation.run().task_rows)
 
 

@@ -138,3 +138,39 @@ def test_a_scene_shows_what_it_is_named_for(scene, words, seed):
     replay = getattr(hs.scenes, scene)(seed=seed)
     assert [sentence for sentence in words if sentence not in replay.text] == []
     assert not replay.run.violations
+
+
+def test_a_scripted_fault_meets_every_phase_of_the_heartbeats():
+    simulation = hs.Simulation(3, script=[(0.5, "freeze", "leader")], writes_per_s=0, heal=False)
+    took = [change.duration_s for change in simulation.sweep(range(30), seconds=1).failovers()]
+    assert max(took) - min(took) > 0.015, "of a heartbeat interval of 0.02 s"
+
+
+@pytest.mark.parametrize(("stop", "start"), [("kill", "restart"), ("freeze", "resume")])
+def test_a_script_brings_back_the_leader_that_it_stopped(stop, start):
+    script = [(0.5, stop, "leader"), (1, start, "leader"), (2, stop, "leader")]
+    run = hs.Simulation(3, script=script, heal=False).run(seconds=3)
+    assert [change.duration_s < 0.5 for change in run.failovers()] == [True, True]
+
+
+def test_all_configurations_of_a_sweep_meet_the_same_failures():
+    config = hs.Config(faults=hs.RandomFailures(1, 0.2))
+    settings = {"config": [config, hs.Config.raft()]}
+    sweep = hs.Simulation(3, config=config, heal=False).sweep([1], seconds=3, settings=settings)
+    assert [run.setting for run in sweep] == ["config=lan", "config=raft"]
+    assert all(sum(run.faults.values()) > 0 for run in sweep)
+
+
+def test_a_score_or_script_without_an_effect_warns():
+    with pytest.warns(hs.HustingsWarning, match="score_fn has no effect: plain Raft"):
+        hs.Simulation(3, config=hs.Config.raft(), score_fn=lambda _: 1)
+    with pytest.warns(hs.HustingsWarning, match="script has no effect"):
+        hs.Simulation(3, **KILL).run(seconds=0.2)
+
+
+def test_numbers_of_numpy_are_numbers():
+    np = pytest.importorskip("numpy")
+    simulation = hs.Simulation(np.int64(3), loads=np.array([0.1, 0.9, 0.5]), heal=False)
+    sweep = simulation.sweep(np.arange(2), seconds=np.float32(0.5))
+    assert sweep.wins() == {"n1": 0, "n2": 2, "n3": 0}
+    hs.Node("a", position=np.array([1, 2]), slots=np.int64(1), load=np.float32(0.5))

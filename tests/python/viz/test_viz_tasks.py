@@ -62,14 +62,14 @@ def test_steals_are_arrows_from_victim_to_thief() -> None:
 
 
 def test_a_live_cluster_has_a_map_too(cluster: hs.Cluster) -> None:
-    assert "on 3 nodes" in title(hs.viz.map(cluster))
+    assert title(hs.viz.map(cluster)) == "Where nodes stand: 3 nodes"
     assert "steals between" in title(hs.viz.steals(cluster))
 
 
 @pytest.mark.parametrize(
     ("draw", "obj", "error", "text"),
     [
-        (hs.viz.tasks, 3, TypeError, "int: give a simulated run"),
+        (hs.viz.tasks, 3, TypeError, "int: give a Cluster, a simulated run"),
         (hs.viz.tasks, [{"at_us": 1}], TypeError, "rows of a history"),
         (hs.viz.tasks, [], ValueError, "nothing to draw"),
         (hs.viz.map, 3, TypeError, "int: give a run of TaskSimulation"),
