@@ -55,6 +55,11 @@ unoptimised = --config profile.quick.package.$(1).opt-level=0 --package $(1)
 RUST_SUITES = "--package hustings --package hustings-core --lib --test instructions" \
 	"$(call unoptimised,hustings) --test integration" "$(call unoptimised,hustings-node)" "$(call unoptimised,hustings-sim)"
 
+# Each takes half a minute or more, so `make test-slow` runs them instead of `make test`.
+SLOW_RUST_TESTS = in_every_order_a_copy_and_its_twin storage::rot::a_flipped_bit_in_a_closed storage::rot::a_file_that_was_cut \
+	row_9_partial_partitions row_15_loss_and_delay row_17_a_clock without_a_bug_the_ \
+	tasks_keep_their_promises_when_disks_fail a_node_that_was_started_again_has_lost_its_attempts
+
 .PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
@@ -74,15 +79,16 @@ test: $(VENV)/.installed  ## the tests of Rust and of Python, except those of te
 	$(ALL_LARGE) --numprocesses 3 --dist loadfile $(ALL_LARGE_SAMPLE) || failed=1; \
 	wait $$compiler || failed=1; \
 	for suite in $(RUST_SUITES); do $(CARGO) test --profile quick --locked --no-fail-fast $$suite $(WITH_TIME_LIMIT) -- \
-	--test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) | awk '$(NAME_UNFINISHED)' || failed=1; done; \
+	$(SLOW_RUST_TESTS:%=--skip %) --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1)) | awk '$(NAME_UNFINISHED)' || failed=1; done; \
 	$(CARGO) test --locked --quiet --manifest-path patches/base2histogram/Cargo.toml \
 	--target-dir target || failed=1; \
 	exit $$failed
 
-test-slow: $(VENV)/.installed  ## the suites of Dask and joblib, the notebooks, long simulations of scores
+test-slow: $(VENV)/.installed  ## the suites of Dask and joblib, the notebooks, and the tests that take longest
 	$(IN_VENV) $(BIN)/python -m pytest --numprocesses 3 -m slow
 	$(RUN_NOTEBOOKS)
 	$(CARGO) test --profile quick --locked $(call unoptimised,hustings) --test integration -- --ignored simulated_faults
+	for suite in $(RUST_SUITES); do $(CARGO) test --profile quick --locked $$suite -- $(SLOW_RUST_TESTS); done
 
 test-core:  ## the tests of the core, without the exhaustive search: the quick check after an edit there
 	$(CARGO) test --locked --package hustings-core -- --skip every_order

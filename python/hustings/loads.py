@@ -34,6 +34,8 @@ COLUMNS = ("time_s", "cpu", "memory")
 SEPARATORS = (",", ";", "\t", "|")
 """Of cells in a recording; the header tells which one a file has."""
 
+_numbers_by_source: dict[str, dict[str, int]] = {}
+
 
 @dataclass(frozen=True)
 class LoadSource:
@@ -45,6 +47,12 @@ class LoadSource:
     def for_node(self, index: int) -> dict[str, Any]:
         """The mapping that node ``index`` (from 0) is started with."""
         return self.make(index)
+
+    def for_name(self, name: str) -> dict[str, Any]:
+        """The mapping for a single node. Names are numbered in the order in which this process
+        first gives them an equal source."""
+        numbers = _numbers_by_source.setdefault(self.describe, {})
+        return self.make(numbers.setdefault(name, len(numbers)))
 
     def __repr__(self) -> str:
         return f"loads.{self.describe}"

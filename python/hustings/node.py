@@ -21,7 +21,7 @@ from ._durations import Duration, as_seconds
 from ._local.group import NodeGroup
 from ._local.injector import check_live
 from ._local.runners import pack_initializer, runner_argv, runner_env, runner_settings
-from ._local.single import DOWN, SingleNode
+from ._local.single import DOWN, NAMES, SingleNode
 from ._numbers import plain
 from ._portable import refuse_import
 from .config import Config
@@ -144,8 +144,10 @@ def _own_position(name: str, position: Position | Mapping[str, Position]) -> Pos
     return position[name]
 
 
-def _own_load(load: LoadSource | float | Mapping[str, Any] | None) -> Any:
-    return load if load is None or isinstance(load, Mapping) else _source("load", load).for_node(0)
+def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) -> Any:
+    if load is None or isinstance(load, Mapping):
+        return load
+    return _source("load", load).for_name(name)
 
 
 class Node:
@@ -272,7 +274,7 @@ class Node:
             allow_pickle=bool(allow_pickle),
             allow_threads=bool(allow_threads),
             allow_faults=bool(allow_faults),
-            load=_own_load(load),
+            load=_own_load(name, load),
             config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
             data_dir=check_data_dir(data_dir),
             runner_argv=runner_argv(),
@@ -602,7 +604,7 @@ class Node:
         """What happened on this node."""
         from .history.events import EventLog
 
-        return EventLog(self._single.rows(), {m.id: m.name for m in self._known_members()})
+        return EventLog(self._single.rows(), NAMES | {m.id: m.name for m in self._known_members()})
 
     def _known_members(self) -> list[Member]:
         with contextlib.suppress(StoppedError):

@@ -11,6 +11,7 @@ from .._client.members import Leader, Member, html_table, score_text
 from .._durations import Duration
 from ..errors import WaitTimeoutError
 from ..future import Deadline
+from .single import NAMES
 
 if TYPE_CHECKING:
     from ..history.events import EventLog
@@ -53,7 +54,7 @@ class NodeGroup(Sequence["Node"]):
         """The history of all nodes, also of those that have ended."""
         from ..history.events import EventLog
 
-        return EventLog(row for node in self._nodes for row in node._single.rows())
+        return EventLog((row for node in self._nodes for row in node._single.rows()), NAMES)
 
     def members(self) -> list[Member]:
         """The members as the leader knows them, or another node if the leader is elsewhere."""

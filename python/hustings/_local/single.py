@@ -25,6 +25,8 @@ _RETRY_S = 0.01
 _SLICE_S = 0.2
 DOWN = ("killed", "frozen")
 """The states of a node that a random failure has stopped for a while."""
+NAMES: dict[str, str] = {}
+"""The names of all single nodes of this process by their ids, also of replaced ones."""
 
 _lock = threading.RLock()
 """Guards the states of all single nodes, which each other's threads read and change."""
@@ -206,15 +208,24 @@ class SingleNode:
             try:
                 address = self.core.bind()
                 break
-            except (BindError, DataDirLockedError):
+            except (BindError, DataDirLockedError) as error:
                 if time.monotonic() >= end:
+                    error.args = (f"{error}{self._holder()}",)
                     raise
                 time.sleep(_RETRY_S)
                 self.core = self._create()
+        NAMES[self.core.id] = self.core.name
         if self._score_fn is not None:
             period_s = self._options["config"]["election.score_period_s"]
             keep_scoring(self.core, self._score_fn, period_s)
         return address
+
+    def _holder(self) -> str:
+        """Return advice if a node of this process has the address."""
+        live = (x for x in _nodes if x is not self and x.state != "stopped")
+        same = [x.core.name for x in live if x._options["listen"] == self._options["listen"]]
+        advice = "stop it, or start a node of the same name, which replaces it"
+        return f". This process's node {same[0]!r} listens there: {advice}" if same else ""
 
     def _kill(self) -> None:
         if self.state != "killed":

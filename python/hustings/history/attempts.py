@@ -33,10 +33,12 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     if len(tasks) > MAX_TASKS:
         text = f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn"
         warnings.warn(text, HustingsWarning, stacklevel=2)
+    # A leader has only the id of a node that left before it was elected.
+    name_of = cluster.events.name_of
     stays: dict[str, list[_Stay]] = defaultdict(list)
     for task in sorted(tasks, key=lambda task: task["submitted_at"] or 0.0)[-MAX_TASKS:]:
         for node, stay in _stays(task["task_id"], cluster.history(task["task_id"])):
-            stays[node].append(stay)
+            stays[name_of(node)].append(stay)
     slots = {member.name: member.slots for member in cluster.members()}
     rows = []
     for node, found in stays.items():

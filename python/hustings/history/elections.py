@@ -503,12 +503,18 @@ class ElectionReader:
         cuts = [p.at_us for p in self._partitions.at(change.at_us) if p.separates(old, new)]
         if cuts and max(cuts) >= reign.since_us:
             return max(cuts)
+        words = [r["at_us"] for r in reign.terms[0].stepped_down if r["node"] == reign.leader]
+        ended = int(words[-1]) if words else None
+        if ended is not None and ended <= change.at_us:
+            # Without a poll, voters that come back with a newer term depose a leader that is well.
+            early = [node for node, row in standing.items() if row["at_us"] < ended - SOON_US]
+            if early and reign.has_majority(ended, early):
+                return ended
         if change.suspicion is not None:
             return _last_heard_us(change.suspicion)
         if standing:
             return min(map(_last_heard_us, standing.values()))
-        words = [r["at_us"] for r in reign.terms[0].stepped_down if r["node"] == reign.leader]
-        return int(words[-1]) if words else None
+        return ended
 
     def _outage(self, reign: _Reign, change: _Change) -> int | None:
         """When the leader went down, if that is why it was followed: it did not come back before

@@ -97,10 +97,10 @@ class Sweep(Sequence[SimulationResult]):
         hours = sum(o.duration_s for o in self._outcomes) / 3600
         count = len(self.by_setting())
         settings = f" of {count} settings" if count > 1 else ""
+        best = "" if math.isnan(self.best_share) else f"best won {self.best_share:.2%}, "
         return (
             f"Sweep({len(self)} runs{settings}, {hours:.1f} virtual hours, "
-            f"{len(self.failovers())} failovers, best won {self.best_share:.2%}, "
-            f"{len(self.violations)} broken promises)"
+            f"{len(self.failovers())} failovers, {best}{len(self.violations)} broken promises)"
         )
 
     def _repr_html_(self) -> str:

@@ -41,8 +41,7 @@ def failover_cdf(
     obj = obj.by_setting() if hasattr(obj, "by_setting") else obj
     named = obj if isinstance(obj, Mapping) else {"": obj}
     samples = {str(label): sorted(_seconds(source)) for label, source in named.items()}
-    samples = {label: values for label, values in samples.items() if values}
-    if not samples:
+    if not any(samples.values()):
         raise ValueError("there are no failovers of known length yet: nothing to draw")
     if ax is None:
         ax = style.new_axes(3.6 + 0.18 * len(samples))
@@ -50,8 +49,8 @@ def failover_cdf(
         milliseconds = [max(LEAST_MS, s * 1e3) for s in seconds]
         shares = [(i + 1) / len(milliseconds) for i in range(len(milliseconds))]
         ax.step(
-            [milliseconds[0], *milliseconds],
-            [0.0, *shares],
+            [*milliseconds[:1], *milliseconds],
+            [0.0, *shares] if shares else [],
             where="post",
             **_look(number),
         )
@@ -104,7 +103,7 @@ def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, f
     style.title(ax, "How long a failover takes")
     rows: list[tuple[style.Look, list[str]]] = []
     for number, (label, seconds) in enumerate(samples.items()):
-        cells = [_cell(quantile(seconds, share)) for share in SHARES]
+        cells = [_cell(quantile(seconds, share)) if seconds else "-" for share in SHARES]
         rows.append((_look(number), [label, str(len(seconds)), *cells]))
     if goals:
         known = [_cell(goals[share]) if share in goals else "" for share in SHARES]

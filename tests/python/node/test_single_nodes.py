@@ -9,6 +9,7 @@ import pytest
 import hustings as hs
 from harness import eventually, run_script
 from hustings import scoring
+from hustings.history.attempts import task_rows
 from processes import free_ports
 
 CI = hs.Config.ci()
@@ -86,15 +87,15 @@ def test_a_node_that_does_not_wait_runs_on_without_a_reference():
 
 def test_another_name_does_not_replace_a_node():
     with hs.Node.start_all([hs.Node("a", config=CI)]) as (first,):
-        with pytest.raises(hs.BindError):
+        with pytest.raises(hs.BindError, match="This process's node 'a' listens there"):
             hs.Node("b", listen=first.address, join=[first.address], voters=1).start()
         assert first.role == "leader"
 
 
 def test_a_group_elects_its_best_and_all_know_its_synthetic_score():
     places = {"a": (0, 0), "b": (1, 0), "c": 2}
-    loads = {"a": 0.3, "b": 0.9, "c": 0.6}
-    made = (hs.Node(name, load=loads[name], position=places, config=CI) for name in places)
+    loads = hs.loads.constant([0.1, 0.9, 0.5])
+    made = (hs.Node(name, load=loads, position=places, config=CI) for name in places)
     with hs.Node.start_all(made) as nodes:
         assert nodes.wait_leader().name == "b"
         eventually(lambda: nodes["a"].leader.score == pytest.approx(nodes["b"].score, abs=0.02))
@@ -125,6 +126,7 @@ def test_nodes_fail_at_random_and_lose_no_task(kind):
         eventually(lambda: sum(fault.until_us is not None for fault in nodes.events.faults()) >= 2)
         assert [future.result(timeout=90) for future in futures] == [0, 2, 4, 6, 8]
         assert {future.node_name for future in futures} <= {"a", "b", "c"}
+        assert {row["node"] for row in task_rows(c)} <= {"a", "b", "c"}
 
 
 def test_a_script_ends_while_its_nodes_fail_and_score():

@@ -174,3 +174,13 @@ def test_numbers_of_numpy_are_numbers():
     sweep = simulation.sweep(np.arange(2), seconds=np.float32(0.5))
     assert sweep.wins() == {"n1": 0, "n2": 2, "n3": 0}
     hs.Node("a", position=np.array([1, 2]), slots=np.int64(1), load=np.float32(0.5))
+
+
+@pytest.mark.parametrize("away_s", [0.6, 3])
+def test_a_follower_that_returns_deposes_a_plain_leader_only_for_one_timeout(away_s):
+    script = [(0.5, "isolate", "best"), (0.5 + away_s, "heal")]
+    simulation = hs.Simulation(5, config=hs.Config.raft(), script=script, heal=False)
+    events = simulation.run(seconds=away_s + 2).events
+    first, second = events.reigns()[:2]
+    gap_s = (second.since_us - first.until_us) / 1e6
+    assert events.elections()[1].duration_s == pytest.approx(gap_s, abs=0.002)
