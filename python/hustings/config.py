@@ -236,6 +236,8 @@ class Config(_Section):
         changes: dict[str, Any] = {}
         for name, value in settings.items():
             section, _, setting = name.partition(".")
+            if name == "profile":
+                raise ConfigError('profile: give whole configurations, {"config": [Config(...)]}')
             if name not in _knob_names():
                 raise ConfigError(f"{name!r} is no setting{did_you_mean(name, _knob_names())}")
             old = changes.get(section, getattr(self, section))

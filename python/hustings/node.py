@@ -292,7 +292,7 @@ class Node:
             enrolment=_check_admission(admit, ca),
             otlp=_check_otlp(otlp),
         )
-        self._single = SingleNode(options, score_fn, config.faults)
+        self._single = SingleNode(options, score_fn, config.faults, self._join)
         weakref.finalize(self, self._single.release)
         self._has_replaced = False
         self._members: list[Member] = []
@@ -352,7 +352,8 @@ class Node:
         self._single.may_defer = not wait
         self._begin()
         if wait:
-            self.wait_ready(timeout)
+            with self._ending_if_refused():
+                self.wait_ready(timeout)
         else:
             self._single.keep()
         return self
@@ -360,7 +361,7 @@ class Node:
     async def start_async(self, timeout: float = 30.0) -> Node:
         """:meth:`start` for a coroutine: the event loop goes on meanwhile."""
         self._begin()
-        with self._advice():
+        with self._ending_if_refused(), self._advice():
             await self._node.wait_ready_async(timeout)
         return self
 
@@ -401,6 +402,15 @@ class Node:
                 node.abort()
             raise
         return group
+
+    @contextlib.contextmanager
+    def _ending_if_refused(self) -> Iterator[None]:
+        """A node that was refused must not keep asking and join later, unnoticed."""
+        try:
+            yield
+        except InvalidPeersError:
+            self.abort()
+            raise
 
     @contextlib.contextmanager
     def _advice(self) -> Iterator[None]:

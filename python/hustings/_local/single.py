@@ -7,7 +7,7 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from .. import _core
@@ -43,9 +43,15 @@ class SingleNode:
     """The native nodes that have run under one name, one after another."""
 
     def __init__(
-        self, options: dict[str, Any], score_fn: ScoreFn | None, failures: RandomFailures | None
+        self,
+        options: dict[str, Any],
+        score_fn: ScoreFn | None,
+        failures: RandomFailures | None,
+        join: Sequence[str],
     ) -> None:
         self._options, self._score_fn, self._failures = options, score_fn, failures
+        self._asked = (options["listen"], *join) if join else None
+        """Identifies a node that joins at any free port."""
         self._setup: dict[object, Callable[[_core.Node], object]] = {}
         self._entry: dict[str, Any] = {}
         self._rows: deque[dict[str, Any]] = deque(maxlen=int(options["config"]["limits.events"]))
@@ -83,6 +89,7 @@ class SingleNode:
 
     def _replaces(self, other: SingleNode) -> bool:
         places = [(self._options[key], other._options[key]) for key in ("listen", "data_dir")]
+        places.append((self._asked, other._asked))
         return self.core.name == other.core.name and any(a and a == b for a, b in places)
 
     def _cofounders(self) -> list[SingleNode]:

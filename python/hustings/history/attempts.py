@@ -21,6 +21,8 @@ class _Stay(NamedTuple):
     ended_s: float
     task: str
     attempt: int
+    is_lost: bool
+    """It has no end on this node, where it may only have waited."""
 
 
 def task_rows(cluster: Any) -> list[dict[str, Any]]:
@@ -34,18 +36,20 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
         text = f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn"
         warnings.warn(text, HustingsWarning, stacklevel=2)
     # A leader has only the id of a node that left before it was elected.
-    name_of = cluster.events.name_of
+    name_of, now = cluster.events.name_of, time.time()
     stays: dict[str, list[_Stay]] = defaultdict(list)
     for task in sorted(tasks, key=lambda task: task["submitted_at"] or 0.0)[-MAX_TASKS:]:
-        for node, stay in _stays(task["task_id"], cluster.history(task["task_id"])):
+        for node, stay in _stays(task["task_id"], cluster.history(task["task_id"]), now):
             stays[name_of(node)].append(stay)
     slots = {member.name: member.slots for member in cluster.members()}
     rows = []
     for node, found in stays.items():
         free_at = [0.0] * (slots.get(node) or max(slots.values(), default=1) or 1)
-        for stay in sorted(found, key=lambda stay: stay.ended_s):
+        for stay in sorted(found, key=lambda stay: (stay.ended_s, stay.given_s)):
             # Of the slots that were free in time, the one that was used last.
             slot = max((at for at in free_at if at <= stay.given_s), default=free_at[0])
+            if stay.is_lost and slot >= stay.ended_s:
+                continue
             free_at.remove(slot)
             free_at.append(stay.ended_s)
             row = {"task": stay.task, "node": node, "token": stay.attempt}
@@ -54,7 +58,7 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     return rows
 
 
-def _stays(task: str, history: list[Any]) -> Iterator[tuple[str, _Stay]]:
+def _stays(task: str, history: list[Any], now: float) -> Iterator[tuple[str, _Stay]]:
     """Yield each time that a node held the task, unless it gave the task up before its start."""
     held: dict[str, Any] = {}
     for event in history:
@@ -62,8 +66,9 @@ def _stays(task: str, history: list[Any]) -> Iterator[tuple[str, _Stay]]:
             held.clear()
         if event.kind in _GIVEN:
             held[event.node] = event
-        elif given := held.pop(event.node, None):
-            yield given.node, _Stay(given.at, event.at, task, given.attempt)
-    end = time.time() if history and history[-1].kind in _GIVEN else None
+        elif (given := held.pop(event.node, None)) and event.kind != "handed_back":
+            is_lost = event.kind == "node_lost"
+            yield given.node, _Stay(given.at, event.at, task, given.attempt, is_lost)
+    end = now if history and history[-1].kind in _GIVEN else None
     for given in held.values():
-        yield given.node, _Stay(given.at, end or history[-1].at, task, given.attempt)
+        yield given.node, _Stay(given.at, end or history[-1].at, task, given.attempt, is_lost=True)

@@ -153,7 +153,7 @@ class Attempt:
     since_s: float
     """When it began, in seconds since the first row."""
     until_s: float
-    """When it ended, or the last row, if it never did."""
+    """When it ended. If it never did: when its node was lost, or else the last row."""
     ended: bool
     again: bool
     """The task had begun before, elsewhere or here."""
@@ -190,10 +190,21 @@ def read_attempts(obj: Any) -> list[Attempt]:
             began[key] = int(row["at_us"])
         elif key in began:
             add(key, began.pop(key), int(row["at_us"]), True)
+    losses = _losses(obj) if began else {}
     for key, since in began.items():
-        add(key, since, last, False)
+        add(key, since, next((at for at in losses.get(key[1], ()) if at >= since), last), False)
     found.sort(key=lambda attempt: attempt.since_s)
     return [_mark(attempt, seen) for attempt in found]
+
+
+def _losses(obj: Any) -> dict[str, list[int]]:
+    """Return the times at which each node was killed or given up, in order."""
+    found: dict[str, list[int]] = {}
+    events = getattr(obj, "events", None)
+    for row in events if isinstance(events, EventLog) else ():
+        if row["kind"] == "member_lost" or (row["kind"], row["cause"]) == ("fault", "killed"):
+            found.setdefault(row["subject_name"], []).append(int(row["at_us"]))
+    return found
 
 
 def _mark(attempt: Attempt, seen: set[str]) -> Attempt:

@@ -161,7 +161,10 @@ def _work(obj: Any) -> Counter[str]:
     if isinstance(obj, NodeGroup):
         obj = obj[obj.wait_leader()]
     tasks = obj.tasks(limit=MAX_TASKS) if hasattr(obj, "tasks") else ()
-    return Counter(str(task["node_name"]) for task in tasks if task["finished_at"] and task["node"])
+    done = [task for task in tasks if task["finished_at"] and task["node"]]
+    # The state has no name for a node that has left.
+    name_of = obj.events.name_of if done else str
+    return Counter(task["node_name"] or name_of(task["node"]) for task in done)
 
 
 def _draw_reach(ax: Axes, obj: Any, places: Mapping[str, Place], leader: str | None) -> None:

@@ -76,6 +76,17 @@ def test_a_group_with_data_directories_replaces_its_namesakes(tmp_path):
     assert {member.name for member in new.members()} <= {"a", "b", "c"}
 
 
+def test_a_worker_replaces_its_namesake_and_a_refused_one_ends():
+    with hs.Node.start_all([hs.Node("a", config=CI)]) as (leader,):
+        old = hs.Node("w", join=[leader.address], config=CI).start()
+        with hs.Node("w", join=[leader.address], config=CI) as new:
+            assert (old.state, new.role) == ("stopped", "worker")
+        twin = hs.Node("a", join=[leader.address], config=CI)
+        with pytest.raises(hs.InvalidPeersError, match="in use"):
+            twin.start()
+        assert (twin.state, leader.state) == ("stopped", "running")
+
+
 def test_a_node_that_does_not_wait_runs_on_without_a_reference():
     (address,) = free_addresses(1)
     founders([address])[0].start(wait=False)

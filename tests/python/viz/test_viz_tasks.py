@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from fault_tasks import wait_here
+from harness import eventually
 from hustings.viz.gantt import read_attempts
 from legibility import check_legible
 
@@ -93,3 +95,24 @@ def test_the_tasks_of_a_live_cluster_are_drawn_on_the_nodes_that_ran_them() -> N
         assert drawn == sorted(future.node_name for future in futures)
         assert "12 attempts" in hs.viz.tasks(cluster).get_title(loc="left")
         assert "12 tasks on 3 nodes" in hs.viz.map(cluster).get_title(loc="left")
+
+
+def test_an_attempt_ends_when_its_node_is_killed() -> None:
+    script = [(1, "kill", "n1")]
+    run = hs.Simulation(3, tasks_per_s=9, task_s=2, script=script, heal=False).run(seconds=5)
+    lost = [attempt for attempt in read_attempts(run) if attempt.node == "n1" and not attempt.ended]
+    assert lost
+    assert max(attempt.until_s for attempt in lost) <= 1
+
+
+def test_tasks_that_only_waited_on_a_killed_node_are_not_drawn(gate: Any) -> None:
+    config = hs.Config.ci(placement="random", steal=hs.StealPolicy(per_task=0))
+    with hs.Cluster.local(2, voters=1, slots=1, config=config) as cluster:
+        eventually(lambda: len(cluster.members()) == 2)
+        futures = [cluster.submit(wait_here, gate.path) for _ in range(30)]
+        eventually(lambda: cluster.members()[1].queued >= 2)
+        cluster.kill("n2")
+        gate.open()
+        hs.gather(*futures, timeout=60)
+        nodes = [attempt.node for attempt in read_attempts(cluster)]
+    assert (nodes.count("n1"), nodes.count("n2")) == (30, 1)
