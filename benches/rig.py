@@ -12,6 +12,7 @@ import sys
 import tempfile
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
@@ -59,11 +60,14 @@ class Rig:
         self.random.shuffle(levels)
         self.levels = dict(zip(self.names, levels, strict=True))
         # A restarted node must be as good as before, at once: no uptime, no smoothing.
-        self.config = hs.Config(
-            profile=profile,
-            election=hs.ElectionConfig(score_tau_s=0),
-            score=hs.ScoreWeights(uptime=0),
-        )
+        with warnings.catch_warnings():
+            # Plain Raft does not elect by scores, but they define which winner counts as the best.
+            warnings.filterwarnings("ignore", ".*no effect", hs.HustingsWarning)
+            self.config = hs.Config(
+                profile=profile,
+                election=hs.ElectionConfig(score_tau_s=0),
+                score=hs.ScoreWeights(uptime=0),
+            )
         loads = {name: hs.loads.constant(x, memory=x) for name, x in self.levels.items()}
         self.cluster = hs.Cluster.local(
             NODES,
