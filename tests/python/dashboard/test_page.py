@@ -221,6 +221,7 @@ def test_names_keep_their_colours_ends_and_directions(browser: Any) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_an_election_is_seen_as_it_happens(browser: Any, cluster: hs.Cluster, address: str) -> None:
     tabs = [
         Tab(browser, address, width, scheme)

@@ -67,6 +67,7 @@ def test_the_blocks_of_a_page_run(page: str, tmp_path: Path) -> None:
     run("-W", "error", str(script), cwd=tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("page", TESTS)
 def test_the_tests_of_a_page_pass(page: str, tmp_path: Path) -> None:

@@ -104,6 +104,7 @@ def test_every_kind_of_fault_has_its_mark() -> None:
 
 
 @pytest.mark.parametrize(("nodes", "seconds", "every"), [(3, 10, 3), (25, 10, 3), (25, 1800, 4)])
+@pytest.mark.slow
 def test_large_and_long_histories_stay_legible(nodes: int, seconds: int, every: float) -> None:
     rows = busy(nodes, seconds, every)
     for draw in (hs.viz.elections, hs.viz.scores):
