@@ -180,8 +180,8 @@ class Node:
     its last score and warns. ``load`` is synthetic: a number from 0 (busy) to 1 (idle), or a source
     from :mod:`hustings.loads`. With ``config=Config(faults=...)`` the node fails at random.
 
-    A node that starts replaces this process's node of the same name and address or data directory,
-    so a notebook's cell can run again.
+    A node that starts replaces this process's node of the same name and address, so a notebook's
+    cell can run again.
 
     With ``data_dir`` (a folder of its own, made if missing) its log, vote and state are on disk:
     nothing is confirmed before it is synced, and a node that is started again with it, also at

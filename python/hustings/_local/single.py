@@ -50,8 +50,9 @@ class SingleNode:
         join: Sequence[str],
     ) -> None:
         self._options, self._score_fn, self._failures = options, score_fn, failures
-        self._asked = (options["listen"], *join) if join else None
-        """Identifies a node that joins at any free port."""
+        folder = options["data_dir"]
+        self._asked = (options["listen"], folder, *join) if join or folder else None
+        """Identifies a node that listens at any free port."""
         self._setup: dict[object, Callable[[_core.Node], object]] = {}
         self._entry: dict[str, Any] = {}
         self._rows: deque[dict[str, Any]] = deque(maxlen=int(options["config"]["limits.events"]))
@@ -73,8 +74,7 @@ class SingleNode:
             self._setup[key] = action
 
     def abort_namesake(self) -> bool:
-        """End this process's node of the same name and the same address or data directory. Return
-        True if there was one."""
+        """End this process's node of the same name and address. Return True if there was one."""
         global _replaced_at
         with _lock:
             found = [x for x in _nodes if x.state != "stopped" and self._replaces(x)]
@@ -88,8 +88,7 @@ class SingleNode:
         return bool(found)
 
     def _replaces(self, other: SingleNode) -> bool:
-        places = [(self._options[key], other._options[key]) for key in ("listen", "data_dir")]
-        places.append((self._asked, other._asked))
+        places = (self._options["listen"], other._options["listen"]), (self._asked, other._asked)
         return self.core.name == other.core.name and any(a and a == b for a, b in places)
 
     def _cofounders(self) -> list[SingleNode]:

@@ -82,7 +82,7 @@ def test_a_local_cluster_goes_on_where_it_ended(tmp_path: Path, isolated: bool) 
 def test_what_is_no_data_directory_has_an_error_of_its_own(tmp_path: Path) -> None:
     def refused(folder: Path | str, error: type[Exception], words: str) -> BaseException:
         with pytest.raises(error, match=words) as caught:
-            solo(folder).bind()
+            solo(folder, "other").bind()  # a namesake would replace the node that has the folder
         return caught.value
 
     for wrong in (3, "", b"x"):

@@ -245,6 +245,7 @@ def test_distances_travel_through_a_file_and_the_environment(
 ) -> None:
     monkeypatch.setenv("HUSTINGS_DISTANCES", '[["a", "b", 2]]')
     monkeypatch.setenv("HUSTINGS_OUT_OF_REACH", "relay")
+    monkeypatch.setenv("HUSTINGS_ASSIGN_REACH", "1")
     config = hs.Config()
     assert (config.distances, config.out_of_reach) == ({("a", "b"): 2.0}, "relay")
     monkeypatch.setenv("HUSTINGS_DISTANCES", "a-b-2")

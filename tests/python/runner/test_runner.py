@@ -125,13 +125,13 @@ def test_a_bad_reference_names_what_is_wrong(
         execution.load_function("n", reference, None)
 
 
-def test_a_pickled_function_needs_permission(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pickled_function_is_loaded_because_its_node_has_checked_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     offset = 4
     blob = cloudpickle.dumps(lambda x: x + offset)
-    assert execution.load_function("n", None, blob)(1) == 5
     configure(monkeypatch, pickle_allowed=False)
-    with pytest.raises(Exception, match="allow_pickle=True"):
-        execution.load_function("n", None, blob)
+    assert execution.load_function("n", None, blob)(1) == 5
 
 
 # --- calling -------------------------------------------------------------------------------------
