@@ -83,7 +83,8 @@ def is_public(name, member, parent):
 def render():
     package = griffe.load("hustings", search_paths=[ROOT / "python"], allow_inspection=False)
     paragraphs = [HEAD.rstrip()]
-    for name in sorted(set(hs.__all__) - {*hs.errors.__all__, "errors"}, key=str.lower):
+    names = set(hs.__all__) - {*hs.errors.__all__, "errors"}
+    for name in sorted(names, key=lambda name: (name.lower(), name)):
         if not name.startswith("_"):
             paragraphs += entry(f"hs.{name}", package[name], 2)
     return "\n\n".join(filter(None, paragraphs)) + "\n"
