@@ -59,11 +59,13 @@ class NodeGroup(Sequence["Node"]):
     def members(self) -> list[Member]:
         """The members as the leader knows them, or another node if the leader is elsewhere."""
         running = sorted(self._running(), key=lambda node: node.role != "leader")
-        return (running or self._nodes)[0]._known_members()
+        return next(filter(None, (node._known_members() for node in running or self._nodes)), [])
 
     def stop(self, grace: float = 30.0) -> None:
         """Stop all nodes, the leader last. Each may take ``grace`` seconds to finish its tasks."""
         leader = self.leader
+        for node in self._running():
+            node._known_members()  # a stopped node cannot be asked, and plots need the members
         for node in sorted(self._nodes, key=lambda x: leader is not None and x.id == leader.id):
             node.stop(grace)
 

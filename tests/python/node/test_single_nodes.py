@@ -73,7 +73,8 @@ def test_a_group_with_data_directories_replaces_its_namesakes(tmp_path):
     with start() as new:
         assert [node.id for node in new] == [node.id for node in old]
         assert {node.state for node in old} == {"stopped"}
-    assert {member.name for member in new.members()} <= {"a", "b", "c"}
+        eventually(lambda: len(new.members()) == 3)
+    assert {member.name for member in new.members()} == {"a", "b", "c"}
 
 
 def test_a_worker_replaces_its_namesake_and_a_refused_one_ends():
