@@ -63,7 +63,7 @@ def check_live(failures: RandomFailures) -> None:
 
 
 class FaultTarget(Protocol):
-    """What the injector needs of a cluster."""
+    """The methods of a cluster or single node that the injector calls."""
 
     def _down(self, name: str, kind: str) -> None: ...
     def _up(self, name: str, kind: str) -> None: ...

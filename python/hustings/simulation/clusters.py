@@ -81,7 +81,7 @@ class Simulation:
             again.
         writes_per_s: Entries a client writes, from 0 to 10 000 a second.
         reads_per_s: Linearizable reads a client makes, likewise.
-        script: What happens when: ``(seconds, action, *arguments)`` with the words of ``Cluster``:
+        script: Timed steps, ``(seconds, action, *arguments)``, named like ``Cluster``'s methods:
             ``(5, "kill", "leader")``, ``(8, "restart", "n1")``,
             ``(9, "partition", ["n1", "n2"], ["n3", "n4", "n5"])``, ``(12, "heal")``. Where a node
             is meant, ``"leader"`` is whoever leads then and ``"best"`` the best-ranked other one.
@@ -92,7 +92,7 @@ class Simulation:
             under the same id, follow, acknowledge, cancel, and submit some ids again.
         task_s: Mean seconds an attempt takes, from 0.001 to 3600.
         disk: ``True``: a node that comes back finds its log again. ``False``: it comes back empty,
-            under a new id, and is given its old seat. ``"simulated"``, or ``"imagined"``: voters
+            under a new id, and replaces its old voter. ``"simulated"``, or ``"imagined"``: voters
             use the real storage on simulated disks, which may lose what was not synced, tear, rot,
             fill up, fail and be slow.
         heal: Repair everything at the end and require that the cluster serves again.

@@ -66,7 +66,7 @@ class Violation:
 
 @dataclass(frozen=True)
 class TaskFigures:
-    """What became of the tasks of one run, by the checker's count (``docs/simulation.md``)."""
+    """The checker's counts for the tasks of one run (``docs/simulation.md``)."""
 
     submitted: int
     accepted: int
@@ -101,7 +101,7 @@ class SimulationResult:
     """Sent, and acknowledged."""
     messages: int
     facts: int
-    """What the promises were held against."""
+    """The number of observations that the invariants checked."""
     trace: str
     """A digest of every message and its time: the same seed gives the same trace."""
     healed_s: float | None
@@ -134,13 +134,13 @@ Outcome = SimulationResult
 
 @dataclass(frozen=True, repr=False)
 class Run(SimulationResult):
-    """What one simulation did: the same rows a live cluster writes, in virtual time."""
+    """One simulated run, with the events that a live cluster records, in virtual time."""
 
     events: EventLog = field(default_factory=lambda: EventLog([]))
     task_rows: Sequence[Mapping[str, Any]] = ()
-    """What clients and nodes saw of tasks, in order, as a checker of histories wants it."""
+    """The task events of clients and nodes, in order, as input for the history checker."""
     _spec: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    """What it takes to run it again."""
+    """The arguments that repeat the run."""
 
     def replay(self, term: int | None = None) -> Replay:
         """A page that plays the elections in slow motion, message by message; in a notebook it

@@ -1,4 +1,4 @@
-"""Who wins the elections of a sweep, and how evenly the wins are shared."""
+"""Plots of the winners of a sweep's elections, and of their fairness."""
 
 from __future__ import annotations
 
