@@ -110,10 +110,16 @@ def test_a_group_elects_its_best_and_all_know_its_synthetic_score():
     made = (hs.Node(name, load=loads, position=places, config=CI) for name in places)
     with hs.Node.start_all(made) as nodes:
         assert nodes.wait_leader().name == "b"
-        eventually(lambda: nodes["a"].leader.score == pytest.approx(nodes["b"].score, abs=0.02))
+
+        def known_score():
+            leader = nodes["a"].leader  # a follower learns of the leader after its election
+            return leader and leader.score
+
+        eventually(lambda: known_score() == pytest.approx(nodes["b"].score, abs=0.02))
         eventually(lambda: "synthetic" in repr(nodes["a"].leader))
         assert "synthetic" in nodes._repr_html_()
-        assert {m.name: m.position for m in nodes.members()} == {**places, "c": (2, 0)}
+        positions = {**places, "c": (2, 0)}
+        eventually(lambda: {m.name: m.position for m in nodes.members()} == positions)
         nodes["b"].abort()
         assert nodes.wait_leader().name != "b"
         eventually(lambda: [failover.from_node for failover in nodes.events.failovers()] == ["b"])
@@ -158,7 +164,7 @@ def test_an_own_score_elects_the_leader_of_a_local_cluster(isolated):
     with hs.Cluster.local(3, score_fn=lambda load: 1 - load.cpu_available, **options) as cluster:
         expected = pytest.approx([0.1, 0.4, 0.8], abs=0.01)
         eventually(lambda: [member.score for member in cluster.members()] == expected)
-        eventually(lambda: cluster.leader.name == "n3")
+        eventually(lambda: cluster.wait_leader().name == "n3")
 
 
 @pytest.mark.parametrize(
