@@ -9,6 +9,7 @@
 //! record, then the task that runs it again; or the cleanup of a cancelled task.
 
 mod children;
+mod entries;
 pub mod entry;
 mod lifecycle;
 mod records;
@@ -20,6 +21,7 @@ pub(super) use children::Replay;
 
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::values::table::{Use, ValueTable};
+use entries::Entries;
 use entry::{Blame, Entry, EntryState, Key, Signal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,7 +41,7 @@ pub struct Journal {
     owner: TaskId,
     /// When the owner failed; `None`: it is unfinished.
     failed_ms: Option<u64>,
-    entries: BTreeMap<Key, Arc<Entry>>,
+    entries: Entries,
     /// The open sleeps and waits with their ends, oldest first. Derived from `entries`.
     open: Vec<(u64, Key)>,
     /// Signals that no wait has taken, oldest first.
@@ -81,12 +83,12 @@ impl Journal {
     }
 
     pub fn get(&self, key: Key) -> Option<&Entry> {
-        self.entries.get(&key).map(|entry| &**entry)
+        self.entries.get(key).map(|entry| &**entry)
     }
 
     /// The entries in the order of their keys.
     pub fn entries_from(&self, key: Key) -> impl Iterator<Item = &Entry> {
-        self.entries.range(key..).map(|(_, entry)| &**entry)
+        self.entries.iter_from(key).map(|entry| &**entry)
     }
 
     pub fn entry_count(&self) -> usize {
@@ -113,7 +115,7 @@ impl Journal {
     /// The large values of its entries and signals.
     pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
         let signals = self.signals.iter().filter_map(|signal| signal.value.blob);
-        self.entries.values().filter_map(|entry| entry.blob()).chain(signals)
+        self.entries.iter().filter_map(|entry| entry.blob()).chain(signals)
     }
 
     /// Bytes without large values.
@@ -147,8 +149,12 @@ impl Journal {
     fn put(&mut self, entry: Entry, blobs: &mut ValueTable) {
         self.hold(entry.size(), entry.blob(), blobs);
         self.remove(entry.key, blobs);
-        self.open.extend(entry.state.until_ms().map(|until_ms| (until_ms, entry.key)));
-        self.entries.insert(entry.key, Arc::new(entry));
+        if let Some(until_ms) = entry.state.until_ms() {
+            // Most journals have one open wait at a time, and `push` would allocate for four.
+            self.open.reserve_exact(usize::from(self.open.is_empty()));
+            self.open.push((until_ms, entry.key));
+        }
+        self.entries.insert(entry);
     }
 
     /// Like `put`, as the latest entry. Older releases know no order, so numbered steps have none.
@@ -159,7 +165,7 @@ impl Journal {
     }
 
     fn remove(&mut self, key: Key, blobs: &mut ValueTable) {
-        let Some(entry) = self.entries.remove(&key) else { return };
+        let Some(entry) = self.entries.remove(key) else { return };
         if entry.state.until_ms().is_some() {
             self.open.retain(|(_, open)| *open != key);
         }
@@ -168,7 +174,7 @@ impl Journal {
 
     /// Stores an entry of an attempt. Of two results for one call, the first counts.
     fn store(&mut self, entry: &Entry, now_ms: u64, blobs: &mut ValueTable) {
-        match self.entries.get(&entry.key).cloned() {
+        match self.entries.get(entry.key).cloned() {
             Some(known) if entry.state == EntryState::Cancelled => {
                 self.withdraw(&known, entry.cancelled_ms, blobs);
             }
@@ -247,7 +253,7 @@ impl Journal {
             return;
         };
         for key in blame.entries {
-            match self.entries.get(&key).cloned() {
+            match self.entries.get(key).cloned() {
                 Some(known) if known.cancelled_ms > 0 && known.state.is_step() => {
                     self.put(Entry { cancelled_ms: 0, ..(*known).clone() }, blobs);
                 }
@@ -267,7 +273,7 @@ impl Journal {
         let is_unseen = |entry: &&Arc<Entry>| {
             !entry.state.is_step() && (entry.state.until_ms().is_some() || entry.order >= unseen)
         };
-        for wait in self.entries.values().filter(is_unseen).cloned().collect::<Vec<_>>() {
+        for wait in self.entries.iter().filter(is_unseen).cloned().collect::<Vec<_>>() {
             self.put(Entry { state: EntryState::Cancelled, ..(*wait).clone() }, blobs);
         }
     }

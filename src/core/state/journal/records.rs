@@ -77,7 +77,7 @@ impl Journal {
             journal_id: id_bytes(id.to_bytes()),
             owner: id_bytes(self.owner.to_bytes()),
             failed_ms: self.failed_ms,
-            entries: self.entries.values().map(|entry| entry.to_proto()).collect(),
+            entries: self.entries.iter().map(|entry| entry.to_proto()).collect(),
             signals: self.signals.iter().map(Signal::to_proto).collect(),
             signal_ids: keys_to_proto(&self.signal_ids),
             children: self.children.iter().map(child).collect(),
@@ -98,7 +98,7 @@ impl Journal {
             let (task, key) = (task_id(&child.task_id)?, Key::from_bytes(&child.key)?);
             Ok((key, Child { task, fingerprint: child.fingerprint, round: child.round }))
         };
-        let entry = |entry| Entry::from_proto(entry, keep).map(|e| (e.key, Arc::new(e)));
+        let entry = |entry| Entry::from_proto(entry, keep);
         let signal = |signal| Signal::from_proto(signal, keep);
         let blame = kept.blame.as_ref().map(Blame::from_proto).transpose()?;
         let mut journal = Journal {
@@ -123,12 +123,11 @@ impl Journal {
     }
 
     fn derive(&mut self) {
-        let open =
-            self.entries.values().filter_map(|e| Some((e.order, e.state.until_ms()?, e.key)));
+        let open = self.entries.iter().filter_map(|e| Some((e.order, e.state.until_ms()?, e.key)));
         let mut open: Vec<_> = open.collect();
         open.sort_unstable();
         self.open = open.into_iter().map(|(_, until_ms, key)| (until_ms, key)).collect();
-        let sizes = self.entries.values().map(|entry| entry.size());
+        let sizes = self.entries.iter().map(|entry| entry.size());
         self.inline_bytes =
             sizes.chain(self.signals.iter().map(Signal::size)).sum::<usize>() as u64;
         self.blob_bytes = self.blobs().fold(0, |sum, blob| sum.saturating_add(blob.size));
