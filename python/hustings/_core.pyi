@@ -23,6 +23,7 @@ __all__ = [
     "Call",
     "Client",
     "CompletionQueue",
+    "FreedSlot",
     "Future",
     "InlineCluster",
     "ItemReader",
@@ -39,12 +40,16 @@ __all__ = [
     "certs_read",
     "certs_token",
     "check_history",
+    "count_waits",
     "end_programs",
     "event_fields",
     "find_programs",
+    "fingerprint",
     "force_new_cluster",
+    "is_in_task",
     "knobs",
     "mentions",
+    "note_wait",
     "on_fork_child",
     "read_traceparent",
     "resolve_config",
@@ -240,6 +245,26 @@ def awaited_futures() -> int:
 def call_paused(wait: Callable[[], _R]) -> _R:
     """Calls it without the slot of the task that runs here. Raises ``TooManyParentsError``."""
 
+def fingerprint(data: bytes | memoryview) -> int:
+    """A fast 128-bit hash of a buffer that is contiguous and not empty."""
+
+def is_in_task() -> bool:
+    """Whether a task runs here whose slot can be given back."""
+
+def note_wait() -> None:
+    """Notes that this thread waits for a task or reads its result."""
+
+def count_waits() -> int:
+    """How often this thread has waited for a task or read its result."""
+
+@final
+class FreedSlot:
+    """Gives back the slot of the task that runs here. Raises ``TooManyParentsError``."""
+
+    def __new__(cls) -> FreedSlot: ...
+    def end(self) -> None:
+        """Asks for a slot again, and does not wait for it. Any thread may call it."""
+
 def usable_cores() -> float:
     """Cores this process may use: those it is pinned to, or less by the CPU quota of its control
     groups (containers), the tightest of all that nest."""
@@ -360,6 +385,8 @@ class Node:
         """``stop`` for a coroutine. Cancelled, it leaves the node half stopped: ``abort`` it."""
     def hurry(self) -> None:
         """Ends the grace of a ``stop`` that is under way: what runs is handed back now."""
+    def close_runners(self) -> None:
+        """Lets idle runners exit in order and kills the others. It runs no task afterwards."""
     def abort(self) -> None:
         """Ends at once without a goodbye, as a crash would, and kills its runners."""
     def freeze(self) -> None:

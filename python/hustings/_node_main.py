@@ -13,6 +13,7 @@ import base64
 import json
 import os
 import pickle
+import signal
 import sys
 import threading
 from typing import Any
@@ -56,6 +57,7 @@ def main() -> int:
         node.abort()
         return 3
     _hold_tether(node)
+    signal.signal(signal.SIGUSR1, lambda *_: _end_with_runners(node))
     node.enter(
         founders=[str(a) for a in entry.get("founders", [])],
         join=[str(a) for a in entry.get("join", [])],
@@ -115,7 +117,6 @@ def _hold_tether(node: Any) -> None:
     threading.Thread(target=_watch_stdin, args=(node,), name="hustings-tether", daemon=True).start()
     try:
         import fcntl
-        import signal
 
         # The kernel's own SIGKILL on hang-up also ends a node that is stopped, or whose
         # interpreter is busy.
@@ -134,6 +135,13 @@ def _watch_stdin(node: Any) -> None:
     while os.read(0, 4096):
         pass
     _end_at_once(node)
+
+
+def _end_with_runners(node: Any) -> None:
+    try:
+        node.close_runners()
+    finally:
+        _end_at_once(node)
 
 
 def _end_at_once(node: Any) -> None:

@@ -18,18 +18,22 @@ import sys
 import threading
 import zlib
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from enum import EnumMeta
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
+from ._seeds import ignoring_seeds
 from ._unpickling import PROCESS, call_carried, call_closure, keeping
 from .names import find, here, main_module, unwrap
 
 if TYPE_CHECKING:
     from mmap import mmap
+
+Shared = Sequence[Any] | None
+"""The shared parts of a call. The last ones may be large globals of its function."""
 
 MAX_SCRIPTS = 8
 """Main modules that a process keeps. The least recently used one is dropped first."""
@@ -64,7 +68,7 @@ class Script:
 class Snapshot(Protocol):
     """The globals of a function at the time when it was submitted."""
 
-    def is_current(self) -> bool:
+    def is_current(self, *, warns: bool = True) -> bool:
         """Return True if none of them has changed since."""
 
 
@@ -146,7 +150,7 @@ class MainModule:
             _importing.is_on = False
             sys.modules["__main__"], sys.argv = before, arguments
 
-    def install(self, function: PortableFunction) -> None:
+    def install(self, function: PortableFunction, shared: Shared) -> None:
         """Sets the globals of a function to their values when it was submitted.
 
         Others keep their values, also those that tasks have given them.
@@ -164,7 +168,7 @@ class MainModule:
         for name in missing:
             self._check_missing(name, function)
         if changed - missing:
-            self._load(function, changed - missing, self._patched(function, changed))
+            self._load(function, shared, changed - missing, self._patched(function, changed))
         self._definitions.update(function.definitions)
         self._current = function
 
@@ -172,13 +176,14 @@ class MainModule:
         """Returns True if ``install`` would change a global."""
         return self._current is not function and bool(self._changed(function))
 
-    def copy_for(self, function: PortableFunction) -> MainModule:
+    def copy_for(self, function: PortableFunction, shared: Shared) -> MainModule:
         """Makes a copy with the globals of a function, for use while other threads use this one."""
         copy = MainModule(self.script)
         vars(copy.module).update(vars(self.module))
         copy.is_imported, copy.problem = self.is_imported, self.problem
         # Both modules share their classes, so attributes of classes are left alone.
-        copy._load(function, {name for name in function.definitions if "." not in name}, {})
+        names = {name for name in function.definitions if "." not in name}
+        copy._load(function, shared, names, {})
         copy._current = function
         return copy
 
@@ -204,14 +209,18 @@ class MainModule:
         raise NameError(f"the global {name!r} is missing here: {why}; give it as an argument")
 
     def _load(
-        self, function: PortableFunction, changed: set[str], patched: Mapping[str, type]
+        self,
+        function: PortableFunction,
+        shared: Shared,
+        changed: set[str],
+        patched: Mapping[str, type],
     ) -> None:
         kept = {
             name: getattr(self.module, name)
             for name in function.definitions
             if name not in changed and hasattr(self.module, name)
         }
-        for name, value in function.load_names(self, kept, patched):
+        for name, value in function.load_names(self, shared, kept, patched):
             if name in changed:
                 setattr(*_owner(self.module, name), value)
 
@@ -270,7 +279,7 @@ def _main_module_of(script: Script) -> MainModule:
         if len(_main_modules) >= MAX_SCRIPTS:
             _main_modules.popitem(last=False)
         main = _main_modules[key] = MainModule(script)
-        with _working_for(main):
+        with _working_for(main), ignoring_seeds():
             main.import_script()
     _main_modules.move_to_end(key)
     return main
@@ -325,6 +334,8 @@ class PortableFunction:
     """Those of them that are too large."""
     names: bytes = b""
     """Pickled pairs of name and value, all by one pickler."""
+    offsets: tuple[int, ...] = ()
+    """Places in ``names`` where large pairs belong, which come as the last parts of each call."""
     modules: Mapping[str, str] = {}
     """Source of each module that the script has reloaded, in the order of the reloads."""
     reloads: Mapping[str, str] = {}
@@ -345,7 +356,7 @@ class PortableFunction:
                 with _working_for(main):
                     find(self.target[1])
 
-    def enter(self) -> Callable[..., Any]:
+    def enter(self, shared: Shared = None) -> Callable[..., Any]:
         """Makes the script's main module that of this process. Returns the function to call."""
         _reload(self)
         if self.script is not None:
@@ -354,7 +365,7 @@ class PortableFunction:
                 here.main = main
                 sys.modules["__main__"] = sys.modules["__mp_main__"] = main.module
                 sys.argv = list(main.script.arguments)
-            main.install(self)
+            main.install(self, shared)
         return cast("Callable[..., Any]", self.get())
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -377,12 +388,21 @@ class PortableFunction:
             self._bare = here.main, load(body)
         return functools.partial(call_closure, self._bare[1])
 
+    def chunks(self, pieces: Sequence[Any]) -> list[memoryview]:
+        """Returns the pickles of the globals in their order, given those that are large."""
+        names, start, found = memoryview(self.names), 0, []
+        for offset, piece in zip(self.offsets, pieces, strict=True):
+            found += [names[start:offset], memoryview(piece)]
+            start = offset
+        return [*found, names[start:]]
+
     def load_names(
-        self, main: MainModule, kept: Mapping[str, Any], patched: Mapping[str, type]
+        self, main: MainModule, shared: Shared, kept: Mapping[str, Any], patched: Mapping[str, type]
     ) -> Iterator[tuple[str, Any]]:
         """Unpickles the globals. Functions and classes in ``kept`` are not made again. Classes in
         ``patched`` get new attributes."""
-        unpickler = _Unpickler(io.BytesIO(self.names))
+        pieces = (shared or ())[-len(self.offsets) :] if self.offsets else ()
+        unpickler = _Unpickler(io.BufferedReader(_Chain(self.chunks(pieces))))
         with _working_for(main), keeping(kept, patched):
             while True:
                 try:
@@ -390,7 +410,7 @@ class PortableFunction:
                 except EOFError:
                     return
 
-    def main_for_thread(self) -> MainModule | None:
+    def main_for_thread(self, shared: Shared) -> MainModule | None:
         """Returns a main module that the calling thread may use while other threads run tasks.
 
         ``None``: the function was submitted by this process, and its globals did not change.
@@ -410,28 +430,48 @@ class PortableFunction:
                 _share_main_module()
                 main = _main_module_of(self.script)
             if main.users and main.differs_from(self):
-                self._main = main = self._main or main.copy_for(self)
+                self._main = main = self._main or main.copy_for(self, shared)
             else:
-                main.install(self)
+                main.install(self, shared)
             main.users += 1
             return main
 
     def _is_unchanged(self) -> bool:
         if self._snapshot is None and submitter.find_snapshot is not None:
             self._snapshot = submitter.find_snapshot(self)
-        return self._snapshot is not None and self._snapshot.is_current()
+        return self._snapshot is not None and self._snapshot.is_current(warns=False)
+
+
+class _Chain(io.RawIOBase):
+    """Reads buffers one after the other, without joining them."""
+
+    def __init__(self, chunks: Iterable[memoryview]) -> None:
+        self._chunks = [chunk for chunk in chunks if chunk.nbytes][::-1]
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if not self._chunks:
+            return 0
+        chunk = self._chunks.pop()
+        count = min(len(buffer), len(chunk))
+        buffer[:count] = chunk[:count]
+        if count < len(chunk):
+            self._chunks.append(chunk[count:])
+        return count
 
 
 # --- threads of a node's process ------------------------------------------------------------------
 
 
 @contextmanager
-def entered(fn: Callable[..., Any]) -> Iterator[Callable[..., Any]]:
+def entered(fn: Callable[..., Any], shared: Shared = None) -> Iterator[Callable[..., Any]]:
     """Like ``PortableFunction.enter``, for threads that share their process with others."""
     if not isinstance(fn, PortableFunction):
         yield fn
         return
-    main = fn.main_for_thread()
+    main = fn.main_for_thread(shared)
     before, here.main = here.main, main
     try:
         yield fn.get()

@@ -235,6 +235,31 @@ def fill_object(made: Any, attributes: dict[str, Any]) -> None:
     vars(made).update(attributes)
 
 
+def make_alias(name: str, module: str, parameters: tuple[Any, ...], cell: list[Any]) -> Any:
+    """Makes a ``type`` alias, whose meaning ``fill_alias`` puts into ``cell``. Only the statement
+    makes one that is evaluated late."""
+    stars = {"TypeVarTuple": "*", "ParamSpec": "**"}
+    declared = ", ".join(stars.get(type(x).__name__, "") + x.__name__ for x in parameters)
+    own = "".join(f"{x.__name__}, " for x in parameters)
+
+    def meaning(made: tuple[Any, ...]) -> Any:
+        new = dict(zip(parameters, made, strict=True))
+        if any(cell[0] is x for x in parameters):
+            return new[cell[0]]
+        given = [new.get(x, x) for x in getattr(cell[0], "__parameters__", ()) if made]
+        flat = [y for x in given for y in (x if type(x).__name__ == "TypeVarTuple" else [x])]
+        return cell[0][tuple(flat)] if flat else cell[0]
+
+    names: dict[str, Any] = {"__name__": module, "__meaning": meaning}
+    exec(f"type {name}{declared and f'[{declared}]'} = __meaning(({own}))", names)
+    return names[name]
+
+
+def fill_alias(_alias: Any, state: tuple[list[Any], Any]) -> None:
+    """Sets the meaning of a ``type`` alias."""
+    state[0].append(state[1])
+
+
 def fill_cell(cell: CellType, state: tuple[Any]) -> None:
     """Sets the variable of a closure."""
     (cell.cell_contents,) = state
@@ -255,8 +280,9 @@ def identity_of(cls: type) -> str:
     A class that was changed gets a new id, so that other processes do not use its old form.
     """
     identity, held = _identities.get(cls, ("", ()))
-    # Pickle and copy note the slots in each class that they meet.
-    now = tuple(value for name, value in vars(cls).items() if name != "__slotnames__")
+    # Pickle and copy note the slots in each class that they meet, and Python 3.14 its annotations.
+    caches = "__slotnames__", "__annotations_cache__", "__annotate_func__"
+    now = tuple(value for name, value in vars(cls).items() if name not in caches)
     if held is not None and not (len(held) == len(now) and all(map(operator.is_, held, now))):
         identity = os.urandom(16).hex()
         _identities[cls], _classes[identity] = (identity, now), cls

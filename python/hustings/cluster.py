@@ -218,7 +218,7 @@ class Cluster(BaseCluster):
         prepared = runner_env(
             modules,
             cores=cores() / (each * count),
-            initializer=pack_initializer(initializer, initargs, by_value=True),
+            initializer=pack_initializer(initializer, initargs, with_script=True),
         )
         nodes: list[LocalNode] = []
         for i, load in enumerate(resolve(loads, names)):
@@ -317,17 +317,29 @@ class Cluster(BaseCluster):
         """:meth:`connect` for a coroutine."""
         return await asyncio.to_thread(cls.connect, *addresses, **options)
 
-    def executor(self, *, max_workers: int | None = None, **options: Any) -> Executor:
+    def executor(
+        self,
+        *,
+        max_workers: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        **options: Any,
+    ) -> Executor:
         """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
 
         Args:
             max_workers: Most of its tasks that the cluster has at once; the others wait on this
                 side. ``None``: no bound but the cluster's.
+            initializer: Called in a runner before its first call of this executor. Where pickle is
+                not allowed, it must be a task of the nodes' ``--tasks``.
+            initargs: Its arguments, of any size.
             **options: Options of all its tasks, as in ``options``.
         """
         from .executor import Executor
 
-        return Executor(max_workers, cluster=self, **options)
+        return Executor(
+            max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
+        )
 
     # --- inspection
 

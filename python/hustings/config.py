@@ -23,9 +23,20 @@ TOML_LIMIT_BYTES = 1 << 20
 _OF_PACKAGES = {"project", "build-system"}
 """Tables at the top of a ``pyproject.toml``, whose other tables are not ours either."""
 _PREFIX = "HUSTINGS_"
-_SETTINGS = ("CONFIG", "PROFILE", "STATE_DIR", "CONNECT", "LOG", "TLS", "TOKEN", "MALLOC")
+_SETTINGS = (
+    "CONFIG",
+    "PROFILE",
+    "STATE_DIR",
+    "CONNECT",
+    "LOG",
+    "TLS",
+    "TOKEN",
+    "MALLOC",
+    "IMPORT_SCRIPT",
+)
 """``HUSTINGS_*`` names that are no knobs: file, profile, where ``up`` keeps its state, whom
-commands ask, what is logged, this end's certificate, a join token, the allocator."""
+commands ask, what is logged, this end's certificate, a join token, the allocator, whether runners
+import the script."""
 _INTERNAL = (
     "SYS_PATH",
     "ALLOW_PICKLE",

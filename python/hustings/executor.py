@@ -8,17 +8,20 @@ import concurrent.futures
 import contextlib
 import functools
 import os
+import re
 import threading
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, cast
 
-from . import _core
+from . import _core, _initializers
+from ._capture.watch import begin_loop
 from ._client.current import current_cluster
-from ._client.submission import BaseCluster, Send, Submission
+from ._client.submission import BaseCluster, Send, Series, Submission
+from ._std_future import StdFuture
 from .errors import QueueFullError
 from .future import Deadline, check_map, chunks
 from .imports import asyncio
@@ -33,11 +36,15 @@ MAX_WAITING = 1_000_000
 _ROOM_S = 0.5
 """How soon a call is tried again for which the cluster had no room."""
 
+_DISK_SHUFFLE = re.compile(rb"\x8c.(partd\.[a-z]+|maybe_buffered_partd)\x94", re.DOTALL)
+"""Pickled names of the store that dask's shuffle keeps in a folder. Nodes may not share that, so
+the calls that use it run in this process."""
+
 _live: weakref.WeakSet[Executor] = weakref.WeakSet()
 _exiting = False
 
 
-class ExecutorFuture(concurrent.futures.Future[R]):
+class ExecutorFuture(StdFuture[R]):
     """A standard future whose call is a task of a cluster."""
 
     def __init__(self, executor: Executor) -> None:
@@ -78,7 +85,13 @@ class Executor(concurrent.futures.Executor):
     """
 
     def __init__(
-        self, max_workers: int | None = None, *, cluster: BaseCluster | None = None, **options: Any
+        self,
+        max_workers: int | None = None,
+        *,
+        cluster: BaseCluster | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        **options: Any,
     ) -> None:
         """Makes an executor on ``cluster``, by default the current one; see
         ``Cluster.executor``."""
@@ -93,6 +106,7 @@ class Executor(concurrent.futures.Executor):
             cluster = current_cluster()
         self._cluster = cluster
         self._submission = Submission(cluster, options)
+        self._initializer = _initializers.for_calls(cluster, initializer, initargs)
         self._max_workers = max_workers
         self._changed = threading.Condition()
         self._open: set[ExecutorFuture[Any]] = set()
@@ -134,8 +148,9 @@ class Executor(concurrent.futures.Executor):
         if grouped:
             assert isinstance(called, Task)
             called, calls = chunked(called, chunksize), chunks(calls, chunksize)
-        pending = deque(self._submit(called, call, {}) for call in islice(calls, buffersize))
-        more = (self._submit(called, call, {}) for call in calls)
+        series = Series(iterables, buffersize)
+        more = (self._submit(called, call, {}, series) for call in calls)
+        pending = deque(islice(more, buffersize))
         results = self._results(pending, more if buffersize is not None else iter(()), deadline)
         return (one for chunk in results for one in chunk) if grouped else results
 
@@ -164,11 +179,21 @@ class Executor(concurrent.futures.Executor):
     terminate_workers = kill_workers
 
     def _submit(
-        self, fn: Any, args: tuple[Any, ...], kwargs: dict[str, Any]
+        self, fn: Any, args: tuple[Any, ...], kwargs: dict[str, Any], series: Series | None = None
     ) -> ExecutorFuture[Any]:
         self._check_open()
-        send, payload = self._cluster._pack(self._submission.call_of(fn), args, kwargs)
+        call, given = self._submission.call_of(fn), kwargs | self._initializer
+        is_dask = getattr(fn, "__module__", None) == "dask.local"
+        if is_dask:
+            begin_loop()  # a scheduler's loop is not the user's
+        if series is None:
+            send, payload = self._cluster._pack(call, args, given)
+        else:
+            send, payload = series.pack(self._cluster, call, args, given)
         future: ExecutorFuture[Any] = ExecutorFuture(self)
+        if is_dask and _DISK_SHUFFLE.search(payload):
+            future.set_result(fn(*args, **kwargs))
+            return future
         with self._changed:
             self._check_open()
             free = self._max_workers is None or self._sent < self._max_workers
@@ -322,6 +347,10 @@ class Executor(concurrent.futures.Executor):
             self._cancel_many(f for f in pending if not f.done())
 
     def _join(self) -> None:
+        if self._open:
+            _core.call_paused(self._wait_idle)
+
+    def _wait_idle(self) -> None:
         with self._changed:
             self._changed.wait_for(lambda: not self._open)
 
@@ -384,7 +413,7 @@ def _wait_at_exit() -> None:
     global _exiting
     _exiting = True
     for executor in list(_live):
-        executor._join()
+        executor._wait_idle()
 
 
 if hasattr(os, "register_at_fork"):

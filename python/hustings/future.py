@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import queue
 import sys
 import time
@@ -14,9 +15,10 @@ from concurrent.futures import ALL_COMPLETED, FIRST_COMPLETED, FIRST_EXCEPTION
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, cast
 
-from ._core import CompletionQueue, Future
+from ._core import CompletionQueue, Future, call_paused
 from ._durations import Duration, as_seconds
 from ._room import RoomInTask
+from ._std_future import without_slot
 from .errors import ConfigError, QueueFullError, WaitTimeoutError
 from .imports import asyncio
 
@@ -147,7 +149,8 @@ class Arrivals(Generic[R]):
         while not self._arrived:
             self._filled.clear()
             try:
-                await asyncio.wait_for(self._filled.wait(), deadline.left())
+                with without_slot():
+                    await asyncio.wait_for(self._filled.wait(), deadline.left())
             except asyncio.TimeoutError:
                 if not self._arrived:
                     raise WaitTimeoutError(
@@ -590,6 +593,10 @@ class Results(Generic[R]):
 
 
 def _take(done: queue.SimpleQueue[Future[Any]], deadline: Deadline) -> Future[Any]:
+    return call_paused(functools.partial(_wait_for, done, deadline)) if done.empty() else done.get()
+
+
+def _wait_for(done: queue.SimpleQueue[Future[Any]], deadline: Deadline) -> Future[Any]:
     while True:
         left = deadline.left()
         try:

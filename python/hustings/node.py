@@ -20,7 +20,7 @@ from ._client.members import Leader, Member, Snapshot, html_table, score_text
 from ._durations import Duration, as_seconds
 from ._local.group import NodeGroup
 from ._local.injector import check_live
-from ._local.runners import pack_initializer, runner_argv, runner_env, runner_settings
+from ._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
 from ._local.single import DOWN, NAMES, SingleNode
 from ._numbers import plain
 from ._portable import refuse_import
@@ -281,7 +281,8 @@ class Node:
             runner_env=runner_env(
                 modules,
                 cores=cores() / places,
-                initializer=pack_initializer(initializer, initargs, by_value=bool(allow_pickle)),
+                gpus=name_gpus(check_resources(resources, cpu=False)),
+                initializer=pack_initializer(initializer, initargs, with_script=bool(allow_pickle)),
             ),
             metrics=check_endpoint("metrics", metrics, metrics_open),
             http=check_endpoint("http", http, http_open),

@@ -12,15 +12,12 @@ import functools
 import pickle
 import threading
 import weakref
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from collections.abc import Sequence
+from typing import Any, ClassVar, Generic, TypeVar
 
-from . import codec
+from . import _core, codec
 from ._portable import load
 from .errors import CodecRefusedError
-
-if TYPE_CHECKING:
-    from . import _core
 
 T = TypeVar("T")
 
@@ -42,7 +39,7 @@ class _Here(threading.local):
         self.buffers: list[pickle.PickleBuffer] = []
         """Those that the pickle in the making gave away."""
         self.seen: set[tuple[int, int]] | None = None
-        """Parts that are known not to have changed, see :func:`trusting`."""
+        """Parts that have not changed, because no code of the script has run since."""
 
 
 here = _Here()
@@ -78,18 +75,42 @@ def forget() -> None:
         here.buffers = []
 
 
-def bring(client: _core.Client, body: bytes) -> bytes:
-    """``body`` with the parts that were set aside for it, once the cluster has them."""
-    if not here.buffers:
+def bring(client: _core.Client, body: bytes, more: Sequence[_core.SharedPart] = ()) -> bytes:
+    """``body`` with the parts that were set aside for it, once the cluster has them. ``more``
+    follow them."""
+    if not here.buffers and not more:
         return body
-    buffers = _take()
+    buffers = take()
     is_taken = len(buffers) <= FEW_PARTS or client.status()["feature_level"] >= 3
     parts = _share_all(client, buffers) if is_taken else None
-    if parts is None:
-        return pickle.dumps(_Whole(body, buffers), 5)
-    payload = Payload(body)
-    payload.parts = parts
+    payload = Payload(pickle.dumps(_Whole(body, buffers), 5) if parts is None else body)
+    payload.parts = [*(parts or ()), *more]
     return payload
+
+
+class Piece:
+    """The pickle of a large global. Functions that use the same global share it."""
+
+    _known: ClassVar[weakref.WeakValueDictionary[int, Piece]] = weakref.WeakValueDictionary()
+
+    def __init__(self, body: bytes) -> None:
+        self.body: Any = body
+        self.size = len(body)
+        self._part: tuple[weakref.ref[_core.Client], _core.SharedPart] | None = None
+
+    @classmethod
+    def of(cls, body: bytes) -> Piece:
+        """Returns the piece with this content."""
+        return cls._known.setdefault(_core.fingerprint(body), cls(body))
+
+    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
+        """Uploads it if necessary. Returns ``None`` if the cluster takes no shared parts."""
+        if self._part is None or self._part[0]() is not client:
+            part = client.share(memoryview(self.body), {})
+            if part is None:
+                return None
+            self._part, self.body = (weakref.ref(client), part), part.view()
+        return self._part[1]
 
 
 class _Whole:
@@ -102,7 +123,8 @@ class _Whole:
         return self._loads
 
 
-def _take() -> list[pickle.PickleBuffer]:
+def take() -> list[pickle.PickleBuffer]:
+    """Returns the buffers that were set aside, and forgets them."""
     buffers, here.buffers = here.buffers, []
     return buffers
 
@@ -159,16 +181,6 @@ def _parts_of(owner: Any) -> _Parts:
     return parts
 
 
-@contextlib.contextmanager
-def trusting(seen: set[tuple[int, int]]) -> Iterator[None]:
-    """Buffers in ``seen`` are taken to be as they were. Those that are met are added."""
-    before, here.seen = here.seen, seen
-    try:
-        yield
-    finally:
-        here.seen = before
-
-
 # --- by name --------------------------------------------------------------------------------------
 
 
@@ -200,7 +212,7 @@ class Ref(Generic[T]):
         except BaseException:
             forget()
             raise
-        buffers = _take()
+        buffers = take()
         is_large = len(body) >= LEAST_BYTES
         parts = _share_all(
             cluster._client, [pickle.PickleBuffer(body), *buffers] if is_large else buffers
@@ -215,10 +227,22 @@ class Ref(Generic[T]):
         weakref.finalize(self, _forget_views, self._views)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return rebuild, (self._body, [pickle.PickleBuffer(view) for view in self._views])
+        buffers: list[Any] = [pickle.PickleBuffer(view) for view in self._views]
+        # Only pickles that mention the script are searched for `needs`. A spare buffer is ignored.
+        return rebuild, (self._body, [*buffers, b"__main__"] if self.needs else buffers)
 
     def __repr__(self) -> str:
         return f"<Ref to {self._size} bytes>"
+
+
+class Unopened:
+    """Stands for a ``Ref``, but arrives as the arguments of :func:`rebuild`."""
+
+    def __init__(self, ref: Ref[Any]) -> None:
+        self._ref, self.needs = ref, ref.needs
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return tuple, (self._ref.__reduce__()[1],)
 
 
 def rebuild(body: bytes, buffers: list[Any]) -> Any:

@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 
 import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
-from . import _unpickling, exceptions
+from . import _typing_objects, _unpickling, codec, exceptions
 from .names import can_be_imported, is_installed, is_task, named, sentinel_name, unwrap
 
 DEFINITION_BYTES = 64 << 10
@@ -84,6 +84,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         self.needs: dict[str, None] = {}
         """Globals of the script that must exist where the pickle is loaded."""
         self._globals: dict[int, Any] = {}
+        self._special = codec.special.reduce
 
     def reducer_override(self, obj: Any) -> Any:
         """Pickle calls it for each object that is not plain data."""
@@ -96,6 +97,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
                 reduce = type(self)._reduce_class
             elif is_task(obj):
                 reduce = _reduce_task
+            elif self._special and (reduced := self._special(obj)) is not NotImplemented:
+                return reduced
+            elif kind.__module__ in ("typing", "annotationlib"):
+                return _typing_objects.reduce(obj)
             elif kind.__module__ == "hustings.parts":
                 self.needs.update(getattr(obj, "needs", {}))
             elif kind.__module__ == "__main__" and _says_how(kind):
@@ -141,6 +146,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         if not isinstance(reduced, tuple) or len(reduced) != 6:
             return reduced
         make, arguments, state, _, _, setter = reduced
+        if sys.version_info >= (3, 14):
+            _typing_objects.evaluate_annotations(cls, state[0])
         slots = vars(cls).get("__slots__")
         if not issubclass(cls, enum.Enum):
             # Rules for retries name exceptions so.
@@ -168,8 +175,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
             "__doc__": fn.__doc__,
             "__defaults__": fn.__defaults__,
             "__kwdefaults__": fn.__kwdefaults__,
-            "__annotations__": fn.__annotations__,
+            "__annotations__": _typing_objects.annotations_of(fn),
         }
+        if parameters := getattr(fn, "__type_params__", ()):
+            state["__type_params__"] = parameters
         made = fn.__code__, names, fn.__name__, fn.__closure__
         return _unpickling.make_function, made, state, None, None, _unpickling.fill_function
 

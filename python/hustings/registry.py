@@ -56,6 +56,16 @@ def import_tasks(modules: Sequence[str]) -> dict[str, str]:
     return found
 
 
+def import_initializer(reference: str) -> Any:
+    """Imports the function that ``--initializer`` names. Raises ``ConfigError``."""
+    search_folder()
+    try:
+        return find(reference if ":" in reference else ":".join(reference.rsplit(".", 1)))
+    except Exception as error:
+        text = f"{type(error).__name__}: {error}; give MODULE:FUNCTION"
+        raise ConfigError(f"--initializer {reference}: {text}") from error
+
+
 def declare_schedules(node: _core.Node, functions: Mapping[str, str], allow_pickle: bool) -> None:
     """Tells a node which of these tasks, by name and reference, run by themselves and when."""
     codec = "pickle" if allow_pickle else "safe"
@@ -108,9 +118,14 @@ def _tasks_behind(name: str) -> list[tuple[str, str]]:
     return tasks
 
 
-def _import(name: str) -> ModuleType:
+def search_folder() -> None:
+    """Lets imports find the modules of the current folder."""
     if os.getcwd() not in sys.path:
         sys.path.insert(0, os.getcwd())
+
+
+def _import(name: str) -> ModuleType:
+    search_folder()
     try:
         return importlib.import_module(name)
     except ImportError as error:

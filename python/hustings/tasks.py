@@ -298,7 +298,7 @@ class Task(Generic[P, R]):
 
     def pickled(self) -> bytes:
         """The function by value."""
-        return pickle.dumps(self.packer.pack_function().function, 5)
+        return pickle.dumps(self.packer.pack_function().whole(), 5)
 
     def __reduce__(self) -> str | tuple[Any, ...]:
         """Inside another task or its arguments: by name where that is found, else with the

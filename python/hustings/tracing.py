@@ -48,9 +48,11 @@ def carrying(submit: Callable[..., R], given: str | None) -> Callable[..., R]:
     """``submit`` with the trace context that was ``given`` for its task; else with the one that
     comes with the call, else with the current one."""
 
-    def send(payload: bytes, traceparent: str | None = None, key: str | None = None) -> R:
+    def send(
+        payload: bytes, traceparent: str | None = None, key: str | None = None, inputs: Any = None
+    ) -> R:
         context = given or (current() if traceparent is None else traceparent)
-        return submit(payload, traceparent=context or None, key=key)
+        return submit(payload, context or None, inputs, key)
 
     return send
 

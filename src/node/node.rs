@@ -174,8 +174,14 @@ impl Node {
         if let Some(storage) = &self.parts.view.storage {
             storage.close().await;
         }
+        self.close_runners().await;
         self.abort();
         drained
+    }
+
+    /// Lets idle runners exit in order and kills the others. The node runs no task afterwards.
+    pub async fn close_runners(&self) {
+        self.parts.pool.stop(Duration::ZERO).await;
     }
 
     /// Ends the grace period of the current or the next stop: running tasks are handed back at once.

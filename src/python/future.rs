@@ -4,7 +4,7 @@ use super::arguments::{optional_seconds, seconds};
 use super::client::{CANCEL_TIMEOUT, Home};
 use super::errors;
 use super::outcome::{self, Decoded};
-use super::pauses::Awaited;
+use super::pauses::{Awaited, note_wait};
 use super::records::explanation_dict;
 use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
@@ -481,14 +481,15 @@ impl Future {
     fn as_future<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
         this.check(py)?;
-        let class = py.import(intern!(py, "concurrent.futures"))?.getattr(intern!(py, "Future"))?;
+        let class =
+            py.import(intern!(py, "hustings._std_future"))?.getattr(intern!(py, "StdFuture"))?;
         let std_future = class.call0()?;
         if this.handle.settled().is_some() {
             this.fill_std(py, &std_future)?;
             return Ok(std_future);
         }
         let forward = PyCFunction::new_closure(py, None, None, this.cancelling())?;
-        std_future.call_method1(intern!(py, "add_done_callback"), (forward,))?;
+        std_future.call_method1(intern!(py, "_add_own_callback"), (forward,))?;
         let job =
             Job::Complete { std_future: std_future.clone().unbind(), future: slf.clone().unbind() };
         this.on_settled(py, job)?;
@@ -498,6 +499,7 @@ impl Future {
     fn __await__<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
         this.check(py)?;
+        note_wait();
         let asyncio = py.import(intern!(py, "asyncio"))?;
         let event_loop = asyncio.call_method0(intern!(py, "get_running_loop"))?;
         let waiter = event_loop.call_method0(intern!(py, "create_future"))?;

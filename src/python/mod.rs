@@ -60,7 +60,9 @@ mod _core {
     #[pymodule_export]
     use super::parts::Part;
     #[pymodule_export]
-    use super::pauses::{awaited_futures, call_paused};
+    use super::pauses::{
+        FreedSlot, awaited_futures, call_paused, count_waits, is_in_task, note_wait,
+    };
     #[pymodule_export]
     use super::records::event_fields;
     #[pymodule_export]
@@ -78,7 +80,7 @@ mod _core {
     #[pymodule_export]
     use super::task_history::check_history;
     #[pymodule_export]
-    use super::{mentions, on_fork_child, share_arenas, shutdown, usable_cores};
+    use super::{fingerprint, mentions, on_fork_child, share_arenas, shutdown, usable_cores};
     #[pymodule_export]
     use crate::python::scheduler_simulation::run_shop;
     use pyo3::prelude::*;
@@ -110,6 +112,12 @@ fn mentions(body: &[u8], word: &[u8]) -> bool {
         }
         _ => memchr::memmem::find(body, word).is_some(),
     }
+}
+
+/// A fast 128-bit hash of a buffer that is contiguous and not empty.
+#[pyfunction]
+fn fingerprint(data: &Bound<'_, PyAny>) -> PyResult<u128> {
+    Ok(xxhash_rust::xxh3::xxh3_128(buffers::memory(&buffers::contiguous(data)?)))
 }
 
 /// Number of cores that this process may use: those of its CPU affinity, or fewer if a CPU quota is tighter.

@@ -323,6 +323,15 @@ impl Node {
         Ok(())
     }
 
+    /// Lets idle runners exit in order and kills the others. The node runs no task afterwards.
+    fn close_runners(&self, py: Python<'_>) -> PyResult<()> {
+        let running = self.running(py)?.clone();
+        process(py)?.block_on(py, async move {
+            running.node.close_runners().await;
+            Ok(())
+        })
+    }
+
     /// Stops at once like a crash and kills the runners.
     fn abort(&self, py: Python<'_>) -> PyResult<()> {
         let running = self.running(py)?;

@@ -7,7 +7,7 @@ use hustings_node::net::local_socket::{PAUSE, RESUME, SOCKET_VARIABLE, WAITS, YE
 use hustings_node::platform::lock;
 use hustings_node::runner::thread_slot::ThreadSlot;
 use pyo3::prelude::*;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,26 @@ static AWAITED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// Set in a thread that runs tasks inside the node's process.
-    static SEAT: RefCell<Option<Arc<ThreadSlot>>> = const { RefCell::new(None) };
+    static SEAT: RefCell<Option<Arc<TaskThread>>> = const { RefCell::new(None) };
+    static WAITS_OF_THREAD: Cell<u64> = const { Cell::new(0) };
+}
+
+/// A thread that runs tasks, with the number of pauses of its task.
+pub(super) struct TaskThread {
+    slot: Arc<ThreadSlot>,
+    pauses: Mutex<usize>,
+}
+
+/// Notes that this thread waits for a task or reads its result.
+#[pyfunction]
+pub(super) fn note_wait() {
+    WAITS_OF_THREAD.set(WAITS_OF_THREAD.get() + 1);
+}
+
+/// Number of calls of [`note_wait`] in this thread.
+#[pyfunction]
+pub(super) fn count_waits() -> u64 {
+    WAITS_OF_THREAD.get()
 }
 
 pub(super) struct Line {
@@ -46,10 +65,12 @@ pub(super) fn begin_runner() {
 
 /// Marks this thread as one that runs tasks.
 pub(super) fn begin_thread(seat: &Arc<ThreadSlot>) {
-    SEAT.with(|here| *here.borrow_mut() = Some(seat.clone()));
+    let thread = TaskThread { slot: seat.clone(), pauses: Mutex::new(0) };
+    SEAT.with(|here| *here.borrow_mut() = Some(Arc::new(thread)));
 }
 
 /// True if a task runs here whose slot can be given back.
+#[pyfunction]
 pub(super) fn is_in_task() -> bool {
     RUNNER.get().is_some() || SEAT.with(|seat| seat.borrow().is_some())
 }
@@ -123,7 +144,7 @@ impl Line {
 /// A slot that was given back.
 pub(super) enum Pause {
     Runner(&'static Mutex<Line>),
-    Thread(Arc<ThreadSlot>),
+    Thread(Arc<TaskThread>),
 }
 
 fn lost(py: Python<'_>, error: &io::Error) -> PyErr {
@@ -138,7 +159,10 @@ impl Pause {
     /// Gives back the slot of the task that runs here.
     pub(super) fn begin(py: Python<'_>) -> PyResult<Option<Pause>> {
         if let Some(seat) = SEAT.with(|seat| seat.borrow().clone()) {
-            let paused = py.detach(|| seat.pause());
+            let paused = py.detach(|| {
+                let mut pauses = lock(&seat.pauses);
+                seat.slot.pause().map(|()| *pauses += 1)
+            });
             paused.map_err(|most| too_many(py, most))?;
             return Ok(Some(Pause::Thread(seat)));
         }
@@ -159,6 +183,7 @@ impl Pause {
             Pause::Runner(line) => {
                 py.detach(|| lock(line).resume()).map_err(|error| lost(py, &error))?;
                 while patient
+                    && py.detach(|| lock(line).waiters == 0)
                     && !py.detach(|| lock(line).settle()).map_err(|error| lost(py, &error))?
                 {
                     py.check_signals()?;
@@ -166,7 +191,14 @@ impl Pause {
             }
             Pause::Thread(seat) => {
                 let (told, granted) = mpsc::channel();
-                py.detach(|| seat.resume(Box::new(move || told.send(()).unwrap_or_default())));
+                py.detach(|| {
+                    let mut pauses = lock(&seat.pauses);
+                    *pauses -= 1;
+                    // Otherwise the sender is dropped, which ends the wait below.
+                    if *pauses == 0 {
+                        seat.slot.resume(Box::new(move || told.send(()).unwrap_or_default()));
+                    }
+                });
                 let is_over = |waited| !matches!(waited, Err(mpsc::RecvTimeoutError::Timeout));
                 let granted = Mutex::new(granted);
                 while patient && !py.detach(|| is_over(lock(&granted).recv_timeout(SLICE))) {
@@ -175,6 +207,24 @@ impl Pause {
             }
         }
         Ok(())
+    }
+}
+
+/// Gives back the slot of the present task until `end`, which any thread may call. Does nothing outside of tasks.
+#[pyclass(frozen, module = "hustings._core")]
+pub(super) struct FreedSlot(Mutex<Option<Pause>>);
+
+#[pymethods]
+impl FreedSlot {
+    #[new]
+    fn new(py: Python<'_>) -> PyResult<Self> {
+        Ok(FreedSlot(Mutex::new(Pause::begin(py)?)))
+    }
+
+    /// Asks for a slot again, and does not wait for it.
+    fn end(&self, py: Python<'_>) -> PyResult<()> {
+        let pause = lock(&self.0).take();
+        pause.map_or(Ok(()), |pause| pause.end(py, false))
     }
 }
 

@@ -70,6 +70,8 @@ pub(crate) fn run_runner(
         slots: 1,
         home: Home::here(),
     };
+    // The socket stays open while the interpreter exits: the node and the watchdog kill a runner that has closed it.
+    std::mem::forget(runner.line.clone());
     match serve(py, &mut runner) {
         // The node disappeared during an answer, so there is nothing to report.
         Err(error) if error.is_instance_of::<PyConnectionError>(py) => Ok(()),

@@ -241,6 +241,8 @@ class Digester:
 
 
 def _is_cache(name: str, value: Any) -> bool:
+    if name == "__annotate_func__":
+        return True
     if not name.startswith("__") or name == "__slots__":
         return False
     return not isinstance(value, (FunctionType, staticmethod, classmethod, property))

@@ -1,13 +1,14 @@
 """Packs calls of functions, with the globals of the script that they use.
 
 A task sees the globals as they were when it was submitted. So the globals that a function uses are
-remembered with their values, and compared at each submit. Changed ones are sent with the function.
+remembered with their values, and compared at each call. After a change they are sent again.
 """
 
 from __future__ import annotations
 
+import copy
 import functools
-import operator
+import io
 import os
 import pickle
 import sys
@@ -15,30 +16,37 @@ import time
 import weakref
 import zlib
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import decode_source
 from pathlib import Path
-from types import CellType, FunctionType, ModuleType
-from typing import Any
+from types import CellType, FunctionType
+from typing import TYPE_CHECKING, Any
 
-from .. import _unpickling, codec
+from .. import _unpickling, codec, parts
 from .._portable import PortableFunction, Script, submitter
-from ..errors import NotSerializableError
+from ..errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
 from ..names import here, is_installed, is_named, reference_of
-from ..parts import forget, set_aside
 from . import changes, digest
 from .main_guard import Imported, as_imported
+from .reach import globals_behind
+from .watch import ABSENT, GlobalsWatch, begin_loop
 
-WATCHED_BYTES = 4 << 10
-"""Data with smaller pickles is compared at each submit, because it may be changed in place. Larger
-data is compared at each ``map``, and at the first submit of a notebook cell."""
-IMPORTED_BYTES = 512 << 10
-"""Larger data is not sent if an import of the script makes it."""
+if TYPE_CHECKING:
+    from .. import _core
+
+MAX_IMPORTED_BYTES = 1 << 30
+"""Larger data at the top of a script is not sent: tasks use what its import makes, or fail."""
+MAX_INLINE_BYTES = 128 << 20
+"""The same, where the data can only travel inside of the function."""
+LAST_RESORT_BYTES = 512 << 10
+"""The same, after a cluster has refused the data as too large."""
+PIECES_LEVEL = 4
+"""From this feature level on, runners take large globals from the shared parts of a call."""
+IMPORT_VARIABLE = "HUSTINGS_IMPORT_SCRIPT"
+"""If it is 0, runners do not import the script."""
 MAX_SNAPSHOTS = 1024
 """Functions whose globals are remembered."""
-ABSENT = object()
-"""Value of a global that does not exist."""
 
 
 # --- the script of this process -------------------------------------------------------------------
@@ -69,6 +77,11 @@ def _imported() -> Imported | None:
     file = getattr(main, "__file__", None)
     if _SOURCE is None or file is None or here.main is not None or is_installed(main):
         return None
+    setting = os.environ.get(IMPORT_VARIABLE) or "1"
+    if setting not in ("0", "1"):
+        raise ConfigError(f"{IMPORT_VARIABLE}={setting!r}: give 0 or 1")
+    if setting == "0":
+        return None
     try:
         return as_imported(_SOURCE, file)
     except (SyntaxError, ValueError):
@@ -96,237 +109,164 @@ def _describe() -> Script:
 
 # --- globals and their values ---------------------------------------------------------------------
 
-UNCHECKED, QUICK, FULL = 0, 1, 2
-"""How to look for changes of globals: not at all, except for large data, or completely."""
-
-
-class GlobalsWatch:
-    """Remembers the values of some globals, to find out later if one was changed."""
-
-    def __init__(self, names: Mapping[str, Any]) -> None:
-        self._names = names
-        self.values: dict[str, Any] = {}
-        self.unpicklable: set[str] = set()
-        self._attributes: list[tuple[Mapping[str, Any], tuple[Any, ...]]] = []
-        """Attributes of classes and functions."""
-        self._variables: list[tuple[CellType, Any]] = []
-        """Variables of closures."""
-        self._small: list[tuple[Any, bytes]] = []
-        """Data with their pickles."""
-        self._odd: list[tuple[Any, bytes]] = []
-        """Values that pickle refuses or knows by name only, with their digests."""
-        self._large: list[tuple[Any, bytes]] = []
-        self._seen: set[int] = set()
-        self._is_bound: Callable[[Mapping[str, Any]], bool] = lambda _: True
-
-    def add(self, name: str) -> dict[str, bytes]:
-        """Adds a global. Returns its version, and those of the data of a class."""
-        value = self.values[name] = self._names.get(name, ABSENT)
-        if value is ABSENT:
-            return {name: b""}
-        if not changes.is_code(value):
-            return {name: self._add_data(name, value)}
-        found = {name: changes.version(name, value, changes.content_of(value).digest)}
-        if isinstance(value, type) and value.__module__ == "__main__":
-            self._watch_class(value)
-            for attribute, held in changes.data_attributes(value).items():
-                found[f"{name}.{attribute}"] = self._add_data(f"{name}.{attribute}", held)
-        else:
-            self._watch_function(value)
-        return found
-
-    def _add_data(self, name: str, value: Any) -> bytes:
-        found = changes.content_of(value)
-        if not found.is_pickled:
-            self.unpicklable.add(name)
-        self._watch_data(value, found)
-        return changes.version(name, value, found.digest)
-
-    def _watch_data(self, value: Any, found: changes.Content) -> None:
-        if isinstance(value, changes.IMMUTABLE):
-            return
-        if found.size > WATCHED_BYTES:
-            self._large.append((value, found.digest))
-        elif found.is_plain:
-            self._small.append((value, pickle.dumps(value, 5)))
-        else:
-            self._odd.append((value, found.digest))
-
-    def _watch_class(self, cls: type) -> None:
-        """Watches which attributes a class of the script has, and what its methods refer to."""
-        if id(cls) in self._seen:
-            return
-        self._seen.add(id(cls))
-        self._attributes.append((vars(cls), tuple(vars(cls).values())))
-        for held in list(vars(cls).values()):
-            fn = getattr(held, "__func__", held)
-            if isinstance(held, type) and held.__qualname__.startswith(f"{cls.__qualname__}."):
-                self._watch_class(held)
-            elif type(fn) is FunctionType and (fn.__defaults__ or fn.__closure__ or fn.__dict__):
-                self._watch_function(fn)
-
-    def _watch_function(self, value: Any) -> None:
-        """Watches what a function of the script refers to besides globals."""
-        fn = getattr(value, "__wrapped__", value) if not isinstance(value, FunctionType) else value
-        if type(fn) is not FunctionType or fn.__module__ != "__main__" or id(fn) in self._seen:
-            return
-        self._seen.add(id(fn))
-        self._attributes.append((vars(fn), tuple(vars(fn).values())))
-        held = [*(fn.__defaults__ or ()), *(fn.__kwdefaults__ or {}).values(), *vars(fn).values()]
-        for cell in fn.__closure__ or ():
-            try:
-                self._variables.append((cell, cell.cell_contents))
-            except ValueError:
-                continue
-            held.append(cell.cell_contents)
-        for part in held:
-            if changes.is_code(part):
-                self._watch_function(part)
-            else:
-                self._watch_data(part, changes.content_of(part))
-
-    def finish(self) -> None:
-        """Call it after the last ``add``."""
-        tests, values = ["True"], {}
-        for i, (name, value) in enumerate(self.values.items()):
-            test = f"{name!r} not in names" if value is ABSENT else f"names[{name!r}] is v{i}"
-            tests.append(test)
-            values[f"v{i}"] = value
-        # Each submit calls it, and generated code takes a tenth of the time of a loop.
-        self._is_bound = eval(f"lambda names: {' and '.join(tests)}", values)
-
-    def is_same(self, check: int) -> bool:
-        """Returns True if nothing was changed. ``check``: ``QUICK`` or ``FULL``."""
-        try:
-            return self._is_bound(self._names) and self._is_unchanged(check)
-        except Exception:
-            # A name is gone, or pickle refuses what is new in an object.
-            return False
-
-    def _is_unchanged(self, check: int) -> bool:
-        for attributes, before in self._attributes:
-            if len(attributes) != len(before):
-                return False
-            if not all(map(operator.is_, attributes.values(), before)):
-                return False
-        for cell, content in self._variables:
-            if cell.cell_contents is not content:
-                return False
-        for value, body in self._small:
-            if pickle.dumps(value, 5) != body:
-                return False
-        looked_at = (*self._odd, *self._large) if check == FULL else self._odd
-        return all(changes.content_of(value).digest == found for value, found in looked_at)
-
 
 class _LeftOutError(Exception):
-    """A global cannot be pickled, or is too large."""
+    """A global cannot be pickled."""
 
-    def __init__(self, name: str, value: Any, is_optional: bool) -> None:
+    def __init__(self, name: str, value: Any) -> None:
         super().__init__(name)
-        self.name, self.value, self.is_optional = name, value, is_optional
+        self.name, self.value = name, value
 
 
 class FunctionSnapshot:
     """A function with the current values of the globals that it uses."""
 
-    def __init__(self, what: str, target: tuple[str, Any], roots: Iterable[str]) -> None:
+    def __init__(self, what: str, target: tuple[str, Any], roots: Iterable[str], most: int) -> None:
         """Takes the globals ``roots`` and all that these refer to.
 
-        ``what`` names the function in errors. Raises ``NotSerializableError``.
+        ``what`` names the function in errors. Data over ``most`` bytes is left to the import of the
+        script, if that binds it. Raises ``NotSerializableError``.
         """
         self._sent: tuple[weakref.ref[Any], str, bytes] | None = None
+        self._shared: tuple[weakref.ref[Any], list[_core.SharedPart]] | None = None
         self._reloads = reloads.count
+        self._most = most
         self.function = function = PortableFunction()
+        """The function without its ``pieces``; see ``whole``."""
         function.target = target
         function.version = None if target[0] == "import" else _unpickling.VERSION
         function.modules, function.reloads = reloads.sources(), reloads.names()
+        self.watch = GlobalsWatch(_unpickling.script_globals())
+        self.pieces: list[parts.Piece] = []
+        """Pickles of large globals, which travel beside the function where they can."""
         self._definitions: dict[str, bytes] = {}
         self._missing: dict[str, str] = {}
-        self._large: set[str] = set()
-        self._optional: set[str] = set()
-        """Globals that are left out, though a function may need them."""
+        self._too_large: set[str] = set()
+        self._first: set[str] = set()
+        """Large globals. Pickled first, they have the same bytes whatever the others are."""
         self._used: tuple[str, ...] = ()
         """Globals that the function is known to use."""
         while not self._take(what, roots):
             continue
+        self.watch.finish()
         uses_script = any(value is not ABSENT for value in self.watch.values.values())
         if uses_script or _imported() is not None:
             function.script = this_script()
             function.missing = self._missing
-            function.large = frozenset(self._large)
+            function.large = frozenset(self._too_large)
 
     def _take(self, what: str, roots: Iterable[str]) -> bool:
-        """Pickles the globals. Returns False if one failed: then begin again without it."""
-        from ..pickling import Bounded, GlobalsPickler
+        """Pickles the globals. Returns False if that must begin again, because one failed or large
+        ones were found."""
+        from ..pickling import GlobalsPickler
 
-        self._file = Bounded()
+        self._file, self._names = io.BytesIO(), bytearray()
         self._pickler = GlobalsPickler(self._file)
-        self.watch = GlobalsWatch(_unpickling.script_globals())
+        self._taken: dict[str, None] = {}
         self.function.definitions = self._definitions = {}
+        self.pieces, self.function.offsets = [], ()
+        first = sorted(self._first)
         try:
-            self._pickle(roots)
-            self._used = tuple(self.watch.values)
+            self._pickle([*first, *roots], first)
+            self._used = tuple(self._taken)
             # Classes of objects among the globals.
-            self._pickle(list(self._pickler.classes))
-            imported = _imported()
-            if imported is not None and self._missing.keys() - self._large:
-                # An object that cannot be pickled may refer to any global.
-                self._pickle(sorted(imported.made), are_optional=True)
+            self._pickle(list(self._pickler.classes), first)
+            # An object that cannot be pickled may call functions of the script.
+            while behind := self._behind_missing():
+                self._pickle(behind, first)
         except _LeftOutError as error:
             self._leave_out(what, error)
             return False
-        self.function.names = self._file.getvalue()
-        self.watch.finish()
-        return True
+        self.function.names = bytes(self._names)
+        del self._pickler, self._file, self._names
+        return len(first) == len(self._first)
 
-    def _pickle(self, roots: Iterable[str], are_optional: bool = False) -> None:
-        waiting, definitions = deque(roots), self._definitions
+    def _behind_missing(self) -> list[str]:
+        left_out = self._missing.keys() & self._taken.keys() - self._too_large
+        found = globals_behind([self.watch.values[name] for name in left_out])
+        return sorted(found - self._taken.keys())
+
+    def _pickle(self, roots: Iterable[str], first: Sequence[str]) -> None:
+        waiting = deque(roots)
         while waiting:
             name = waiting.popleft()
-            if name in self.watch.values or name in self._optional:
+            if name in self._taken:
                 continue
+            self._taken[name] = None
             found = self.watch.add(name)
-            value = self.watch.values[name]
-            if are_optional and (isinstance(value, ModuleType) or name in self.watch.unpicklable):
-                continue
-            definitions.update(found)
+            value, size = self.watch.values[name], self.watch.sizes.get(name, 0)
+            self._definitions.update(found)
+            if size > self._most and _is_imported(name, value):
+                self._too_large.add(name)
+                self._missing[name] = f"it is larger than {self._most} bytes"
             if value is ABSENT or name in self._missing:
                 self._pickle_attributes(name, value, found)
                 continue
+            if size >= parts.LEAST_BYTES and name not in first:
+                self._first.add(name)
+                continue
             try:
-                limit = IMPORTED_BYTES if _is_imported(name, value) else sys.maxsize
-                self._file.start(limit)
-                self._pickler.dump((name, value))
+                self._dump(name, value)
             except Exception as error:
-                raise _LeftOutError(name, value, are_optional) from error
+                raise _LeftOutError(name, value) from error
             for path in [path for path in found if path != name]:
-                self._pickler.dump((path, vars(value)[path.partition(".")[2]]))
+                self._dump(path, vars(value)[path.partition(".")[2]])
             waiting.extend(self._pickler.needs)
             self._pickler.needs.clear()
+
+    def _dump(self, name: str, value: Any) -> None:
+        self._pickler.dump((name, value))
+        body = self._file.getvalue()
+        self._file.truncate(0)
+        self._file.seek(0)
+        if len(body) < parts.LEAST_BYTES:
+            self._names += body
+        else:
+            self.pieces.append(parts.Piece.of(body))
+            self.function.offsets += (len(self._names),)
 
     def _pickle_attributes(self, name: str, value: Any, found: Mapping[str, bytes]) -> None:
         """Pickles the data of a class that cannot be pickled itself."""
         for path in [path for path in found if path != name]:
             held = vars(value)[path.partition(".")[2]]
             if path not in self.watch.unpicklable:
-                self._pickler.dump((path, held))
+                self._dump(path, held)
 
     def _leave_out(self, what: str, left_out: _LeftOutError) -> None:
-        from ..pickling import TooLargeError
-
         name, error = left_out.name, left_out.__cause__
         assert isinstance(error, Exception)
-        if left_out.is_optional:
-            self._optional.add(name)
-        elif isinstance(error, TooLargeError):
-            self._large.add(name)
-            self._missing[name] = str(error)
-        else:
-            text = codec.explain(f"{what}: the global {name!r}", left_out.value, error)
-            if _imported() is None:
-                raise NotSerializableError(text)
-            self._missing[name] = text
+        text = codec.explain(f"{what}: the global {name!r}", left_out.value, error)
+        if _imported() is None:
+            raise NotSerializableError(text)
+        self._missing[name] = text
+
+    def whole(self) -> PortableFunction:
+        """Returns the function with its large globals inside."""
+        if not self.pieces:
+            return self.function
+        made = copy.copy(self.function)
+        made.names, made.offsets = b"".join(made.chunks([x.body for x in self.pieces])), ()
+        return made
+
+    def parts_at(self, client: _core.Client) -> list[_core.SharedPart]:
+        """Uploads the ``pieces``, and returns the parts that each call must have. There are none if
+        the cluster needs the function whole.
+
+        Raises:
+            PayloadTooLargeError: The cluster does not take that much.
+        """
+        if self._shared is None or self._shared[0]() is not client:
+            shared = []
+            with suppress(HustingsError):  # nobody can say, or it is an inline cluster
+                shared = self.pieces if client.status()["feature_level"] >= PIECES_LEVEL else []
+            found = [part for piece in shared if (part := piece.part_at(client)) is not None]
+            if len(found) < len(self.pieces):
+                found = []
+                size = sum(piece.size for piece in self.pieces)
+                if size > MAX_INLINE_BYTES and self._most > LAST_RESORT_BYTES:
+                    raise PayloadTooLargeError(f"the globals of the function have {size} bytes")
+            self._shared, self._sent = (weakref.ref(client), found), None
+        return self._shared[1]
 
     @functools.cached_property
     def used(self) -> Mapping[str, bytes]:
@@ -339,22 +279,30 @@ class FunctionSnapshot:
         """Register the function with ``client`` if necessary, and return its hash."""
         sent = self._sent
         if sent is None or sent[0]() is not client or sent[1] != name:
-            known = client.function(name, pickled=pickle.dumps(self.function, 5))
+            is_apart = self._shared is not None and self._shared[0]() is client and self._shared[1]
+            function = self.function if is_apart else self.whole()
+            known = client.function(name, pickled=pickle.dumps(function, 5))
             sent = self._sent = weakref.ref(client), name, known
         return sent[2]
 
-    def is_current(self, check: int = QUICK) -> bool:
+    def looks_current(self) -> bool:
+        """Returns True if the script has changed nothing, except perhaps inside of large data."""
+        return self._reloads == reloads.count and self.watch.is_same()
+
+    def is_current(self, *, warns: bool = True) -> bool:
         """Returns True if the script has not changed the function or its globals."""
-        return self._reloads == reloads.count and self.watch.is_same(check)
+        watch = self.watch
+        return self.looks_current() and (not watch.large or watch.is_large_same(warns=warns))
+
+    def expire(self) -> None:
+        """Saves further comparisons after one has found a change."""
+        self._reloads = -1
 
     def clear(self) -> None:
         """Releases the values. The snapshot is not current from now on."""
-        self.watch, self.function = _CHANGED, PortableFunction()
-
-
-_CHANGED = GlobalsWatch({})
-_CHANGED.values = {"nothing": None}
-_CHANGED.finish()
+        self.expire()
+        self.watch, self.function, self.pieces = GlobalsWatch({}), PortableFunction(), []
+        self._shared = None
 
 
 def _is_imported(name: str, value: Any) -> bool:
@@ -363,23 +311,37 @@ def _is_imported(name: str, value: Any) -> bool:
     return imported is not None and name not in imported.rebound and not changes.is_code(value)
 
 
+Checked = set[FunctionSnapshot]
+"""Snapshots that are known to be current, because no code of the script has run since."""
+
 _snapshots: OrderedDict[Any, FunctionSnapshot] = OrderedDict()
 _alive: weakref.WeakSet[FunctionSnapshot] = weakref.WeakSet()
 _last_clearing = 0.0
 
 
 def take_snapshot(
-    what: str, target: tuple[str, Any], roots: Iterable[str], check: int = QUICK
+    what: str,
+    target: tuple[str, Any],
+    roots: Iterable[str],
+    most: int,
+    checked: Checked | None = None,
 ) -> FunctionSnapshot:
     """Returns the last snapshot of a function if it is current, else a new one."""
-    key = target, frozenset(roots)
+    key = target, frozenset(roots), most
     found = _snapshots.get(key)
-    if found is None or not found.is_current(check):
+    if checked is not None:
+        if found is not None and found in checked:
+            return found
+        begin_loop()
+    if found is None or not found.is_current():
+        # The old one is released afterwards, so that both share the pieces that did not change.
+        found = _snapshots[key] = FunctionSnapshot(what, target, roots, most)
         _clear_old()
-        found = _snapshots[key] = FunctionSnapshot(what, target, roots)
         _alive.add(found)
         if len(_snapshots) > MAX_SNAPSHOTS:
             _snapshots.popitem(last=False)
+    if checked is not None:
+        checked.add(found)
     return found
 
 
@@ -388,7 +350,7 @@ def _clear_old() -> None:
     global _last_clearing
     if time.monotonic() > _last_clearing + 1:
         for old in list(_alive):
-            if not old.is_current():
+            if not old.looks_current():
                 old.clear()
         changes.bindings.release(_unpickling.script_globals())
         _last_clearing = time.monotonic()
@@ -419,9 +381,10 @@ class CallPacker:
         self._what = f"task {name!r}: its function"
         self._target: tuple[str, Any] = "", None
         self._roots: dict[str, None] = {}
-        """Globals that the function or its calls refer to."""
-        self._needs: dict[str, None] = {}
-        """Those that only calls refer to."""
+        """Globals that the function refers to."""
+        self._needs: Mapping[str, None] = {}
+        """Globals that the arguments of the last call refer to."""
+        self._most = MAX_IMPORTED_BYTES
         self._outer: GlobalsWatch | None = None
         """Globals of a module that is sent by value."""
         self._snapshot: FunctionSnapshot | None = None
@@ -430,7 +393,7 @@ class CallPacker:
     def _find(self) -> None:
         """Finds out how the function can be sent."""
         fn = self._fn
-        self._roots, self._outer = dict(self._needs), None
+        self._roots, self._outer = {}, None
         if (reference := reference_of(fn)) is not None:
             self._target = "import", reference
         elif getattr(fn, "__module__", None) == "__main__" and is_named(fn):
@@ -460,14 +423,14 @@ class CallPacker:
         return body
 
     def pack(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], check: int = QUICK
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], checked: Checked | None = None
     ) -> tuple[bytes, FunctionSnapshot | None]:
         """Returns the payload of a call, and the function to send.
 
         Args:
             args: Positional arguments.
             kwargs: Arguments by name.
-            check: How to look for changes since the last call: ``UNCHECKED``, ``QUICK``, ``FULL``.
+            checked: Given for calls between which no code of the script runs.
 
         Returns:
             ``None`` for a function that nodes can import and that does not depend on the script.
@@ -476,32 +439,48 @@ class CallPacker:
             NotSerializableError: With the path of the value that cannot be pickled.
         """
         taken = self._snapshot
-        if (
-            check
-            and "IPython" in sys.modules
-            and (cell := reloads.look_at_notebook()) != self._cell
-        ):
-            self._cell, check = cell, FULL
-        if check and (taken is not None or reloads.count):
-            is_same = taken is not None and taken.is_current(check)
-            if not is_same or not (self._outer is None or self._outer.is_same(check)):
+        must_check = checked is None or taken not in checked
+        if must_check:
+            if "IPython" in sys.modules and (cell := reloads.look_at_notebook()) != self._cell:
+                self._cell = cell
+                begin_loop()
+            if checked is not None:
+                begin_loop()
+            is_same = not reloads.count if taken is None else taken.looks_current()
+            if not (is_same and self._target[0] and (self._outer is None or self._is_outer_same())):
                 self._find()
                 taken = None
-        if not self._target[0]:
-            self._find()
         kind, first = self._target[0], None
         if kind in ("call", "closure"):
             first = self._what, self._fn
             args = self._fn if kind == "call" else _unpickling.variables_of(self._fn), *args
-        body, needs = codec.encode_pickle(args, kwargs, first, set_aside, forget)
-        if needs and (taken is None or not needs.keys() <= taken.watch.values.keys()):
-            self._needs.update(needs)
-            self._roots.update(needs)
-            taken = None
-        if taken is None and (self._roots or kind == "closure" or reloads.count or _imported()):
-            taken = take_snapshot(self._what, self._target, self._roots, check)
+        body, needs = codec.encode_pickle(args, kwargs, first, parts.set_aside, parts.forget)
+        if needs != self._needs:
+            self._needs, taken = needs, None
+        elif must_check and taken is not None:
+            if taken.watch.large and not taken.watch.is_large_same():
+                taken.expire()
+                taken = None
+            elif checked is not None:
+                checked.add(taken)
+        if taken is None and (
+            self._roots or needs or kind == "closure" or reloads.count or _imported()
+        ):
+            roots = {**self._roots, **needs}
+            taken = take_snapshot(self._what, self._target, roots, self._most, checked)
         self._snapshot = taken
         return body, taken
+
+    def _is_outer_same(self) -> bool:
+        outer = self._outer
+        return outer is None or (outer.is_same() and (not outer.large or outer.is_large_same()))
+
+    def rely_on_import(self) -> bool:
+        """Stops sending large data that an import of the script makes. Returns False if that was
+        done before."""
+        was_sent, self._most = self._most > LAST_RESORT_BYTES, LAST_RESORT_BYTES
+        self._snapshot = None
+        return was_sent
 
     def pack_function(self) -> FunctionSnapshot:
         """Returns the fully serialized function, for calls whose payload can only hold data."""
@@ -509,12 +488,12 @@ class CallPacker:
 
         self._find()
         if self._target[0] in ("import", "name"):
-            return take_snapshot(self._what, self._target, self._roots)
+            return take_snapshot(self._what, self._target, self._roots, MAX_INLINE_BYTES)
         try:
             body, needs = dumps(self._fn)
         except Exception as error:
             raise self._refusal(error) from error
-        return take_snapshot(self._what, ("pickled", body), needs)
+        return take_snapshot(self._what, ("pickled", body), needs, MAX_INLINE_BYTES)
 
     def _refusal(self, error: Exception) -> NotSerializableError:
         return NotSerializableError(codec.explain(self._what, self._fn, error))

@@ -13,8 +13,8 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
-from .. import _core, parts
-from .._capture.script import FULL, QUICK, UNCHECKED
+from .. import _core, _inputs, parts
+from .._capture.watch import begin_loop
 from .._core import Future
 from .._durations import MAX_S, Duration, as_seconds
 from ..codec import encode_call, encode_pickle, encode_value
@@ -22,6 +22,7 @@ from ..errors import (
     ConfigError,
     HustingsError,
     HustingsWarning,
+    PayloadTooLargeError,
     TaskNotFoundError,
     TaskNotRegisteredError,
 )
@@ -35,7 +36,7 @@ from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
 
 if TYPE_CHECKING:
-    from .._capture.script import FunctionSnapshot
+    from .._capture.script import Checked, FunctionSnapshot
 
 R = TypeVar("R")
 
@@ -217,18 +218,10 @@ class BaseCluster:
             total = None if total is None else -(-total // chunksize)
         # All calls belong to where they were asked for, however late they are sent.
         trace = current() or ""
-        checks = itertools.chain([FULL], itertools.repeat(UNCHECKED))
-        # Between two calls, a generator or the reader of the results may change an array.
-        kinds = list, tuple, range, itertools.repeat
-        is_fixed = buffersize is None and all(isinstance(i, kinds) for i in iterables)
-        seen: set[tuple[int, int]] | None = set() if is_fixed else None
+        series = Series(iterables, buffersize)
 
         def submit(call: tuple[Any, ...]) -> _core.Future[Any]:
-            parts.here.seen = seen
-            try:
-                send, payload = self._pack(called, call, {}, check=next(checks))
-            finally:
-                parts.here.seen = None
+            send, payload = series.pack(self, called, call, {})
             return send(payload, traceparent=trace)
 
         return Results(
@@ -308,7 +301,7 @@ class BaseCluster:
         if name is None:
             name = call.name
             self._warn_of_replacing(name, digest, has_arguments=bool(args or kwargs))
-        Bound(self, call).schedule(args, kwargs, pace.to_json(name), digest)
+        Bound(self, call).schedule(call, args, kwargs, pace.to_json(name), digest)
         return find_schedule(self.schedules(), name)
 
     def _warn_of_replacing(self, name: str, digest: bytes, *, has_arguments: bool) -> None:
@@ -413,13 +406,7 @@ class BaseCluster:
         self, call: Task[..., Any] | NamedCall, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> _core.Future[Any]:
         keyless = call._keyless
-        try:
-            send, payload = self._pack(keyless or call, args, kwargs)
-        except TypeError:
-            # No codec takes a future; so that other calls need not be searched for one.
-            if not any(isinstance(x, _core.Future) for x in (*args, *kwargs.values())):
-                raise
-            return Bound(self, call).submit_after(args, kwargs)
+        send, payload = self._pack(keyless or call, args, kwargs)
         return send(payload) if keyless is None else send(payload, key=call._key)
 
     def _pack(
@@ -429,7 +416,7 @@ class BaseCluster:
         kwargs: dict[str, Any],
         *,
         kept: str = "_bound",
-        check: int = QUICK,
+        checked: Checked | None = None,
     ) -> tuple[Send, bytes]:
         """Serialize a call, and return its send function and payload."""
         bound: Bound | None = getattr(call, kept)
@@ -442,7 +429,14 @@ class BaseCluster:
             self._check_open()
             bound = Bound(self, call)
             setattr(call, kept, bound)
-        return bound.pack(args, kwargs, check)
+        try:
+            return bound.pack(call, args, kwargs, checked)
+        except TypeError:
+            # No codec takes a future, so other calls need not be searched for one.
+            futures = _inputs.find_futures((args, kwargs))
+            if not futures:
+                raise
+        return bound.pack_waiting(call, (args, kwargs), futures, checked)
 
     def _cancel_many(self, futures: Iterable[_core.Future[Any]], *, kill: bool = False) -> None:
         """Cancel tasks in batches; with ``kill``, running ones too. Errors are reported by the
@@ -454,6 +448,38 @@ class BaseCluster:
 
     def _check_open(self) -> None:
         raise NotImplementedError
+
+
+class Series:
+    """The calls of one ``map``. Data is compared once for all of them if no code of the script can
+    run in between; a generator or the reader of the results may change it."""
+
+    def __init__(self, iterables: Iterable[Iterable[Any]], buffersize: int | None) -> None:
+        is_fixed = buffersize is None and all(map(_is_passive, iterables))
+        self._checked: Checked | None = set() if is_fixed else None
+        self._seen: set[tuple[int, int]] | None = set() if is_fixed else None
+        begin_loop()
+
+    def pack(
+        self,
+        cluster: BaseCluster,
+        call: Task[..., Any] | NamedCall,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+    ) -> tuple[Send, bytes]:
+        """Serialize a call, and return its send function and payload."""
+        parts.here.seen = self._seen
+        try:
+            return cluster._pack(call, args, kwargs, checked=self._checked)
+        finally:
+            parts.here.seen = None
+
+
+def _is_passive(iterable: Iterable[Any]) -> bool:
+    """Return True if iterating over it runs no code of the script."""
+    package = type(iterable).__module__.partition(".")[0]
+    is_container = package in ("builtins", "numpy", "pandas") and isinstance(iterable, Sized)
+    return is_container or type(iterable) is itertools.repeat
 
 
 class Submission:
@@ -563,13 +589,16 @@ def _named(name: str) -> NamedCall:
 
 
 class Bound:
-    """A task bound to one cluster, with its function and options prepared."""
+    """A task's function and options, prepared for one cluster.
 
-    __slots__ = ("_call", "_codec", "_has_id", "_packer", "_pickles", "_sent", "cluster")
+    The task holds it, and passes itself to each method. A reference back would form a cycle, which
+    keeps the object of a submitted method alive.
+    """
+
+    __slots__ = ("_codec", "_has_id", "_packer", "_pickles", "_sent", "cluster")
 
     def __init__(self, cluster: BaseCluster, call: Task[..., Any] | NamedCall) -> None:
         self.cluster = cluster
-        self._call = call
         self._codec = call._options.codec or ("pickle" if cluster._allow_pickle else "safe")
         self._pickles = self._codec == "pickle"
         self._has_id = call._options.task_id is not None
@@ -579,92 +608,93 @@ class Bound:
             self._packer = None if is_named else call.packer
         self._sent: tuple[FunctionSnapshot | None, Send] | None = None
 
-    def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any], check: int) -> tuple[Send, bytes]:
-        """Serialize a call, and return its send function and payload."""
-        packer, sent, taken = self._packer, self._sent, None
-        if self._pickles:
-            payload, taken = self._pickle(args, kwargs, check)
-        elif packer is None:
-            payload = encode_call(self._codec, args, kwargs)
-        else:
-            payload = encode_call(self._codec, args, kwargs)
-            taken = packer.pack_function() if check or sent is None else sent[0]
+    def pack(
+        self,
+        call: Task[..., Any] | NamedCall,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        checked: Checked | None,
+        told: _inputs.Call | None = None,
+    ) -> tuple[Send, bytes]:
+        """Serialize a call, and return its send function and payload. ``told``: the arguments that
+        identify the call, if these are others."""
+        payload, taken = self._encode(args, kwargs, checked)
         if self._has_id or self.cluster._is_nested:
-            digest = _call_digest(self._call, args, kwargs, taken)
-            lineage = {}
-            if self.cluster._is_nested:
-                lineage = _describe_child(self._call, digest)
-            send = _sender(self.cluster, self._call, self._codec, taken, digest, lineage)
-            return send, payload
+            digest = _call_digest(call, *(told or (args, kwargs)), taken)
+            lineage = _describe_child(call, digest) if self.cluster._is_nested else {}
+            return _sender(self.cluster, call, self._codec, taken, digest, lineage), payload
+        sent = self._sent
         if sent is None or sent[0] is not taken:
-            send = _sender(self.cluster, self._call, self._codec, taken)
-            sent = self._sent = taken, send
+            sent = self._sent = taken, _sender(self.cluster, call, self._codec, taken)
         return sent[1], payload
 
-    def _pickle(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], check: int
-    ) -> tuple[Any, FunctionSnapshot | None]:
-        """Return the pickled payload and the function to send. Large buffers are uploaded
+    def pack_waiting(
+        self,
+        call: Task[..., Any] | NamedCall,
+        given: _inputs.Call,
+        futures: Mapping[_inputs.Path, Future[Any]],
+        checked: Checked | None,
+    ) -> tuple[Send, bytes]:
+        """Like ``pack``, for a call with futures among its arguments."""
+        args, kwargs = _inputs.replace(given, [(path, None) for path in futures])
+        as_asked = self.cluster._is_nested
+        names = [(path, _name_of(future, as_asked=as_asked)) for path, future in futures.items()]
+        send, payload = self.pack(call, args, kwargs, checked, _inputs.replace(given, names))
+        # `CallPacker` puts a callable, or the variables of a closure, before the arguments.
+        shift = self._pickles and self._packer is not None and self._packer._target[0] in CARRIED
+        inputs = [(x, *_inputs.place_of(path, kwargs, shift)) for path, x in futures.items()]
+        return functools.partial(send, inputs=inputs), payload
+
+    def _encode(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], checked: Checked | None
+    ) -> tuple[bytes, FunctionSnapshot | None]:
+        """Return the payload and the function to send. Large buffers and globals are uploaded
         separately."""
+        packer, client = self._packer, self.cluster._client
+        if not self._pickles:
+            payload = encode_call(self._codec, args, kwargs)
+            return payload, None if packer is None else self._function_alone(checked)
         try:
-            if self._packer is None:
-                payload, taken = (
-                    encode_pickle(args, kwargs, share=parts.set_aside, reset=forget)[0],
-                    None,
-                )
-            else:
-                payload, taken = self._packer.pack(args, kwargs, check)
+            if packer is None:
+                payload = encode_pickle(args, kwargs, share=parts.set_aside, reset=forget)[0]
+                return bring(client, payload), None
+            payload, taken = packer.pack(args, kwargs, checked)
+            if taken is None or not taken.pieces:
+                return bring(client, payload), taken
+            try:
+                more = taken.parts_at(client)
+            except PayloadTooLargeError:
+                if not packer.rely_on_import():
+                    raise
+                forget()
+                return self._encode(args, kwargs, checked)
+            return bring(client, payload, more), taken
         except BaseException:
             forget()
             raise
-        return bring(self.cluster._client, payload), taken
+
+    def _function_alone(self, checked: Checked | None) -> FunctionSnapshot:
+        last = self._sent and self._sent[0]
+        if checked is not None and last is not None and last in checked:
+            return last
+        taken: FunctionSnapshot = self._packer.pack_function()
+        if checked is not None:
+            checked.add(taken)
+        return taken
 
     def schedule(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], pace: str, digest: bytes
-    ) -> None:
-        """Register the call as a schedule. ``digest`` is that of its arguments."""
-        prepared, payload = self._prepare(args, kwargs, digest=digest)
-        prepared.schedule(payload, pace)
-
-    def submit_after(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> _core.Future[Any]:
-        """Submits a call some of whose arguments are futures."""
-        plain, named, inputs = take_futures(args, kwargs)
-        by_id = functools.partial(named_by_id, as_asked=self.cluster._is_nested)
-        told = tuple(map(by_id, args)), {name: by_id(x) for name, x in kwargs.items()}
-        prepared, payload = self._prepare(plain, named, told)
-        if self._is_carried():
-            inputs = [(x, at and at + 1, name) for x, at, name in inputs]
-        context = self._call._options.traceparent or current()
-        return prepared.submit(payload, traceparent=context or None, inputs=inputs)
-
-    def _is_carried(self) -> bool:
-        """Whether the last payload has the callable, or the variables of a closure, before the
-        arguments of the call, as ``CallPacker`` puts them."""
-        return self._pickles and self._packer is not None and self._packer._target[0] in CARRIED
-
-    def _prepare(
         self,
+        call: Task[..., Any] | NamedCall,
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
-        told: tuple[tuple[Any, ...], dict[str, Any]] | None = None,
-        digest: bytes = b"",
-    ) -> tuple[_core.Call, bytes]:
-        taken = None
-        if self._pickles:
-            payload, taken = self._pickle(args, kwargs, FULL)
-        else:
-            payload = encode_call(self._codec, args, kwargs)
-            taken = None if self._packer is None else self._packer.pack_function()
-        client, call = self.cluster._client, self._call
+        pace: str,
+        digest: bytes,
+    ) -> None:
+        """Register the call as a schedule. ``digest`` is that of its arguments."""
+        payload, taken = self._encode(args, kwargs, set())
         function = _function_hash(self.cluster, call, taken)
-        lineage: dict[str, Any] = {}
-        # The runs of a schedule have ids of their own, and no parent.
-        if told is not None and (self._has_id or self.cluster._is_nested):
-            digest = _call_digest(call, *told, taken)
-            if self.cluster._is_nested:
-                lineage = _describe_child(call, digest)
-        options = call._options.to_json(digest, lineage)
-        return client.call(call.name, function, self._codec, options), payload
+        options = call._options.to_json(digest, {})
+        self.cluster._client.call(call.name, function, self._codec, options).schedule(payload, pace)
 
 
 def _call_digest(
@@ -735,29 +765,9 @@ def _function_hash(
     return None
 
 
-# --- futures as arguments -------------------------------------------------------------------------
+def _name_of(future: Future[Any], *, as_asked: bool) -> str:
+    """Return the text that stands for a future in the digest of a call.
 
-
-Inputs = list[tuple[Future[Any], int, str]]
-"""Futures, each with the position of its argument, counted from 1, or 0 and its name."""
-
-
-def take_futures(
-    args: tuple[Any, ...], kwargs: dict[str, Any]
-) -> tuple[tuple[Any, ...], dict[str, Any], Inputs]:
-    """Return the arguments with futures replaced by ``None``, and those futures."""
-    inputs: Inputs = [(x, at, "") for at, x in enumerate(args, 1) if isinstance(x, Future)]
-    inputs += [(x, 0, name) for name, x in kwargs.items() if isinstance(x, Future)]
-    plain = tuple(None if isinstance(x, Future) else x for x in args)
-    named = {name: None if isinstance(x, Future) else x for name, x in kwargs.items()}
-    return plain, named, inputs
-
-
-def named_by_id(value: Any, *, as_asked: bool) -> Any:
-    """Replace a future by a text with its task id, for the digest of a call.
-
-    ``as_asked``: by the id that was submitted, which for a child is the same in every attempt.
+    ``as_asked``: with the id that was submitted, which for a child is the same in every attempt.
     """
-    if not isinstance(value, Future):
-        return value
-    return f"the value of task {value._asked_id if as_asked else value.task_id}"
+    return f"the value of task {future._asked_id if as_asked else future.task_id}"

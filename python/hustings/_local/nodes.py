@@ -10,6 +10,7 @@ import os
 import select
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias, TypeVar
@@ -28,7 +29,7 @@ from ..node import MAX_VOTERS, Position, check_position, check_voters
 from ..options import check_labels, check_resources
 from ..registry import declare_schedules, import_tasks, own_options
 from ..scoring import ScoreFn, keep_scoring
-from .runners import count_gpus, name_gpus, node_argv, package_env, python_path, runner_argv
+from .runners import name_gpus, node_argv, package_env, python_path, runner_argv
 
 T = TypeVar("T")
 PerNode: TypeAlias = Sequence[T] | Mapping[str, T]
@@ -92,8 +93,8 @@ def _per_node(what: str, given: PerNode[T] | None, names: Sequence[str], default
 
 def share_gpus(options: dict[str, Any], others: Sequence[LocalNode]) -> dict[str, Any]:
     """Return a node's options, with GPUs that no other local node uses."""
-    first = sum(count_gpus(node.options["resources"]) for node in others)
-    names = name_gpus(os.environ.get("CUDA_VISIBLE_DEVICES", ""), first, options["resources"])
+    taken = ",".join(node.options["runner_env"]["HUSTINGS_GPUS"] for node in others)
+    names = name_gpus(options["resources"], set(taken.split(",")))
     return {**options, "runner_env": {**options["runner_env"], "HUSTINGS_GPUS": names}}
 
 
@@ -171,6 +172,10 @@ class LocalNode:
         """Ends it as a crash would."""
         raise NotImplementedError
 
+    def close_runners(self) -> None:
+        """Lets its idle runners exit in order, and waits for that. The node must be killed next."""
+        raise NotImplementedError
+
     def freeze(self) -> None:
         """Suspend the node, but not its runners."""
         self._turn("running", "frozen", self._halt)
@@ -231,6 +236,10 @@ class InProcessNode(LocalNode):
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:
         """Create the cluster or join it."""
         self._node.enter(founders=founders, join=join, voter=self.voter)
+
+    def close_runners(self) -> None:
+        """Lets its idle runners exit in order."""
+        self._node.close_runners()
 
     def kill(self) -> None:
         """Aborts the node and SIGKILLs its runners."""
@@ -295,6 +304,11 @@ class ProcessNode(LocalNode):
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:
         """Create the cluster or join it."""
         self._tell({"founders": list(founders), "join": list(join), "voter": self.voter})
+
+    def close_runners(self) -> None:
+        """Lets its idle runners exit in order; then the process ends."""
+        self._process.send_signal(signal.SIGUSR1)
+        self._process.wait(timeout=10.0)
 
     def kill(self) -> None:
         """SIGKILL; its runners notice and end themselves."""
@@ -423,10 +437,27 @@ class LocalNodes:
 
     def close(self) -> None:
         """Stop all nodes at once. State in memory is lost; state on disk needs no clean
-        shutdown."""
-        for node in self.nodes:
+        shutdown. Idle runners exit in order first."""
+
+        def close_runners(node: LocalNode) -> None:
             with contextlib.suppress(Exception):
-                node.kill()
+                node.close_runners()
+
+        running = [node for node in self.nodes if node.state == "running"]
+        try:
+            # From Python 3.12 on, no thread can start while the interpreter exits.
+            threads = [threading.Thread(target=close_runners, args=(x,)) for x in running]
+            for thread, node in zip(threads, running, strict=True):
+                try:
+                    thread.start()
+                except RuntimeError:
+                    close_runners(node)
+            for thread in filter(threading.Thread.is_alive, threads):
+                thread.join()
+        finally:
+            for node in self.nodes:
+                with contextlib.suppress(Exception):
+                    node.kill()
 
 
 def _pack_score_fn(fn: ScoreFn | None) -> str | None:

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import itertools
 import math
 import os
 import pickle
 import sys
-from collections.abc import Callable, Mapping, Sequence
+import tempfile
+import weakref
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from .. import _initializers, parts
 from ..errors import ConfigError, NotSerializableError
 from ..names import reference_of, unwrap
+from ..registry import search_folder
 
 _THREADS = (
     "OMP_NUM_THREADS",
@@ -58,6 +63,8 @@ def runner_env(
 ) -> dict[str, str]:
     """The environment a node adds for its runners. They import ``tasks`` first and then call
     ``initializer``; ``cores``: what each has for itself; ``gpus``: the names of the node's."""
+    if tasks:
+        search_folder()
     given = {
         "HUSTINGS_SYS_PATH": os.pathsep.join(python_path()),
         "HUSTINGS_TASKS": ",".join(tasks),
@@ -77,49 +84,52 @@ def runner_env(
 
 
 MAX_INITIALIZER = 90 << 10
-"""Bytes of an initializer with its arguments: they travel in a variable of the environment."""
+"""Bytes of an initializer with its arguments in an environment variable; more go in a file."""
 MAX_NUMBERED_GPUS = 4_096
 """Above this count, ``gpu`` is a plain resource and devices are not numbered."""
 
 
+class _FileName(str):
+    """Tells runners where a file is. The file has no name, and lasts as long as this text."""
+
+    __slots__ = ("__weakref__",)
+
+
 def pack_initializer(
-    initializer: Callable[..., object] | None, initargs: Sequence[Any], *, by_value: bool
+    initializer: Callable[..., object] | None, initargs: Sequence[Any], *, with_script: bool
 ) -> str:
-    """Serialize an initializer for runners. With ``by_value`` it may be a function of the script.
+    """Serialize an initializer for runners. Without ``with_script``, they do not import the script
+    for a function of a module.
 
     Raises:
-        ConfigError: It cannot be called or imported, or is too large.
+        ConfigError: It cannot be called.
         NotSerializableError: An argument cannot travel.
     """
+    _initializers.check(initializer, initargs)
     if initializer is None:
-        if initargs:
-            raise ConfigError("initargs: given without initializer=")
         return ""
-    if not callable(initializer):
-        raise ConfigError(f"initializer={initializer!r}: give a function, or None")
-    if not isinstance(initargs, (tuple, list)):
-        raise ConfigError(f"initargs={initargs!r}: give a tuple")
     from .._capture.script import CallPacker
     from .._unpickling import call_carried
 
     fn = unwrap(initializer)
     try:
-        arguments, taken = CallPacker(fn, "initializer").pack(tuple(initargs), {})
+        arguments, taken = CallPacker(fn, "initializer").pack(tuple(initargs), {}, set())
     except NotSerializableError as error:
         raise NotSerializableError(f"initializer: {error}") from error
-    function = reference_of(fn) if taken is None else taken.function
-    if not by_value and not isinstance(function, str):
-        raise ConfigError(
-            f"initializer={initializer!r}: runners cannot import it; put it in a module, or start "
-            "the node with allow_pickle=True"
-        )
-    body = pickle.dumps((function or reference_of(call_carried), arguments), 5)
-    if len(body) > MAX_INITIALIZER:
-        raise ConfigError(
-            f"initializer: it has {len(body)} bytes with its arguments, the limit is "
-            f"{MAX_INITIALIZER}; have it read large data from a file"
-        )
-    return base64.b64encode(body).decode()
+    finally:
+        buffers = parts.take()
+    function: object = reference_of(fn)
+    if taken is not None and (with_script or function is None or taken.function.definitions):
+        function = taken.whole()
+    body = pickle.dumps((function or reference_of(call_carried), arguments, buffers), 5)
+    if len(body) <= MAX_INITIALIZER:
+        return base64.b64encode(body).decode()
+    file = tempfile.TemporaryFile()  # noqa: SIM115
+    file.write(body)
+    file.flush()
+    name = _FileName(f"file:/proc/{os.getpid()}/fd/{file.fileno()}")
+    weakref.finalize(name, file.close).atexit = False
+    return name
 
 
 def runner_settings(
@@ -142,13 +152,22 @@ def runner_settings(
     return given
 
 
-def name_gpus(visible: str, first: int, offered: Mapping[str, float] | None) -> str:
-    """The GPUs of a node that shares its machine with others: those from ``first`` on, by the names
-    in ``visible``, else by number."""
-    count = count_gpus(offered)
-    names = [name.strip() for name in visible.split(",") if name.strip()]
-    numbered = range(first, first + count)
-    return ",".join(names[i] if i < len(names) else str(i) for i in numbered)
+def name_gpus(offered: Mapping[str, float] | None, taken: Collection[str] = ()) -> str:
+    """Return the GPUs of a node: the first in ``CUDA_VISIBLE_DEVICES`` that other nodes have not
+    ``taken``, or numbers if it is not set. Raises ``ConfigError`` if there are too few."""
+    count, visible = count_gpus(offered), os.environ.get("CUDA_VISIBLE_DEVICES")
+    names: Iterable[str] = map(str, itertools.count())
+    if visible is not None:
+        # As for CUDA, an entry that is no device ends the list.
+        entries = (name.strip() for name in visible.split(","))
+        names = dict.fromkeys(itertools.takewhile(lambda x: x and x[0] != "-", entries))
+    free = list(itertools.islice((name for name in names if name not in taken), count))
+    if len(free) < count:
+        raise ConfigError(
+            f"resources: gpu={count} is more than the {len(free)} that "
+            f"CUDA_VISIBLE_DEVICES={visible!r} leaves for this node; offer fewer"
+        )
+    return ",".join(free)
 
 
 def count_gpus(offered: Mapping[str, float] | None) -> int:

@@ -6,10 +6,13 @@ The loop around it is native (``run_runner``): it reads frames from the node and
 
 from __future__ import annotations
 
+import atexit
 import base64
+import contextlib
 import functools
 import gc
 import importlib
+import io
 import json
 import math
 import os
@@ -29,8 +32,9 @@ from types import (
 )
 from typing import Any, cast
 
-from .. import _core, _mapped_pickle, exceptions, tracing
+from .. import _core, _inputs, _mapped_pickle, exceptions, tracing
 from .._portable import PortableFunction, load
+from .._seeds import ignoring_seeds
 from .._unpickling import check_version
 from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
 from ..imports import asyncio
@@ -66,8 +70,10 @@ info: dict[str, Any] | None = None
 ``codec``, ``timeout_s``, ``end_by``, ``traceparent``; or ``None``."""
 cluster: Any = None
 """The cluster that tasks of this process submit to, once ``nested`` has connected to it."""
-_initializer = b""
-"""The initializer of this process: a pickled function, or its reference, and its arguments."""
+_initializer = ""
+"""The initializer of this process, as ``pack_initializer`` has written it."""
+_EXECUTOR_INITIALIZER = "\0initializer"
+"""``_initializers.ARGUMENT``; that module is not imported, so that runners start quickly."""
 started_at = 0.0
 """When it started, in seconds since 1970."""
 
@@ -79,20 +85,30 @@ started_at = 0.0
 def set_up() -> None:
     """Imports the modules that the node was given, once they succeed: they set an application up
     before its tasks are imported."""
-    for module in filter(None, os.environ.get("HUSTINGS_TASKS", "").split(",")):
-        importlib.import_module(module)
-    if _initializer:
-        function, arguments = pickle.loads(_initializer)
+    with ignoring_seeds():
+        for module in filter(None, os.environ.get("HUSTINGS_TASKS", "").split(",")):
+            importlib.import_module(module)
+        if not _initializer:
+            return
+        function, arguments, buffers = pickle.loads(_read_initializer())
         called = find(function) if isinstance(function, str) else function.enter()
-        args, kwargs = load(arguments)  # they may need what the function brought
-        unwrap(called)(*args, **kwargs)
+        args, kwargs = load(arguments, buffers)  # they may need what the function brought
+    unwrap(called)(*args, **kwargs)
+
+
+def _read_initializer() -> bytes:
+    if not _initializer.startswith("file:"):
+        return base64.b64decode(_initializer)
+    with open(_initializer.removeprefix("file:"), "rb") as file:
+        return file.read()
 
 
 def load_function(name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
     """The function called ``name``: imported by ``module:qualname``, or unpickled."""
     set_up()
     try:
-        return _load_function(name, reference, pickled)
+        with ignoring_seeds() if messages.is_runner() else contextlib.nullcontext():
+            return _load_function(name, reference, pickled)
     finally:
         process.keep()
 
@@ -159,12 +175,10 @@ def call(
     try:
         try:
             if isinstance(fn, PortableFunction):
-                fn = fn.enter()
+                fn = fn.enter(attempt.get("shared"))
             if type(payload) is not bytes:
                 _reuse_large_blocks()
-            args, kwargs = decode_arguments(codec, payload, attempt.get("shared"))
-            if inputs := attempt.get("inputs"):
-                args, kwargs = put_inputs(args, kwargs, inputs)
+            args, kwargs = arguments_of(attempt, codec, payload)
             info, started_at = attempt, time.time()
             token, timeout = attempt.get("fencing_token", 0), attempt.get("timeout_s")
             traceparent = attempt.get("traceparent")
@@ -195,7 +209,12 @@ def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Ans
     """Runs the function of an attempt and returns its answer. Raises the function's exception,
     unless the journal makes something else of it."""
     try:
-        value = run()
+        try:
+            value = run()
+        finally:
+            if "freed_slots" in attempt:
+                for slot in list(attempt["freed_slots"]):
+                    slot.end()
     except BaseException as error:
         if "journal" in attempt and (answer := attempt["journal"].finish(error)):
             return cast("Answer", answer)
@@ -303,20 +322,17 @@ def decode_arguments(
     return decoded.get("args", []), decoded.get("kwargs", {})
 
 
-def put_inputs(
-    args: list[Any] | tuple[Any, ...],
-    kwargs: dict[str, Any],
-    inputs: list[tuple[int, str, str, Any]],
-) -> tuple[list[Any], dict[str, Any]]:
-    """The arguments with the values of tasks that this one waited for: each with its position,
-    counted from 1, or 0 and its name; its codec and its body."""
-    args, kwargs = list(args), dict(kwargs)
-    for position, name, codec, body in inputs:
-        value = decode_value(codec, body)
-        if position:
-            args[position - 1] = value
-        else:
-            kwargs[name] = value
+def arguments_of(attempt: dict[str, Any], codec: str, payload: Any) -> tuple[Any, dict[str, Any]]:
+    """The arguments of an attempt, with the values of the tasks that it waited for. Runs the
+    initializer that comes with them."""
+    args, kwargs = decode_arguments(codec, payload, attempt.get("shared"))
+    if inputs := attempt.get("inputs"):
+        values = [(at, name, decode_value(kind, body)) for at, name, kind, body in inputs]
+        args, kwargs = _inputs.put_values((tuple(args), kwargs), values)
+    if kwargs and _EXECUTOR_INITIALIZER in kwargs:
+        from .preparation import prepare_for
+
+        prepare_for(kwargs.pop(_EXECUTOR_INITIALIZER))
     return args, kwargs
 
 
@@ -538,8 +554,21 @@ def _cut(text: str, limit: int) -> str:
 
 
 def extend_path(joined: str) -> None:
-    """Puts the entries of ``joined`` that ``sys.path`` lacks before all others, in their order."""
-    sys.path[:0] = dict.fromkeys(x for x in joined.split(os.pathsep) if x and x not in sys.path)
+    """Puts the entries of ``joined`` before all others of ``sys.path``, in their order."""
+    sys.path[:] = dict.fromkeys([*filter(None, joined.split(os.pathsep)), *sys.path])
+
+
+def _flush_files() -> None:
+    """Flushes the files that tasks left open. The interpreter closes those in reference cycles in
+    an order that may lose their buffers."""
+    for file in [value for value in gc.get_objects() if _is_file(type(value))]:
+        with contextlib.suppress(Exception):
+            file.flush()
+
+
+@functools.cache
+def _is_file(kind: type) -> bool:
+    return issubclass(kind, io.IOBase)
 
 
 def prepare() -> None:
@@ -552,7 +581,8 @@ def main() -> None:
     global _initializer
     signal.signal(signal.SIGUSR1, alarm.on_cancel)
     process.begin()
-    _initializer = base64.b64decode(os.environ.pop("HUSTINGS_INITIALIZER", ""))
+    _initializer = os.environ.pop("HUSTINGS_INITIALIZER", "")
+    atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
     extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))
     from .._core import run_runner
 

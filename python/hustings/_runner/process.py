@@ -135,6 +135,25 @@ def restore() -> None:
         _changes.clear()
 
 
+def record() -> Callable[[], None]:
+    """Returns a function that repeats the task's changes to folder, environment and handlers."""
+    folder = os.getcwd()
+    variables = {key: os.environb.get(key) for kind, key in _changes if kind == _VARIABLE}
+    handlers = {number: signal.getsignal(number) for kind, number in _changes if kind == _HANDLER}
+
+    def repeat() -> None:
+        os.chdir(folder)
+        for key, value in variables.items():
+            if value is None:
+                os.environb.pop(key, None)
+            else:
+                os.environb[key] = value
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+
+    return repeat
+
+
 def keep() -> None:
     """Keeps all changes made so far for the tasks that follow."""
     _changes.clear()

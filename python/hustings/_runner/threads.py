@@ -108,7 +108,7 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
             fn = seat.function()
             if not isinstance(fn, PortableFunction):
                 return _answer(seat, fn, codec, payload, attempt)
-            with entered(fn) as fn:
+            with entered(fn, attempt.get("shared")) as fn:
                 return _answer(seat, fn, codec, payload, attempt)
         finally:
             _shield(seat)
@@ -123,9 +123,7 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
 def _answer(
     seat: Seat, fn: Any, codec: str, payload: bytes, attempt: dict[str, Any]
 ) -> execution.Answer:
-    args, kwargs = execution.decode_arguments(codec, payload, attempt.get("shared"))
-    if inputs := attempt.get("inputs"):
-        args, kwargs = execution.put_inputs(args, kwargs, inputs)
+    args, kwargs = execution.arguments_of(attempt, codec, payload)
     here.begin(attempt)
     run: Callable[[], Any] = functools.partial(_run, fn, args, kwargs, seat)
     if traceparent := attempt.get("traceparent"):

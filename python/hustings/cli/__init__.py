@@ -270,6 +270,9 @@ def _add_node(commands: Any) -> None:
         metavar="MODULE",
         help="import it first, here and in runners, and register the tasks it leads to",
     )
+    p.add_argument(
+        "--initializer", metavar="MODULE:FUNCTION", help="call it in each runner before any task"
+    )
     p.add_argument("--slots", type=int, help="callbacks at once (default: the cores it may use)")
     p.add_argument("--position", default="0,0", metavar="X,Y", help="where the node stands")
     p.add_argument(

@@ -14,6 +14,7 @@ from ..config import Config, read_toml
 from ..errors import ConfigError, HustingsWarning, StorageError
 from ..node import Node
 from ..options import check_labels, check_resources
+from ..registry import import_initializer
 from ..signals import CUT_SHORT, SignalWaiter
 from ..text_file import read_text
 from .service import ServiceManager
@@ -77,6 +78,7 @@ def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None)
         advertise_clients=arguments.advertise_clients,
         join=_join(arguments.join),
         tasks=arguments.tasks,
+        initializer=arguments.initializer and import_initializer(arguments.initializer),
         voters=arguments.voters,
         voter=arguments.voter,
         position=_position(arguments.position),

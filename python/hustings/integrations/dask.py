@@ -5,9 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import dask.config  # type: ignore[import-untyped,import-not-found,unused-ignore]
 import dask.multiprocessing  # type: ignore[import-untyped,import-not-found,unused-ignore]
 
 from ..cluster import Cluster, current_cluster
+
+# By default dask shuffles through a folder, which nodes may not share. It decides that when a graph
+# is built, so the scheduler cannot. Dask's own distributed client changes the default too.
+if dask.config.get("dataframe.shuffle.method", None) is None:
+    dask.config.set({"dataframe.shuffle.method": "tasks"})
 
 
 def get(

@@ -3,33 +3,42 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import re
 import threading
 import traceback
 import uuid
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import CancelledError
 from datetime import datetime, timedelta, timezone
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.utils import timezone as django_time
 
+from .._client import current
 from .._client.schedules import take_pace
 from .._client.submission import check_options
+from .._runner.limits import here
 from .._runner.nested import find_cluster
 from ..cluster import Cluster, current_cluster
 from ..errors import (
     ConfigError,
+    HustingsError,
     InvalidTaskIdError,
     NoQuorumError,
     RemoteTaskError,
     RemoteTraceback,
+    TaskLostError,
     TaskNotFoundError,
+    TaskTimeoutError,
 )
 from ..exceptions import causes
 from ..options import MAX_TIMEOUT_S
+from ..testing import InlineCluster
 
 try:
     from django.tasks import base, signals
@@ -44,6 +53,7 @@ except ImportError:
     from django_tasks.utils import normalize_json
 
 F = TypeVar("F", bound=Callable[..., Any])
+History = Sequence[Mapping[str, Any]]
 
 TIMEOUT_S = 10.0
 """How long the backend waits for the cluster unless told otherwise."""
@@ -51,6 +61,19 @@ TIMEOUT_S = 10.0
 _clusters: dict[Any, Cluster] = {}
 """Connections of this process. Threads share them, though Django makes each a backend."""
 _lock = threading.Lock()
+
+_FAILED = re.compile(r"^.*attempt raised ([\w.<>]+): .*$", re.MULTILINE)
+"""The last line of a failed attempt's output. The cluster keeps only the last exception."""
+_inline_errors: weakref.WeakKeyDictionary[InlineCluster, dict[tuple[str, int], Any]]
+_inline_errors = weakref.WeakKeyDictionary()
+"""Errors by task and attempt in inline clusters, which keep no output."""
+_ERRORS: dict[str, type[HustingsError]] = {
+    "failed": RemoteTaskError,
+    "timed_out": TaskTimeoutError,
+    "crashed": TaskLostError,
+    "node_lost": TaskLostError,
+}
+"""The steps of a history that end an attempt, with the error to tell if no other is known."""
 
 
 def options(**given: Any) -> Callable[[F], F]:
@@ -160,8 +183,12 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
             how["delay"] = max(0.0, seconds_until(task.run_after))
         if task_id is not None:
             how["task_id"] = task_id
-        call = self._cluster().options(**how)
-        future = call.submit(task.module_path, *result.args, **result.kwargs)
+        cluster = self._cluster()
+        if isinstance(cluster, InlineCluster):
+            # It stands for the nodes of all queues.
+            how = {name: x for name, x in how.items() if name not in ("labels", "resources")}
+        call = cluster.options(**how)
+        future = call.submit(task.module_path, *plain(result.args), **plain(result.kwargs))
         future.accepted(self._timeout)
         change(result, id=future.task_id)
         signals.task_enqueued.send(type(self), task_result=result)
@@ -188,23 +215,17 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
             raise NoQuorumError(told["sentence"])
         if kind == "unknown":
             raise TaskResultDoesNotExist(f"{result_id}: {told['sentence']}")
-        attempts = begun(history if kind != "assigned" else history[:-1])
-        result = self._result(
-            self._unknown() if task is None else task,
-            id=result_id,
-            enqueued_at=time_of(history[0]),
-            started_at=time_of(attempts[0]) if attempts else None,
-            last_attempted_at=time_of(attempts[-1]) if attempts else None,
-            worker_ids=[step["node_name"] or "" for step in attempts],
-        )
+        result = self._result(self._unknown() if task is None else task, id=result_id)
+        change(result, **read_history(history if kind != "assigned" else history[:-1]))
+        change(result, errors=errors_of(result_id, history, {}))
         if kind == "running":
             change(result, status=base.TaskResultStatus.RUNNING)
         elif kind == "finished":
             change(result, finished_at=time_of(history[-1]))
-            self._read_outcome(cluster, result)
+            self._read_outcome(cluster, result, history)
         return result
 
-    def _read_outcome(self, cluster: Cluster, result: Any) -> None:
+    def _read_outcome(self, cluster: Cluster, result: Any, history: History) -> None:
         future = cluster.future(result.id)
         error: BaseException | None
         try:
@@ -213,10 +234,15 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
             error = cancelled
         if isinstance(error, TaskNotFoundError):
             raise TaskResultDoesNotExist(str(error)) from error
+        # The outcome tells how the last attempt ended.
+        last = None if isinstance(error, CancelledError) else future.attempt
+        earlier = [step for step in history if step["attempt"] != last]
+        change(result, errors=errors_of(result.id, earlier, future.outputs()))
         if error is None:
             change(result, status=base.TaskResultStatus.SUCCESSFUL, _return_value=future.result())
         else:
-            change(result, status=base.TaskResultStatus.FAILED, errors=[describe(error)])
+            result.errors.append(describe(error))
+            change(result, status=base.TaskResultStatus.FAILED)
 
     def _result(self, task: Any, **known: Any) -> Any:
         return new_result(task, backend=self.alias, **known)
@@ -226,6 +252,8 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
         return self.task_class(func=unknown, backend=self.alias, queue_name=queue)
 
     def _cluster(self) -> Cluster:
+        if (inline := find_inline()) is not None:
+            return cast("Cluster", inline)
         # A task reaches its cluster through its node, without a certificate.
         around = find_cluster()
         if around is not None:
@@ -240,6 +268,63 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
                 found = Cluster.connect(*self._places, tls=self._tls, timeout=self._timeout)
                 _clusters[key] = found
             return found
+
+
+def find_inline() -> InlineCluster | None:
+    """The cluster of ``hs.testing.inline()`` if that is the current one. It wins over the settings,
+    so that no test reaches a real cluster."""
+    with current.lock:
+        found: list[object] = [*(current.entered.get()[-1:] or current.open_clusters.values())]
+    return next((x for x in reversed(found) if isinstance(x, InlineCluster)), None)
+
+
+def plain(value: Any) -> Any:
+    """A value of ``normalize_json`` with built-in types in place of their subclasses."""
+    if isinstance(value, dict):
+        return {plain(key): plain(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [plain(item) for item in value]
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, float):
+        return float.__float__(value)
+    return value if value is None or isinstance(value, bool) else int.__int__(value)
+
+
+def read_history(history: History) -> dict[str, Any]:
+    """The times and workers of a result."""
+    attempts = begun(history)
+    return {
+        "enqueued_at": time_of(history[0]),
+        "started_at": time_of(attempts[0]) if attempts else None,
+        "last_attempted_at": time_of(attempts[-1]) if attempts else None,
+        "worker_ids": [step["node_name"] or "" for step in attempts],
+    }
+
+
+def note_error(task_id: str, attempt: int, error: BaseException) -> None:
+    """Keeps the error of the running attempt for ``errors_of``."""
+    told = describe(error)
+    if (inline := find_inline()) is not None and here.info is not None:
+        _inline_errors.setdefault(inline, {})[task_id, attempt] = told
+    else:
+        last = " ".join(told.traceback.rstrip().rpartition("\n")[2].split())[:200]
+        logging.getLogger(__name__).error("attempt raised %s: %s", told.exception_class_path, last)
+
+
+def errors_of(task_id: str, history: History, outputs: Mapping[int, str]) -> list[Any]:
+    """An error for each attempt that has failed."""
+    inline, errors = find_inline(), []
+    known = {} if inline is None else _inline_errors.get(inline, {})
+    ends = {step["attempt"]: step["kind"] for step in history if step["kind"] in _ERRORS}
+    for attempt, kind in ends.items():
+        output, cls = outputs.get(attempt, ""), _ERRORS[kind]
+        named = _FAILED.findall(output) if kind == "failed" else []
+        path = named[-1] if named else f"{cls.__module__}.{cls.__qualname__}"
+        text = output or f"attempt {attempt}: {kind.replace('_', ' ')}"
+        told = base.TaskError(exception_class_path=path, traceback=text)
+        errors.append(known.get((task_id, attempt), told))
+    return errors
 
 
 def unknown() -> None:
@@ -263,7 +348,7 @@ def time_of(step: Mapping[str, Any]) -> datetime:
     return at if settings.USE_TZ else django_time.make_naive(at)
 
 
-def begun(history: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def begun(history: History) -> list[Mapping[str, Any]]:
     """The step by which each attempt came to the node that ran it."""
     found: dict[int, Mapping[str, Any]] = {}
     for step in history:

@@ -7,16 +7,23 @@ those import. Each is registered under its path, such as ``shop.tasks.send``.
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from types import ModuleType
 from typing import Any
 
 import django
+from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
 from django import db
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from .._client.current import current_cluster
+from .._runner import running
+from .._runner.limits import here
+from .._runner.nested import find_cluster
 from ..context import get_context
+from ..errors import HustingsError
 from ..tasks import Task
 from ..tasks import task as make_task
 from .django import (
@@ -24,45 +31,119 @@ from .django import (
     base,
     change,
     describe,
+    errors_of,
+    find_inline,
     new_result,
     normalize_json,
+    note_error,
+    plain,
+    read_history,
     signals,
 )
 
 
+class Attempt:
+    """One run of a task, with the signals that Django's own backends send."""
+
+    def __init__(self, task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        context, now = get_context(), timezone.now()
+        self.is_inline = here.info is not None and find_inline() is not None
+        self._number = context.attempt
+        self._result = result = new_result(
+            task,
+            id=context.task_id,
+            status=base.TaskResultStatus.RUNNING,
+            started_at=now,
+            args=args,
+            kwargs=kwargs,
+            backend=task.backend,
+        )
+        # Without a leader the task runs all the same, and knows less of its past.
+        with contextlib.suppress(HustingsError):
+            cluster = current_cluster() if self.is_inline else find_cluster()
+            if cluster is not None and (history := cluster._explain(result.id)["history"]):
+                change(result, **read_history(history), errors=errors_of(result.id, history, {}))
+        earlier = [*result.worker_ids, *[""] * self._number][: self._number - 1]
+        change(result, last_attempted_at=now, worker_ids=[*earlier, context.node])
+        if self._number == 1:
+            change(result, started_at=now)
+        self.arguments = (
+            (base.TaskContext(task_result=result), *args) if task.takes_context else args
+        )
+
+    def begin(self) -> None:
+        """Call it before the function."""
+        self._close_old_connections()
+        signals.task_started.send(HustingsBackend, task_result=self._result)
+
+    def succeed(self, value: Any) -> None:
+        """Call it with the function's value."""
+        self._end(status=base.TaskResultStatus.SUCCESSFUL, _return_value=value)
+
+    def fail(self, error: BaseException) -> None:
+        """Call it with the function's exception."""
+        self._result.errors.append(describe(error))
+        try:
+            self._end(status=base.TaskResultStatus.FAILED)
+        finally:
+            note_error(self._result.id, self._number, error)
+
+    def _end(self, **fields: Any) -> None:
+        change(self._result, finished_at=timezone.now(), **fields)
+        try:
+            signals.task_finished.send(HustingsBackend, task_result=self._result)
+        finally:
+            self._close_old_connections()
+
+    def _close_old_connections(self) -> None:
+        """A runner is older than the task, and so may be its connections. Those of a test are its
+        own, and hold its transaction."""
+        if not self.is_inline:
+            db.close_old_connections()
+
+
 def run(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-    """Runs an attempt of a task as Django's own backends do, with their signals."""
-    attempt, now = get_context(), timezone.now()
-    result = new_result(
-        task,
-        id=attempt.task_id,
-        status=base.TaskResultStatus.RUNNING,
-        started_at=now,
-        last_attempted_at=now,
-        args=args,
-        kwargs=kwargs,
-        backend=task.backend,
-        # Where earlier attempts ran is not known here, but how many there were.
-        worker_ids=[""] * (attempt.attempt - 1) + [attempt.node],
-    )
-    context = (base.TaskContext(task_result=result),) if task.takes_context else ()
-    # The process is older than the task, and so may be its connections to databases.
-    db.close_old_connections()
-    signals.task_started.send(HustingsBackend, task_result=result)
+    """Runs an attempt. An async task on a node stays a coroutine, so that a timeout cancels it."""
+    attempt, fn = Attempt(task, args, kwargs), task.func
+    if iscoroutinefunction(fn):
+        if not attempt.is_inline:
+            return _run_async(attempt, fn, kwargs)
+        # Then the coroutine's queries run in the thread of the test, within its transaction.
+        fn = async_to_sync(_in_this_attempt(fn))
+    attempt.begin()
     try:
-        value = normalize_json(task.call(*context, *args, **kwargs))
+        value = plain(normalize_json(fn(*attempt.arguments, **kwargs)))
     except BaseException as error:
-        failed = base.TaskResultStatus.FAILED
-        change(result, status=failed, finished_at=timezone.now(), errors=[describe(error)])
-        signals.task_finished.send(HustingsBackend, task_result=result)
+        attempt.fail(error)
         raise
-    else:
-        done = base.TaskResultStatus.SUCCESSFUL
-        change(result, status=done, finished_at=timezone.now(), _return_value=value)
-        signals.task_finished.send(HustingsBackend, task_result=result)
-        return value
-    finally:
-        db.close_old_connections()
+    attempt.succeed(value)
+    return value
+
+
+async def _run_async(attempt: Attempt, fn: Any, kwargs: dict[str, Any]) -> Any:
+    await sync_to_async(attempt.begin)()
+    try:
+        value = plain(normalize_json(await fn(*attempt.arguments, **kwargs)))
+    except BaseException as error:
+        await sync_to_async(attempt.fail)(error)
+        raise
+    await sync_to_async(attempt.succeed)(value)
+    return value
+
+
+def _in_this_attempt(fn: Any) -> Any:
+    """Lets a coroutine find the running attempt from the new thread of its loop."""
+    found = running.find()
+    assert found is not None
+
+    async def call(*args: Any, **kwargs: Any) -> Any:
+        here.info, here.seat, here.started_at = found
+        try:
+            return await fn(*args, **kwargs)
+        finally:
+            here.info = here.seat = None
+
+    return call
 
 
 def runnable(task: Any) -> Task[..., Any]:

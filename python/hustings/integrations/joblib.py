@@ -3,6 +3,7 @@ imported. So scikit-learn runs there too."""
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
@@ -15,12 +16,14 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
     ThreadingBackend,
 )
 
+from .. import codec
+from .._capture.watch import begin_loop
 from .._client.current import current_cluster, has_opened_cluster
 from .._runner import execution
 from .._runner.limits import here
 from ..cluster import Cluster
 from ..executor import Executor
-from ..parts import trusting
+from . import _memmaps
 
 
 class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc,unused-ignore]
@@ -53,8 +56,6 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
         self._cluster = cluster
         self._options = options
         self._executor: Executor | None = None
-        self._seen: set[tuple[int, int]] = set()
-        """Large arrays of this run, which joblib takes not to change meanwhile."""
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         """How many batches run at once: the slots of all live nodes, and no more than asked for."""
@@ -65,7 +66,8 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
         if self._is_inside_a_task():
             return int(ThreadingBackend().effective_n_jobs(n_jobs))
         slots = sum(m.slots for m in self._home().members() if m.alive) or 1
-        return n_jobs if n_jobs > 0 else max(1, slots + 1 + n_jobs)
+        # With one job, joblib would make the calls itself.
+        return n_jobs if n_jobs > 0 else max(2, slots + 1 + n_jobs)
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **_: Any) -> int:
         """Called by joblib before a run."""
@@ -73,20 +75,22 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
             raise FallbackToBackend(ThreadingBackend(nesting_level=self.nesting_level))
         self.parallel = parallel
         self._jobs = self.effective_n_jobs(n_jobs)
+        self._cluster_of_run = self._home()
+        self._is_local = functools.cache(self._has_only_local_nodes)
         self._executor = self._home().executor(max_workers=self._jobs, **self._options)
         return self._jobs
-
-    def start_call(self) -> None:
-        """Called by joblib before each call of a ``Parallel``; arrays may have changed since."""
-        self._seen = set()
 
     def submit(
         self, func: Callable[[], Any], callback: Callable[[Any], Any] | None = None
     ) -> Future[Any]:
         """Called by joblib with each batch."""
         assert self._executor is not None, "joblib configures a backend before it submits"
-        with trusting(self._seen):
+        begin_loop()  # joblib's loop is not the user's
+        codec.special.reduce = functools.partial(_memmaps.reduce, self._is_local)
+        try:
             future = self._executor.submit(run_batch, func)
+        finally:
+            codec.special.reduce = None
         if callback is not None:
             future.add_done_callback(callback)
         return future
@@ -111,6 +115,10 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
         if ensure_ready:
             self._executor = self._home().executor(max_workers=self._jobs, **self._options)
 
+    def _has_only_local_nodes(self) -> bool:
+        addresses = [member.address for member in self._cluster_of_run.members() if member.alive]
+        return all(x.startswith(("127.", "[::1]:", "localhost:")) for x in addresses)
+
     def _is_inside_a_task(self) -> bool:
         """In a runner there is no cluster to go to, unless the task has connected to one."""
         if self._cluster is not None or (execution.info or here.info) is None:
@@ -123,7 +131,9 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
 
 def run_batch(batch: Callable[[], Any]) -> Any:
     """What a runner calls: the batch travels as an argument, so the cluster learns one function."""
-    return batch()
+    results = batch()
+    _memmaps.check_copies()
+    return results
 
 
 joblib.register_parallel_backend("hustings", HustingsBackend)

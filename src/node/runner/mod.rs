@@ -50,8 +50,10 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use turns::Turn;
 
-/// How long runners may take to exit when the pool stops; then they are killed.
-const CLOSE_LIMIT: Duration = Duration::from_secs(1);
+/// How long a runner may take to exit in order, with its `atexit` hooks; then it is killed.
+const EXIT_LIMIT: Duration = Duration::from_secs(5);
+/// How long a pool that stops waits for runners that it has killed.
+const KILL_LIMIT: Duration = Duration::from_secs(1);
 
 /// The options of a pool.
 #[derive(Clone, Debug)]
@@ -277,11 +279,11 @@ impl Pool {
         let _ = tokio::time::timeout(grace, drained).await;
         let cut = self.inner.update(|roster, now, acts| roster.close(now, false, acts));
         let gone = self.inner.wait_until(|roster| !roster.has_runners());
-        if tokio::time::timeout(CLOSE_LIMIT, gone).await.is_err() {
+        if tokio::time::timeout(EXIT_LIMIT, gone).await.is_err() {
             self.abort();
             // SIGKILL works at once, except for a process that hangs in the kernel; do not wait for that one.
             let gone = self.inner.wait_until(|roster| !roster.has_runners());
-            let _ = tokio::time::timeout(CLOSE_LIMIT, gone).await;
+            let _ = tokio::time::timeout(KILL_LIMIT, gone).await;
         }
         cut
     }

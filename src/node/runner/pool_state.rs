@@ -387,7 +387,7 @@ impl PoolState {
         for slot in self.runners.values_mut() {
             slot.doom = Some(KillReason::Closed);
             let Some(host) = slot.host.clone() else { continue };
-            let gentle = !abort && slot.busy.is_none();
+            let gentle = !abort && slot.ready && slot.busy.is_none();
             acts.push(if gentle { Act::Close(host) } else { Act::Kill(host) });
         }
         acts.push(Act::Announce);

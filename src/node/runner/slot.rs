@@ -93,6 +93,8 @@ pub(super) struct Slot {
     pub(super) begun: u64,
     /// It must be replaced after its present attempt.
     pub(super) is_old: bool,
+    /// True if its memory was found well within the limit after its first attempt.
+    pub(super) was_light: bool,
     /// The GPUs in the environment of the process. They cannot change after its first attempt.
     pub(super) gpus: String,
     pub(super) loaded: BTreeSet<FunctionHash>,

@@ -474,10 +474,10 @@ def test_what_a_task_prints_is_seen_at_once(capfd: pytest.CaptureFixture[str]) -
 # --- the process ---------------------------------------------------------------------------------
 
 
-def test_the_path_gains_what_it_lacks_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_path_begins_with_that_of_the_node_in_its_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", ["/b", "/z"])
     execution.extend_path(os.pathsep.join(["/a", "/b", "", "/c", "/a"]))
-    assert sys.path == ["/a", "/c", "/b", "/z"]
+    assert sys.path == ["/a", "/b", "/c", "/z"]
 
 
 def spawn(stdin: Any) -> subprocess.Popen[str]:

@@ -3,14 +3,14 @@
 
 use super::{PoolState, RunnerId, Timer};
 use crate::runner::slot::{Host, KillReason, Slot};
-use crate::runner::{Act, PoolOptions};
+use crate::runner::{Act, EXIT_LIMIT, PoolOptions};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::state::command::{Failure, Report};
 use std::time::Duration;
 
-/// How long a replaced runner may take to exit by itself.
-const RETIRE_LIMIT: Duration = Duration::from_secs(5);
+/// A warning is logged when this many runners in a row hold too much memory from their first attempt on.
+const HEAVY_RUNNERS: u32 = 3;
 /// Time between checks of the runners' memory, if it is limited.
 const WEIGH_EVERY: Duration = Duration::from_millis(100);
 
@@ -21,11 +21,26 @@ pub(super) struct Rules {
     /// Maximum memory in bytes; 0: no limit.
     pub(super) memory: u64,
     is_weighing: bool,
+    /// Runners in a row that held too much memory from their first attempt on.
+    heavy: u32,
 }
 
 impl Rules {
     pub(super) fn new(options: &PoolOptions) -> Self {
-        Rules { tasks: options.max_tasks, memory: options.memory, is_weighing: false }
+        Rules { tasks: options.max_tasks, memory: options.memory, is_weighing: false, heavy: 0 }
+    }
+
+    /// Notes that a runner is replaced because of its memory.
+    fn note_heavy(&mut self, was_light: bool, bytes: u64, limit: u64) {
+        self.heavy = if was_light { 0 } else { self.heavy.saturating_add(1) };
+        if self.heavy == HEAVY_RUNNERS {
+            tracing::warn!(
+                "runners are replaced after their first tasks, and each loads its modules and models again: they \
+                 hold {} MiB, more than three quarters of memory= ({} MiB); raise it",
+                bytes >> 20,
+                limit >> 20
+            );
+        }
     }
 
     pub(super) fn is_spent(&self, begun: u64) -> bool {
@@ -61,7 +76,7 @@ impl PoolState {
         // If runners are replaced regularly, a spare one is kept ready.
         self.spare |= self.renewal.tasks > 0;
         let number = self.number();
-        self.arm(now.after(RETIRE_LIMIT), number, Timer::Doomed(id), acts);
+        self.arm(now.after(EXIT_LIMIT), number, Timer::Doomed(id), acts);
     }
 
     /// Replaces all present runners, each after its attempt. Returns how many there are.
@@ -130,7 +145,12 @@ impl PoolState {
                 continue;
             }
             // Replace the runner early, so that memory left by one task does not count against the next.
-            slot.is_old |= *bytes > limit / 4 * 3;
+            let is_heavy = *bytes > limit / 4 * 3;
+            if is_heavy && !slot.is_old {
+                self.renewal.note_heavy(slot.was_light, *bytes, limit);
+            }
+            slot.is_old |= is_heavy;
+            slot.was_light |= !is_heavy && slot.served;
             let (is_busy, is_old) = (busy.is_some(), slot.is_old);
             if is_busy && *bytes > limit {
                 self.doom(*id, KillReason::TooLarge { bytes: *bytes, limit }, acts);
