@@ -60,7 +60,7 @@ SLOW_RUST_TESTS = in_every_order_a_copy_and_its_twin storage::rot::a_flipped_bit
 	row_9_partial_partitions row_15_loss_and_delay row_17_a_clock without_a_bug_the_ \
 	tasks_keep_their_promises_when_disks_fail a_node_that_was_started_again_has_lost_its_attempts
 
-.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
+.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-cloudpickle test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -112,6 +112,11 @@ test-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes a
 
 test-workflows: $(VENV)/.installed  ## 10 000 generated workflows under faults, 1 000 of them on real processes; SEED=7
 	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED)
+
+test-cloudpickle: $(VENV)/.installed  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples
+	for wanted in cloudpickle==3.0.0 cloudpickle; do folder=$(abspath target)/$${wanted/==/-}; \
+	$(BIN)/python -m pip install --disable-pip-version-check --quiet --upgrade --target $$folder $$wanted; \
+	$(IN_VENV) PYTHONPATH=$$folder $(BIN)/python -m pytest --numprocesses 3 --dist loadfile tests/python/capture; done
 
 test-otel:  ## the build with the cargo feature otel: lints, and spans of real nodes reach a collector
 	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings

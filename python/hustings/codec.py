@@ -8,7 +8,6 @@ import functools
 import json
 import math
 import pickle
-import threading
 from collections.abc import Callable, Mapping
 from concurrent import futures
 from types import CellType, FunctionType, MethodType
@@ -37,6 +36,7 @@ from .errors import (
     TaskNotRegisteredError,
     TaskTimeoutError,
 )
+from .names import here
 
 CODECS = ("safe", "json", "pickle")
 MAX_SAFE = (1 << 32) - 1
@@ -66,14 +66,6 @@ _JSON_REMEDY = (
 )
 
 
-class _Special(threading.local):
-    reduce: Callable[[Any], Any] | None = None
-    """Set by an integration while it submits: reduces an object, or returns ``NotImplemented``."""
-
-
-special = _Special()
-
-
 def encode_call(codec: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
     """The payload of one call. Raises ``NotSerializableError`` with the path of what cannot
     travel."""
@@ -96,7 +88,7 @@ def encode_pickle(
     ``buffer_callback`` of pickle. ``reset``: called if pickling starts over, to drop the buffers
     that ``share`` has received."""
     try:
-        if special.reduce is not None:
+        if here.reduce is not None:
             raise LookupError("only our own pickler calls it")
         body = pickle.dumps((args, kwargs), 5, buffer_callback=share)
     except Exception:

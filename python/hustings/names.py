@@ -7,6 +7,7 @@ import importlib
 import re
 import sys
 import threading
+from collections.abc import Callable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +20,8 @@ class _Here(threading.local):
 
     main: MainModule | None = None
     """Set while a task of a script runs. ``None``: the main module is that of this process."""
+    reduce: Callable[[Any], Any] | None = None
+    """Set by an integration while it submits: reduces an object, or returns ``NotImplemented``."""
 
 
 here = _Here()

@@ -16,8 +16,8 @@ from typing import Any, ClassVar
 
 import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
-from . import _typing_objects, _unpickling, codec, exceptions
-from .names import can_be_imported, is_installed, is_task, named, sentinel_name, unwrap
+from . import _typing_objects, _unpickling, exceptions
+from .names import can_be_imported, here, is_installed, is_task, named, sentinel_name, unwrap
 
 DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""
@@ -84,7 +84,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         self.needs: dict[str, None] = {}
         """Globals of the script that must exist where the pickle is loaded."""
         self._globals: dict[int, Any] = {}
-        self._special = codec.special.reduce
+        self._special = here.reduce
 
     def reducer_override(self, obj: Any) -> Any:
         """Pickle calls it for each object that is not plain data."""

@@ -7,6 +7,7 @@ it skips what it skips; ``test_dask.py`` does so too. Nothing of them is copied.
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Iterator
 from typing import Any
 
@@ -16,7 +17,8 @@ import pytest
 from dask.utils_test import GetFunctionTestMixin
 
 import hustings.integrations.dask as on_hustings
-from hustings import Cluster, Config
+from hustings import Cluster
+from separate_nodes import separate_nodes
 
 _WARNING = "wants a warning here that was given in a runner"
 SKIPPED = {
@@ -36,10 +38,11 @@ _check.__defaults__ = tuple(None if d == "sync" else d for d in _check.__default
 
 
 @pytest.fixture(scope="session", autouse=True)
-def a_cluster() -> Iterator[Cluster]:
+def a_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """What the scheduler finds when none is named."""
-    with Cluster.local(2, slots=2, config=Config.ci()) as made:
-        made.wait_leader()
+    folder = tmp_path_factory.getbasetemp()
+    with separate_nodes(folder) as made, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(tempfile, "tempdir", str(folder))
         with dask.config.set(scheduler=on_hustings.get):
             yield made
         # All of it would be worth nothing if another scheduler had done the work.

@@ -6,6 +6,7 @@ why it skips what it skips; ``test_joblib.py`` does so too. Nothing of them is c
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,8 @@ import pytest
 
 # Before joblib's tests are imported: they ask which backends there are.
 import hustings.integrations.joblib as ours
-from hustings import Cluster, Config
+from hustings import Cluster
+from separate_nodes import separate_nodes
 
 _MEMORY = "maps memory into processes of this machine; arguments travel to ours"
 _QUEUE = "speaks to a manager of multiprocessing, which lets in only children of this process"
@@ -91,8 +93,9 @@ def _is_ours(value: Any) -> bool:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def a_cluster() -> Iterator[Cluster]:
+def a_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """What the backend finds when none is named."""
-    with Cluster.local(2, slots=2, config=Config.ci()) as made:
-        made.wait_leader()
+    folder = tmp_path_factory.getbasetemp()
+    with separate_nodes(folder) as made, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(tempfile, "tempdir", str(folder))
         yield made

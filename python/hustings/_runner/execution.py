@@ -561,14 +561,11 @@ def extend_path(joined: str) -> None:
 def _flush_files() -> None:
     """Flushes the files that tasks left open. The interpreter closes those in reference cycles in
     an order that may lose their buffers."""
-    for file in [value for value in gc.get_objects() if _is_file(type(value))]:
+    values = gc.get_objects()
+    kinds = {kind for kind in set(map(type, values)) if issubclass(kind, io.IOBase)}
+    for file in [value for value in values if type(value) in kinds]:
         with contextlib.suppress(Exception):
             file.flush()
-
-
-@functools.cache
-def _is_file(kind: type) -> bool:
-    return issubclass(kind, io.IOBase)
 
 
 def prepare() -> None:

@@ -5,10 +5,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .. import codec
 from .._client import current
+from . import limits
 
 if TYPE_CHECKING:
     from ..cluster import Cluster
@@ -18,8 +19,16 @@ def install() -> None:
     """Install the hooks. Call this before the process imports or runs any task."""
     current.find_task_cluster = _find_task_cluster
     current.find_module_cluster = _find_module_cluster
+    limits.find_attempt = _find_attempt
     codec.note_failure = _note_failure
     codec.own_cancellation = _own_cancellation
+
+
+def _find_attempt() -> dict[str, Any] | None:
+    from .running import find
+
+    attempt = find()
+    return None if attempt is None else attempt.info
 
 
 def _own_cancellation() -> BaseException | None:

@@ -7,6 +7,7 @@ import functools
 import os
 import threading
 import time
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 DEFAULT_PAYLOAD_LIMIT = 64 << 10
@@ -50,6 +51,14 @@ class _Here(threading.local):
 
 
 here = _Here()
+
+
+def _no_attempt() -> None:
+    return None
+
+
+find_attempt: Callable[[], dict[str, Any] | None] = _no_attempt
+"""Returns the attempt of the calling code. Set by ``hooks`` in processes that run tasks."""
 
 
 def payload_limit() -> int:

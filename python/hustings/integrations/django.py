@@ -180,7 +180,8 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
         how = self.options_of(task)
         take_pace(how)
         if task.run_after is not None:
-            how["delay"] = max(0.0, seconds_until(task.run_after))
+            # The cluster cuts both the delay and its clock to whole milliseconds.
+            how["delay"] = min(max(0.0, seconds_until(task.run_after) + 0.002), MAX_TIMEOUT_S)
         if task_id is not None:
             how["task_id"] = task_id
         cluster = self._cluster()

@@ -16,7 +16,7 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
     ThreadingBackend,
 )
 
-from .. import codec
+from .. import names
 from .._capture.watch import begin_loop
 from .._client.current import current_cluster, has_opened_cluster
 from .._runner import execution
@@ -86,11 +86,11 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
         """Called by joblib with each batch."""
         assert self._executor is not None, "joblib configures a backend before it submits"
         begin_loop()  # joblib's loop is not the user's
-        codec.special.reduce = functools.partial(_memmaps.reduce, self._is_local)
+        names.here.reduce = functools.partial(_memmaps.reduce, self._is_local)
         try:
             future = self._executor.submit(run_batch, func)
         finally:
-            codec.special.reduce = None
+            names.here.reduce = None
         if callback is not None:
             future.add_done_callback(callback)
         return future

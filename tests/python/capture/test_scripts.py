@@ -281,3 +281,88 @@ def test_a_script_that_is_slow_to_import_costs_no_task_its_time(tmp_path: Path) 
     script = tmp_path / "script.py"
     script.write_text(SLOW)
     assert start([str(script)]) == "8\n8\n"
+
+
+@pytest.mark.parametrize("imported", ["1", "0"])
+def test_a_size_changes_no_answer(imported, address, monkeypatch):
+    pytest.importorskip("joblib")
+    monkeypatch.setenv("HUSTINGS_IMPORT_SCRIPT", imported)
+    assert start([str(SCRIPTS / "sizes.py"), address]) == "fine\n"
+
+
+LOGGED = """
+import sys
+import hustings as hs
+
+log = open(sys.argv[2], "w")
+
+def double(x): return 2 * x
+
+if __name__ == "__main__":
+    print("begun", file=log, flush=True)
+    with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+        print(c.submit(double, 2).result(60), file=log)
+    log.close()
+"""
+
+
+def test_a_script_that_is_not_imported_keeps_its_log(address, tmp_path, monkeypatch):
+    script, log = tmp_path / "script.py", tmp_path / "log"
+    script.write_text(LOGGED)
+    monkeypatch.setenv("HUSTINGS_IMPORT_SCRIPT", "0")
+    assert start([str(script), address, str(log)]) == ""
+    assert log.read_text() == "begun\n4\n"
+
+
+PUT = """
+import sys
+import hustings as hs
+
+class Row:
+    def size(self): return len(self.text)
+
+with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+    row = Row()
+    row.text = "x" * 2_000_000
+    print(c.submit(lambda row: row.size(), c.put(row)).result(60))
+"""
+
+
+def test_a_large_value_that_was_put_brings_its_class(address):
+    assert start(["-c", PUT, address]) == "2000000\n"
+
+
+TYPED = """
+import dataclasses, sys, typing
+import hustings as hs
+
+type Number = int | float
+type Tree[T] = T | list[Tree[T]]
+Id = typing.NewType("Id", int)
+
+def traced[**P, R](fn: typing.Callable[P, R]) -> typing.Callable[P, R]:
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> R: return fn(*args, **kwargs)
+    return wrapper
+
+@dataclasses.dataclass
+class Box[T]:
+    item: T
+    more: LATE = None
+    def get(self) -> LATE: return self.item
+
+@traced
+def describe[T](box: Box[T], n: Number, tree: Tree[T], late: LATE = None) -> Id:
+    names = [field.name for field in dataclasses.fields(box)]
+    return box.get(), names, str(Number.__value__), str(Tree.__value__), Id(n), Box(n)
+
+with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+    arguments = Box(1), 2, []
+    assert c.submit(describe, *arguments).result(60) == describe(*arguments)
+print("fine")
+"""
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="the syntax is that of Python 3.12")
+def test_aliases_generics_and_lazy_annotations_travel_by_value(address):
+    text = TYPED.replace("LATE", "Undefined" if sys.version_info >= (3, 14) else "int")
+    assert start(["-c", text, address]) == "fine\n"

@@ -127,10 +127,11 @@ def test_wide_and_deep(cluster: hs.Cluster) -> None:
         assert link.result(60) == 100
 
 
-def test_an_inner_future_is_refused_with_the_way_to_it(place: Any) -> None:
+def test_a_future_is_taken_in_a_list_and_refused_in_a_set(place: Any) -> None:
     inner = input_tasks.add.submit(1, 1)
+    assert place.submit(sum, [inner, 1]).result(60) == 3
     with pytest.raises(TypeError, match="Future"):
-        place.submit(input_tasks.total, [inner])
+        place.submit(sum, {inner})
 
 
 def test_a_coroutine_may_pass_futures_on(cluster: hs.Cluster) -> None:

@@ -14,6 +14,7 @@ import pytest
 
 import hustings as hs
 from harness import run_suite
+from separate_nodes import separate_nodes
 
 dask = pytest.importorskip("dask", reason="dask is not installed: pip install dask")
 
@@ -58,6 +59,20 @@ def test_a_bag(cluster: hs.Cluster) -> None:
     assert compute(cluster, numbers.filter(lambda n: n % 2).map(lambda n: n * 10).sum()) == 25_000
     words = bag.from_sequence(["a b", "b c", "b"]).str.split().flatten().frequencies()
     assert dict(compute(cluster, words)) == {"a": 1, "b": 3, "c": 1}
+
+
+def test_a_shuffle_loses_no_rows_on_nodes_that_share_no_folder(tmp_path):
+    from hustings.integrations.dask import get
+
+    numbers = pytest.importorskip("dask.bag").from_sequence(range(1000), npartitions=8)
+    with separate_nodes(tmp_path, 1) as nodes, dask.config.set(temporary_directory=str(tmp_path)):
+        executor = nodes.executor(max_workers=2)
+        for shuffle, scheduler in ((None, get), ("disk", get), ("disk", executor)):
+            groups = numbers.groupby(lambda n: n % 4, shuffle=shuffle)
+            sizes = groups.map(lambda group: (len(group[1]), os.getpid()))
+            counts, places = zip(*sizes.compute(scheduler=scheduler), strict=True)
+            assert counts == (250,) * 4
+            assert shuffle or os.getpid() not in places
 
 
 def test_a_failure_is_the_tasks_own(cluster: hs.Cluster) -> None:

@@ -31,8 +31,9 @@ TASKS["default"]["OPTIONS"]["connect"] = os.environ["SHOP_CLUSTER"]
 TASKS["inline"] = {"BACKEND": TASKS["default"]["BACKEND"]}
 """
 TASKS = """
-import pathlib
+import asyncio, pathlib
 from django.tasks import task
+import hustings as hs
 from hustings.integrations.django import options
 from shop import outbox, tasks
 
@@ -47,6 +48,26 @@ def fail(what):
 @task(takes_context=True, queue_name="mail")
 async def told(context, *, word):
     return [word, context.attempt, context.task_result.id]
+
+@task
+@options(timeout=1)
+async def slow():
+    try:
+        await asyncio.sleep(3600)
+    finally:
+        pathlib.Path("cancelled").touch()
+
+@task(takes_context=True)
+@options(retries=1)
+def second_time(context, value):
+    result = context.task_result
+    if context.attempt == 1:
+        raise OwnError
+    return [value, len(result.errors), all(result.worker_ids), result.enqueued_at is not None]
+
+@task
+async def count_rows():
+    return [await outbox.Outbox.objects.acount(), hs.get_context().attempt]
 
 @task
 def parent(x):
@@ -132,7 +153,8 @@ def test_an_error_has_its_class_and_its_traceback(shop: Run) -> None:
     said = shop(
         """
 result = end(fail.enqueue("broken"))
-(error,) = result.errors
+first, error = result.errors
+assert first.exception_class is OwnError and "broken" in first.traceback, first
 print(result.status, result.attempts, error.exception_class is OwnError, result.args)
 print(error.traceback)
 """
@@ -167,7 +189,7 @@ async def coroutine():
 assert asyncio.run(coroutine()).return_value == 4
 assert [priority_of(p) for p in (-100, -1, 0, 1, 25, 26, 100)] == [0, 4, 5, 6, 6, 7, 9]
 for call in (
-    lambda: add.using(run_after=timezone.now() + datetime.timedelta(days=31)),
+    lambda: add.using(run_after=timezone.now() + datetime.timedelta(days=400)),
     lambda: add.using(queue_name="other"),
 ):
     try:
@@ -233,6 +255,46 @@ with hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle
     result = add.using(backend="inline").enqueue(3, 4)
     result.refresh()
     assert result.return_value == 7, result
+"""
+    )
+
+
+RETRIED = """
+from django.utils.safestring import mark_safe
+result = second_time.enqueue({mark_safe("a"): [mark_safe("<p>"), 2**70, 1.5, True]})
+wait()
+assert end(result).return_value == [{"a": ["<p>", 2**70, 1.5, True]}, 1, True, True], result
+assert [error.exception_class for error in result.errors] == [OwnError], result
+"""
+
+
+def test_values_attempts_and_context_are_the_same_on_nodes_and_inline(shop: Run) -> None:
+    shop("wait = int" + RETRIED)
+    inline = 'hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle=False)'
+    shop(f"wait = {inline}.__enter__().wait_idle" + RETRIED)
+
+
+def test_a_timeout_cancels_a_coroutine(shop: Run) -> None:
+    said = shop(
+        """
+(error,) = end(slow.enqueue()).errors
+print(error.exception_class.__name__, os.path.exists("cancelled"))
+"""
+    )
+    assert said == "TaskTimeoutError True\n"
+
+
+def test_inline_tasks_run_within_the_transaction_of_the_test(shop: Run) -> None:
+    shop(
+        """
+from django.db import transaction
+with hs.testing.inline(tasks=["hustings.integrations.django_node"]), transaction.atomic():
+    outbox.Outbox.objects.create(task="none", args=[])
+    assert end(told.enqueue(word="mail")).return_value[0] == "mail"
+    assert end(add.get_result(end(parent.enqueue(5)).return_value)).return_value == 6
+    assert end(count_rows.enqueue()).return_value == [1, 1]
+    assert outbox.Outbox.objects.count() == 1
+    transaction.set_rollback(True)
 """
     )
 

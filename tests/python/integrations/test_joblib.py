@@ -50,6 +50,31 @@ def test_a_large_array_may_change_between_the_calls_of_one_parallel(backend: Any
     assert seen == [0, 1, 2]
 
 
+def fill(holder, at):
+    holder["out"][at] = at + 1
+
+
+@pytest.mark.parametrize("size", [8, 400_000])
+def test_writes_to_a_memmap_reach_its_file_or_fail(backend, tmp_path, size, monkeypatch):
+    np = pytest.importorskip("numpy")
+    out = np.memmap(tmp_path / "out", dtype=int, shape=size, mode="w+")
+    joblib.Parallel(2)(joblib.delayed(fill)({"out": out[::2]}, at) for at in range(4))
+    assert out[:8].tolist() == [1, 0, 2, 0, 3, 0, 4, 0]
+    # As on a cluster of other machines.
+    backend_class = hs.integrations.joblib.HustingsBackend
+    monkeypatch.setattr(backend_class, "_has_only_local_nodes", lambda _: False)
+    assert joblib.Parallel(2)([joblib.delayed(np.sum)(out)]) == [10]
+    with pytest.raises(hs.HustingsError, match=r"wrote to a copy of the np\.memmap"):
+        joblib.Parallel(2)([joblib.delayed(fill)({"out": out}, 1)])
+
+
+def test_calls_leave_this_process_on_a_cluster_of_one_slot():
+    import hustings.integrations.joblib  # noqa: F401
+
+    with hs.Cluster.local(1, slots=1), joblib.parallel_config(backend="hustings"):
+        assert os.getpid() not in joblib.Parallel()(joblib.delayed(pid_of)(i) for i in range(2))
+
+
 def test_closures_and_generators(backend: Any) -> None:
     offset = 5
     parallel = joblib.Parallel(n_jobs=2, return_as="generator")

@@ -474,7 +474,9 @@ def test_what_a_task_prints_is_seen_at_once(capfd: pytest.CaptureFixture[str]) -
 # --- the process ---------------------------------------------------------------------------------
 
 
-def test_the_path_begins_with_that_of_the_node_in_its_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_path_begins_with_that_of_the_node_in_its_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(sys, "path", ["/b", "/z"])
     execution.extend_path(os.pathsep.join(["/a", "/b", "", "/c", "/a"]))
     assert sys.path == ["/a", "/b", "/c", "/z"]

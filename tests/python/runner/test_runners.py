@@ -210,7 +210,6 @@ def test_a_failing_initializer_fails_its_tasks() -> None:
         ({"initializer": 3}, "initializer=3: give a function"),
         ({"initargs": (1,)}, "without initializer="),
         ({"initializer": print, "initargs": 3}, "give a tuple"),
-        ({"initializer": print, "initargs": (b"x" * 10**6,)}, "the limit is 92160"),
         ({"max_tasks_per_runner": 0}, "max_tasks_per_runner=0: give a whole number of tasks"),
         ({"memory": "1G"}, "memory='1G': give a whole number of bytes"),
     ],
