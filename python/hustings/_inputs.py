@@ -43,21 +43,25 @@ def find_futures(call: Call) -> dict[Path, Future[Any]]:
     return found
 
 
-def replace(value: Any, new: Iterable[tuple[Path, Any]]) -> Any:
-    """Returns a copy of a container with new items at these paths."""
+def replace(
+    value: Any, new: Iterable[tuple[Path, Any]], copies: dict[int, Any] | None = None
+) -> Any:
+    """Returns a copy of a container with new items at these paths. A container that is in it twice
+    is copied once."""
+    copies = {} if copies is None else copies
     below: dict[int, list[tuple[Path, Any]]] = {}
     for path, item in new:
         if not path:
             return item
         below.setdefault(path[0], []).append((path[1:], item))
-    made = list(value) if isinstance(value, tuple) else copy.copy(value)
-    keys = list(value) if isinstance(value, dict) else range(len(value))
-    for at, inner in below.items():
-        made[keys[at]] = replace(made[keys[at]], inner)
-    if not isinstance(value, tuple):
-        return made
-    make: Callable[[Any], Any] = getattr(value, "_make", type(value))
-    return make(made)
+    if id(value) not in copies:
+        made = list(value) if isinstance(value, tuple) else copy.copy(value)
+        keys = list(value) if isinstance(value, dict) else range(len(value))
+        for at, inner in below.items():
+            made[keys[at]] = replace(made[keys[at]], inner, copies)
+        make: Callable[[Any], Any] = getattr(type(value), "_make", type(value))
+        copies[id(value)] = make(made) if isinstance(value, tuple) else made
+    return copies[id(value)]
 
 
 def place_of(path: Path, kwargs: dict[str, Any], shift: int) -> tuple[int, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import sys
 import typing
 from typing import Any
@@ -15,6 +16,8 @@ def reduce(value: Any) -> Any:
     kind = type(value).__name__
     if kind == "ForwardRef":
         return typing.ForwardRef, (value.__forward_arg__,)
+    if kind == "TypeVar":
+        return _reduce_type_variable(value)
     if kind not in ("NewType", "ParamSpec", "TypeAliasType", "TypeVarTuple"):
         return NotImplemented
     module, name = value.__module__, value.__name__
@@ -33,6 +36,19 @@ def reduce(value: Any) -> Any:
     cell: list[Any] = []
     made = name, module, value.__type_params__, cell
     return _unpickling.make_alias, made, (cell, meaning), None, None, _unpickling.fill_alias
+
+
+def _reduce_type_variable(value: Any) -> Any:
+    """cloudpickle fails if a bound cannot be evaluated, and drops a default."""
+    name = value.__name__
+    try:
+        bound, constraints = value.__bound__, value.__constraints__
+        if not getattr(value, "has_default", bool)():
+            return NotImplemented
+        make: Any = typing.TypeVar
+        return functools.partial(make, bound=bound, default=value.__default__), (name, *constraints)
+    except Exception:
+        return typing.TypeVar, (name,)
 
 
 def annotations_of(owner: Any) -> dict[str, Any]:

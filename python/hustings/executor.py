@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 
 from . import _core, _initializers
 from ._capture.watch import begin_loop
@@ -57,6 +57,9 @@ class ExecutorFuture(StdFuture[R]):
     def task(self) -> _core.Future[R] | None:
         """The task: its id, where it is and why. ``None`` while it waits on this side."""
         return self._task
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("the future of an executor is no argument: pass its .task, or its result")
 
     def cancel(self) -> bool:
         """Cancels the call unless it runs or is done, as the standard library says.

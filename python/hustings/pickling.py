@@ -44,6 +44,13 @@ def _reduce_cached_property(made: functools.cached_property[Any]) -> tuple[Any, 
     return functools.cached_property, (made.func,), state
 
 
+def _reduce_marker(value: Any) -> Any:
+    """Pickles ``dataclasses.MISSING`` and its like by name, since ``is`` recognises them."""
+    names = (name for name, x in vars(sys.modules["dataclasses"]).items() if x is value)
+    name = next(names, None)
+    return NotImplemented if name is None else (_unpickling.global_value, ("dataclasses", name))
+
+
 def _says_how(kind: Any) -> bool:
     """Returns True if a class has a reducer of its own."""
     usual: Any = object
@@ -101,6 +108,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
                 return reduced
             elif kind.__module__ in ("typing", "annotationlib"):
                 return _typing_objects.reduce(obj)
+            elif kind.__module__ == "dataclasses":
+                return _reduce_marker(obj)
             elif kind.__module__ == "hustings.parts":
                 self.needs.update(getattr(obj, "needs", {}))
             elif kind.__module__ == "__main__" and _says_how(kind):

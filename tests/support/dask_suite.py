@@ -21,7 +21,13 @@ from hustings import Cluster
 from separate_nodes import separate_nodes
 
 _WARNING = "wants a warning here that was given in a runner"
+_FILES = "reads or writes files in a folder that the nodes do not share"
+_DISK = "expects the shuffle on disk to be the default"
 SKIPPED = {
+    "test_groupby_with_indexer": _DISK,
+    "test_groupby_with_npartitions_changed": _DISK,
+    "test_temporary_directory": _DISK,
+    **dict.fromkeys(["test_gh715", "test_msgpack_unicode"], _FILES),
     "test_get_stack_limit": "dask.multiprocessing.get, on which ours rests, fails it as well",
     "test_to_delayed_optimize_graph": "counts calls in this process; they are made in runners",
     "test_nanquantile_all_nan": _WARNING,
@@ -53,6 +59,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Marks what is skipped."""
     for item in items:
         reason = SKIPPED.get(item.name) or SKIPPED.get(getattr(item, "originalname", ""))
+        if item.name.startswith(("test_to_textfiles", "test_read_text")):
+            reason = _FILES
         if reason:
             item.add_marker(pytest.mark.skip(reason=reason))
 

@@ -5,6 +5,8 @@ Nodes on the script's machine open the file. Others get a copy, and a call that 
 
 from __future__ import annotations
 
+import contextlib
+import importlib
 import os
 import pickle
 import sys
@@ -29,14 +31,24 @@ def reduce(is_local: Callable[[], bool], value: Any) -> Any:
     backing = _memmapping_reducer._get_backing_memmap(value)
     if backing is None or backing.mode not in ("r+", "w+") or not value.size:
         return NotImplemented
-    path = str(backing.filename)
-    if backing.filename is not None and os.path.exists(path) and is_local():
-        return open_file, (
-            path,
-            _identity(path),
-            *_memmapping_reducer._reduce_memmap_backed(value, backing),
-        )
-    return watch_copy, (numpy.array(value, subok=False), path)
+    path, address = str(backing.filename), value.ctypes.data
+    if backing.filename is None or not is_local() or not _is_named(address, path):
+        return watch_copy, (numpy.array(value, subok=False), path)
+    mapped = backing.offset, backing.nbytes
+    # joblib's own reducer gets transposed and reversed views wrong.
+    view = value.shape, value.dtype, address - backing.ctypes.data, value.strides
+    return open_file, (path, _identity(path), mapped, view, isinstance(value, numpy.memmap))
+
+
+def _is_named(address: int, path: str) -> bool:
+    """Returns True if the file that is mapped at this address has not been removed or replaced."""
+    with contextlib.suppress(OSError), open("/proc/self/maps", "rb") as maps:
+        for line in maps:
+            if line.endswith(b"(deleted)\n"):
+                start, end = (int(x, 16) for x in line.split()[0].split(b"-"))
+                if start <= address < end:
+                    return False
+    return os.path.exists(path)
 
 
 def _identity(path: str) -> tuple[int, int]:
@@ -45,15 +57,26 @@ def _identity(path: str) -> tuple[int, int]:
 
 
 def open_file(
-    path: str, identity: tuple[int, int], make: Callable[..., Any], arguments: tuple[Any, ...]
+    path: str,
+    identity: tuple[int, int],
+    mapped: tuple[int, int],
+    view: tuple[Any, Any, int, Any],
+    is_memmap: bool,
 ) -> Any:
     """Maps the script's file in a runner."""
+    numpy = importlib.import_module("numpy")
     if not os.path.exists(path) or _identity(path) != identity:
         raise HustingsError(
             f"this node does not have the file {path} of a writable np.memmap; open it with "
             "mode='r' to send a copy, and return what the calls compute"
         )
-    return make(*arguments)
+    whole = numpy.memmap(path, "u1", "r+", *mapped)
+    shape, dtype, offset, strides = view
+    kind = numpy.memmap if is_memmap else numpy.ndarray
+    array = numpy.ndarray.__new__(kind, shape, dtype, whole, offset, strides)
+    if is_memmap:
+        vars(array).update(vars(whole))
+    return array
 
 
 def watch_copy(array: Any, path: str) -> Any:

@@ -351,8 +351,8 @@ class Box[T]:
     def get(self) -> LATE: return self.item
 
 @traced
-def describe[T](box: Box[T], n: Number, tree: Tree[T], late: LATE = None) -> Id:
-    names = [field.name for field in dataclasses.fields(box)]
+def describe[T: LATE](box: Box[T], n: Number, tree: Tree[T], late: LATE = None) -> Id:
+    names = [(x.name, x.default is dataclasses.MISSING) for x in dataclasses.fields(box)]
     return box.get(), names, str(Number.__value__), str(Tree.__value__), Id(n), Box(n)
 
 with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:

@@ -68,6 +68,18 @@ def test_writes_to_a_memmap_reach_its_file_or_fail(backend, tmp_path, size, monk
         joblib.Parallel(2)([joblib.delayed(fill)({"out": out}, 1)])
 
 
+def test_views_of_a_memmap_and_a_replaced_file_keep_their_content(backend, tmp_path):
+    np = pytest.importorskip("numpy")
+    matrix = np.memmap(tmp_path / "matrix", dtype=int, shape=(4, 6), mode="w+", offset=24)
+    matrix[:] = np.arange(24).reshape(4, 6)
+    views = [matrix.T, matrix[::-1], np.asarray(matrix)[::-1, ::-2], matrix[2]]
+    for _ in range(2):
+        got = joblib.Parallel(2)(joblib.delayed(lambda x: x.tolist())(view) for view in views)
+        assert got == [view.tolist() for view in views]
+        (tmp_path / "matrix").unlink()
+        (tmp_path / "matrix").write_bytes(bytes(216))
+
+
 def test_calls_leave_this_process_on_a_cluster_of_one_slot():
     import hustings.integrations.joblib  # noqa: F401
 

@@ -125,6 +125,11 @@ def test_futures_are_taken_inside_of_containers(one_slot, fn):
     assert isinstance(given[0][0][1], hs.Future), "the script's own list is left alone"
 
 
+def test_a_list_of_futures_that_is_passed_twice_stays_one_list(one_slot):
+    futures = [one_slot.submit(abs, -2)]
+    assert one_slot.submit(lambda a, b: a is b and a, futures, futures).result(60) == [2]
+
+
 def count_to(n):
     yield from range(n)
 
