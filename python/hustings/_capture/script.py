@@ -30,7 +30,7 @@ from ..names import here, is_installed, is_named, reference_of
 from . import changes, digest
 from .main_guard import Imported, as_imported
 from .reach import globals_behind
-from .watch import ABSENT, GlobalsWatch, begin_loop
+from .watch import ABSENT, GlobalsWatch, begin_loop, warn
 
 if TYPE_CHECKING:
     from .. import _core
@@ -236,8 +236,14 @@ class FunctionSnapshot:
         name, error = left_out.name, left_out.__cause__
         assert isinstance(error, Exception)
         text = codec.explain(f"{what}: the global {name!r}", left_out.value, error)
-        if _imported() is None:
+        imported = _imported()
+        if imported is None:
             raise NotSerializableError(text)
+        if name in imported.made & imported.rebound:
+            warn(
+                f"the global {name!r} cannot be pickled, and the script may have bound it again: "
+                "tasks use what the top of the script makes. Create it in an initializer instead"
+            )
         self._missing[name] = text
 
     def whole(self) -> PortableFunction:

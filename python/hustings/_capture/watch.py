@@ -235,20 +235,18 @@ class GlobalsWatch:
 
     def _warn(self) -> None:
         names = ", ".join(dict.fromkeys(repr(data.name) for data in self.large))
-        warnings.warn(
+        warn(
             f"comparing the large global {names} for each call has taken this loop over "
             f"{TIGHT_LOOP_S:g} s; until it pauses or waits for a result, tasks do not see changes "
-            "inside of that data. Use map() with a list, or pass cluster.put(data) as an argument",
-            HustingsWarning,
-            stacklevel=_first_outer_frame(),
+            "inside of that data. Use map() with a list, or pass cluster.put(data) as an argument"
         )
         self._has_warned = True
 
 
-def _first_outer_frame() -> int:
-    """Returns the ``stacklevel`` of the user's code, for a warning of the caller."""
-    level = 1
+def warn(text: str) -> None:
+    """Gives a ``HustingsWarning`` at the line of the user's code."""
+    level = 2
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and frame.f_globals.get("__name__", "").startswith("hustings."):
         level, frame = level + 1, frame.f_back
-    return level
+    warnings.warn(text, HustingsWarning, stacklevel=level)

@@ -20,6 +20,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from .._client.current import current_cluster
 from .._runner import running
+from .._runner.journal.attempt import Suspended
 from .._runner.limits import here
 from .._runner.nested import find_cluster
 from ..context import get_context
@@ -82,18 +83,17 @@ class Attempt:
 
     def fail(self, error: BaseException) -> None:
         """Call it with the function's exception."""
+        if isinstance(error, Suspended):  # it sleeps or waits, and has not ended
+            return self._close_old_connections()
         self._result.errors.append(describe(error))
-        try:
-            self._end(status=base.TaskResultStatus.FAILED)
-        finally:
-            note_error(self._result.id, self._number, error)
+        self._end(status=base.TaskResultStatus.FAILED)
+        return note_error(self._result.id, self._number, error)
 
     def _end(self, **fields: Any) -> None:
         change(self._result, finished_at=timezone.now(), **fields)
-        try:
-            signals.task_finished.send(HustingsBackend, task_result=self._result)
-        finally:
-            self._close_old_connections()
+        # The error of a receiver is logged. It must not make a finished task run again.
+        signals.task_finished.send_robust(HustingsBackend, task_result=self._result)
+        self._close_old_connections()
 
     def _close_old_connections(self) -> None:
         """A runner is older than the task, and so may be its connections. Those of a test are its

@@ -366,3 +366,24 @@ print("fine")
 def test_aliases_generics_and_lazy_annotations_travel_by_value(address):
     text = TYPED.replace("LATE", "Undefined" if sys.version_info >= (3, 14) else "int")
     assert start(["-c", text, address]) == "fine\n"
+
+
+REBOUND = """
+import sqlite3, sys
+import hustings as hs
+
+database = sqlite3.connect(":memory:")
+
+def changes(): return database.total_changes
+
+if __name__ == "__main__":
+    database = sqlite3.connect(":memory:")
+    with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+        c.submit(changes)
+"""
+
+
+def test_a_global_that_is_bound_again_and_cannot_travel_causes_a_warning(address, tmp_path):
+    script = tmp_path / "script.py"
+    script.write_text(REBOUND)
+    assert "HustingsWarning: the global 'database' cannot be" in start([str(script), address])

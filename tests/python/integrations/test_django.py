@@ -70,6 +70,10 @@ async def count_rows():
     return [await outbox.Outbox.objects.acount(), hs.get_context().attempt]
 
 @task
+def nap():
+    hs.get_context().sleep(5)
+
+@task
 def parent(x):
     return tasks.add.enqueue(x, 1).id
 
@@ -295,6 +299,23 @@ with hs.testing.inline(tasks=["hustings.integrations.django_node"]), transaction
     assert end(count_rows.enqueue()).return_value == [1, 1]
     assert outbox.Outbox.objects.count() == 1
     transaction.set_rollback(True)
+"""
+    )
+
+
+def test_neither_a_sleep_nor_a_broken_receiver_is_a_failure(shop: Run) -> None:
+    shop(
+        """
+from hustings.integrations.django import signals
+seen = []
+def receive(task_result, **_):
+    seen.append(task_result.status)
+    raise KeyError
+signals.task_finished.connect(receive)
+with hs.testing.inline(tasks=["hustings.integrations.django_node"]) as cluster:
+    result = nap.enqueue()
+    cluster.wait_idle()
+    assert (end(result).status, result.errors, seen) == ("SUCCESSFUL", [], ["SUCCESSFUL"]), seen
 """
     )
 
