@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -23,6 +24,8 @@ def check(initializer: object, initargs: object) -> None:
         raise ConfigError("initargs: given without initializer=")
     if initializer is not None and not callable(initializer):
         raise ConfigError(f"initializer={initializer!r}: give a function, or None")
+    if inspect.iscoroutinefunction(unwrap(initializer)):
+        raise ConfigError(f"initializer={initializer!r}: give a function that is not async")
     if not isinstance(initargs, (tuple, list)):
         raise ConfigError(f"initargs={initargs!r}: give a tuple")
 

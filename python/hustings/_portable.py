@@ -157,6 +157,7 @@ class MainModule:
         """
         if self._current is function:
             return
+        self._remove_attributes(function)
         changed = self._changed(function)
         if self.is_imported:
             new = [name for name in changed if name not in self._definitions]
@@ -171,6 +172,15 @@ class MainModule:
             self._load(function, shared, changed - missing, self._patched(function, changed))
         self._definitions.update(function.definitions)
         self._current = function
+
+    def _remove_attributes(self, function: PortableFunction) -> None:
+        """Removes the data that the script has deleted from its classes."""
+        for name in self._definitions.keys() - function.definitions.keys():
+            owner, dot, attribute = name.partition(".")
+            if dot and owner in function.definitions:
+                del self._definitions[name]
+                with suppress(AttributeError):
+                    delattr(getattr(self.module, owner), attribute)
 
     def differs_from(self, function: PortableFunction) -> bool:
         """Returns True if ``install`` would change a global."""

@@ -22,7 +22,7 @@ from ._capture.watch import begin_loop
 from ._client.current import current_cluster
 from ._client.submission import BaseCluster, Send, Series, Submission
 from ._std_future import StdFuture
-from .errors import QueueFullError
+from .errors import ConfigError, QueueFullError
 from .future import Deadline, check_map, chunks
 from .imports import asyncio
 from .tasks import Task, chunked
@@ -109,6 +109,9 @@ class Executor(concurrent.futures.Executor):
             cluster = current_cluster()
         self._cluster = cluster
         self._submission = Submission(cluster, options)
+        usual = "pickle" if cluster._allow_pickle else "safe"
+        if initializer is not None and (options.get("codec") or usual) != usual:
+            raise ConfigError(f"initializer: on this connection it needs codec={usual!r}")
         self._initializer = _initializers.for_calls(cluster, initializer, initargs)
         self._max_workers = max_workers
         self._changed = threading.Condition()

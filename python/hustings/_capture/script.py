@@ -15,13 +15,13 @@ import sys
 import time
 import weakref
 import zlib
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import decode_source
 from pathlib import Path
 from types import CellType, FunctionType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _unpickling, codec, parts
 from .._portable import PortableFunction, Script, submitter
@@ -131,6 +131,8 @@ class FunctionSnapshot:
         self._shared: tuple[weakref.ref[Any], list[_core.SharedPart]] | None = None
         self._reloads = reloads.count
         self._most = most
+        self.identity = object()
+        """Stands for the snapshot without keeping its data."""
         self.function = function = PortableFunction()
         """The function without its ``pieces``; see ``whole``."""
         function.target = target
@@ -297,18 +299,11 @@ class FunctionSnapshot:
 
     def is_current(self, *, warns: bool = True) -> bool:
         """Returns True if the script has not changed the function or its globals."""
-        watch = self.watch
-        return self.looks_current() and (not watch.large or watch.is_large_same(warns=warns))
+        return self._reloads == reloads.count and self.watch.is_all_same(warns=warns)
 
     def expire(self) -> None:
         """Saves further comparisons after one has found a change."""
         self._reloads = -1
-
-    def clear(self) -> None:
-        """Releases the values. The snapshot is not current from now on."""
-        self.expire()
-        self.watch, self.function, self.pieces = GlobalsWatch({}), PortableFunction(), []
-        self._shared = None
 
 
 def _is_imported(name: str, value: Any) -> bool:
@@ -320,8 +315,8 @@ def _is_imported(name: str, value: Any) -> bool:
 Checked = set[FunctionSnapshot]
 """Snapshots that are known to be current, because no code of the script has run since."""
 
-_snapshots: OrderedDict[Any, FunctionSnapshot] = OrderedDict()
-_alive: weakref.WeakSet[FunctionSnapshot] = weakref.WeakSet()
+_snapshots: dict[Any, FunctionSnapshot] = {}
+"""Others hold snapshots only while they pack a call, so that replaced data is released."""
 _last_clearing = 0.0
 
 
@@ -343,9 +338,8 @@ def take_snapshot(
         # The old one is released afterwards, so that both share the pieces that did not change.
         found = _snapshots[key] = FunctionSnapshot(what, target, roots, most)
         _clear_old()
-        _alive.add(found)
         if len(_snapshots) > MAX_SNAPSHOTS:
-            _snapshots.popitem(last=False)
+            _snapshots.pop(next(iter(_snapshots.copy())), None)
     if checked is not None:
         checked.add(found)
     return found
@@ -355,16 +349,16 @@ def _clear_old() -> None:
     """Releases data that the script has replaced; at most once a second, as it takes a while."""
     global _last_clearing
     if time.monotonic() > _last_clearing + 1:
-        for old in list(_alive):
+        for key, old in _snapshots.copy().items():
             if not old.looks_current():
-                old.clear()
+                _snapshots.pop(key, None)
         changes.bindings.release(_unpickling.script_globals())
         _last_clearing = time.monotonic()
 
 
 def find_snapshot(function: PortableFunction) -> FunctionSnapshot | None:
     """Returns the last snapshot of a function if this process made it."""
-    for found in reversed(_snapshots.values()):
+    for found in reversed(_snapshots.copy().values()):
         known = found.function
         if known.target == function.target and known.definitions == function.definitions:
             return found
@@ -374,8 +368,18 @@ def find_snapshot(function: PortableFunction) -> FunctionSnapshot | None:
 # --- calls ----------------------------------------------------------------------------------------
 
 
+class _Way(NamedTuple):
+    """How a callable is sent."""
+
+    target: tuple[str, Any]
+    roots: Mapping[str, None]
+    """Globals that it refers to."""
+    outer: GlobalsWatch | None = None
+    """Globals of a module that is sent by value."""
+
+
 class CallPacker:
-    """Packs the calls of one callable.
+    """Packs the calls of one callable, from any number of threads.
 
     A function that is found by its name is sent once. Other callables (bound methods, partials,
     objects) are sent with the arguments of each call, and so are the variables of closures. So each
@@ -385,32 +389,29 @@ class CallPacker:
     def __init__(self, fn: Callable[..., Any], name: str) -> None:
         self._fn = fn
         self._what = f"task {name!r}: its function"
-        self._target: tuple[str, Any] = "", None
-        self._roots: dict[str, None] = {}
-        """Globals that the function refers to."""
-        self._needs: Mapping[str, None] = {}
-        """Globals that the arguments of the last call refer to."""
         self._most = MAX_IMPORTED_BYTES
-        self._outer: GlobalsWatch | None = None
-        """Globals of a module that is sent by value."""
-        self._snapshot: FunctionSnapshot | None = None
+        self._last: tuple[_Way | None, Mapping[str, None], weakref.ref[FunctionSnapshot] | None]
+        self._last = None, {}, None
+        """Of the last call: its way, the globals that its arguments refer to, and its snapshot."""
         self._cell = 0
 
-    def _find(self) -> None:
-        """Finds out how the function can be sent."""
-        fn = self._fn
-        self._roots, self._outer = {}, None
-        if (reference := reference_of(fn)) is not None:
-            self._target = "import", reference
-        elif getattr(fn, "__module__", None) == "__main__" and is_named(fn):
-            self._target = "name", fn.__qualname__
-            self._roots[fn.__qualname__.partition(".")[0]] = None
-        elif type(fn) is FunctionType:
-            self._target = "closure", self._pickle_without_variables(fn)
-        else:
-            self._target = "call", None
+    @property
+    def is_carried(self) -> bool:
+        """True if the last payload has the callable, or its variables, before the arguments."""
+        way = self._last[0]
+        return way is not None and way.target[0] in ("call", "closure")
 
-    def _pickle_without_variables(self, fn: FunctionType) -> bytes:
+    def _find(self) -> _Way:
+        fn = self._fn
+        if (reference := reference_of(fn)) is not None:
+            return _Way(("import", reference), {})
+        if getattr(fn, "__module__", None) == "__main__" and is_named(fn):
+            return _Way(("name", fn.__qualname__), {fn.__qualname__.partition(".")[0]: None})
+        if type(fn) is FunctionType:
+            return self._without_variables(fn)
+        return _Way(("call", None), {})
+
+    def _without_variables(self, fn: FunctionType) -> _Way:
         from ..pickling import dumps, global_names
 
         cells = tuple(CellType() for _ in fn.__code__.co_freevars)
@@ -420,13 +421,13 @@ class CallPacker:
             body, needs = dumps(bare)
         except Exception as error:
             raise self._refusal(error) from error
-        self._roots.update(needs)
-        if fn.__globals__ is not _unpickling.script_globals():
-            self._outer = GlobalsWatch(fn.__globals__)
-            for name in global_names(fn.__code__):
-                self._outer.add(name)
-            self._outer.finish()
-        return body
+        if fn.__globals__ is _unpickling.script_globals():
+            return _Way(("closure", body), needs)
+        outer = GlobalsWatch(fn.__globals__)
+        for name in global_names(fn.__code__):
+            outer.add(name)
+        outer.finish()
+        return _Way(("closure", body), needs, outer)
 
     def pack(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], checked: Checked | None = None
@@ -444,7 +445,8 @@ class CallPacker:
         Raises:
             NotSerializableError: With the path of the value that cannot be pickled.
         """
-        taken = self._snapshot
+        way, last_needs, held = self._last
+        taken = None if held is None else held()
         must_check = checked is None or taken not in checked
         if must_check:
             if "IPython" in sys.modules and (cell := reloads.look_at_notebook()) != self._cell:
@@ -452,49 +454,42 @@ class CallPacker:
                 begin_loop()
             if checked is not None:
                 begin_loop()
-            is_same = not reloads.count if taken is None else taken.looks_current()
-            if not (is_same and self._target[0] and (self._outer is None or self._is_outer_same())):
-                self._find()
-                taken = None
-        kind, first = self._target[0], None
+            if not (held is None and not reloads.count if taken is None else taken.looks_current()):
+                way = None
+        if way is None or (must_check and way.outer is not None and not way.outer.is_all_same()):
+            way, taken = self._find(), None
+        kind, first = way.target[0], None
         if kind in ("call", "closure"):
             first = self._what, self._fn
             args = self._fn if kind == "call" else _unpickling.variables_of(self._fn), *args
         body, needs = codec.encode_pickle(args, kwargs, first, parts.set_aside, parts.forget)
-        if needs != self._needs:
-            self._needs, taken = needs, None
-        elif must_check and taken is not None:
-            if taken.watch.large and not taken.watch.is_large_same():
-                taken.expire()
-                taken = None
-            elif checked is not None:
-                checked.add(taken)
-        if taken is None and (
-            self._roots or needs or kind == "closure" or reloads.count or _imported()
-        ):
-            roots = {**self._roots, **needs}
-            taken = take_snapshot(self._what, self._target, roots, self._most, checked)
-        self._snapshot = taken
+        if taken is not None and needs == last_needs:
+            if not (must_check and taken.watch.large) or taken.watch.is_large_same():
+                if checked is not None:
+                    checked.add(taken)
+                return body, taken
+            taken.expire()
+        if not (way.roots or needs or kind == "closure" or reloads.count or _imported()):
+            self._last = way, needs, None
+            return body, None
+        taken = take_snapshot(self._what, way.target, {**way.roots, **needs}, self._most, checked)
+        self._last = way, needs, weakref.ref(taken)
         return body, taken
-
-    def _is_outer_same(self) -> bool:
-        outer = self._outer
-        return outer is None or (outer.is_same() and (not outer.large or outer.is_large_same()))
 
     def rely_on_import(self) -> bool:
         """Stops sending large data that an import of the script makes. Returns False if that was
         done before."""
         was_sent, self._most = self._most > LAST_RESORT_BYTES, LAST_RESORT_BYTES
-        self._snapshot = None
+        self._last = None, {}, None
         return was_sent
 
     def pack_function(self) -> FunctionSnapshot:
         """Returns the fully serialized function, for calls whose payload can only hold data."""
         from ..pickling import dumps
 
-        self._find()
-        if self._target[0] in ("import", "name"):
-            return take_snapshot(self._what, self._target, self._roots, MAX_INLINE_BYTES)
+        way = self._find()
+        if way.target[0] in ("import", "name"):
+            return take_snapshot(self._what, way.target, way.roots, MAX_INLINE_BYTES)
         try:
             body, needs = dumps(self._fn)
         except Exception as error:

@@ -139,7 +139,8 @@ class GlobalsWatch:
         if isinstance(value, changes.IMMUTABLE):
             return
         if found.size > SMALL_BYTES:
-            fingerprints = _fingerprints_of(value) if found.is_plain else None
+            # The first comparison makes them: made now, they might be newer than the digest.
+            fingerprints = _Fingerprints() if found.is_plain else None
             self.large.append(_Large(name, value, found.digest, fingerprints))
         elif found.is_plain:
             self._small.append((value, pickle.dumps(value, 5)))
@@ -213,6 +214,10 @@ class GlobalsWatch:
             if changes.content_of(value).digest != found:
                 return False
         return True
+
+    def is_all_same(self, *, warns: bool = True) -> bool:
+        """Returns True if both ``is_same`` and ``is_large_same`` do."""
+        return self.is_same() and (not self.large or self.is_large_same(warns=warns))
 
     def is_large_same(self, *, warns: bool = True) -> bool:
         """Returns True if the ``large`` data is as it was, or is not compared in a tight loop."""

@@ -44,8 +44,6 @@ MAX_CANCELLED = 10_000
 """Maximum number of tasks cancelled by one request to the leader."""
 CALL_CARRIED = "hustings._unpickling:call_carried"
 """Entry point for a callable that is sent with its arguments."""
-CARRIED = "call", "closure"
-"""Kinds of callables that are partly sent with the arguments; see ``CallPacker``."""
 MAX_CACHED = 1024
 """Maximum number of functions whose options or serialized form are cached."""
 Send = Callable[..., "_core.Future[Any]"]
@@ -606,7 +604,8 @@ class Bound:
         if isinstance(call, Task) and cluster._allow_pickle:
             is_named = not self._pickles and call.reference() is not None
             self._packer = None if is_named else call.packer
-        self._sent: tuple[FunctionSnapshot | None, Send] | None = None
+        self._sent: tuple[object, Send] | None = None
+        """The identity of the last call's snapshot, and its send function."""
 
     def pack(
         self,
@@ -623,9 +622,9 @@ class Bound:
             digest = _call_digest(call, *(told or (args, kwargs)), taken)
             lineage = _describe_child(call, digest) if self.cluster._is_nested else {}
             return _sender(self.cluster, call, self._codec, taken, digest, lineage), payload
-        sent = self._sent
-        if sent is None or sent[0] is not taken:
-            sent = self._sent = taken, _sender(self.cluster, call, self._codec, taken)
+        sent, identity = self._sent, None if taken is None else taken.identity
+        if sent is None or sent[0] is not identity:
+            sent = self._sent = identity, _sender(self.cluster, call, self._codec, taken)
         return sent[1], payload
 
     def pack_waiting(
@@ -640,8 +639,7 @@ class Bound:
         as_asked = self.cluster._is_nested
         names = [(path, _name_of(future, as_asked=as_asked)) for path, future in futures.items()]
         send, payload = self.pack(call, args, kwargs, checked, _inputs.replace(given, names))
-        # `CallPacker` puts a callable, or the variables of a closure, before the arguments.
-        shift = self._pickles and self._packer is not None and self._packer._target[0] in CARRIED
+        shift = self._pickles and self._packer is not None and self._packer.is_carried
         inputs = [(x, *_inputs.place_of(path, kwargs, shift)) for path, x in futures.items()]
         return functools.partial(send, inputs=inputs), payload
 
@@ -674,9 +672,8 @@ class Bound:
             raise
 
     def _function_alone(self, checked: Checked | None) -> FunctionSnapshot:
-        last = self._sent and self._sent[0]
-        if checked is not None and last is not None and last in checked:
-            return last
+        if checked:
+            return next(iter(checked))  # it does not depend on the arguments
         taken: FunctionSnapshot = self._packer.pack_function()
         if checked is not None:
             checked.add(taken)

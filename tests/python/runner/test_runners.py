@@ -3,6 +3,7 @@ starts, when they are replaced, and which GPUs they see."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import time
@@ -208,6 +209,7 @@ def test_a_failing_initializer_fails_its_tasks() -> None:
     ("options", "words"),
     [
         ({"initializer": 3}, "initializer=3: give a function"),
+        ({"initializer": asyncio.sleep}, "not async"),
         ({"initargs": (1,)}, "without initializer="),
         ({"initializer": print, "initargs": 3}, "give a tuple"),
         ({"max_tasks_per_runner": 0}, "max_tasks_per_runner=0: give a whole number of tasks"),

@@ -70,6 +70,10 @@ def sound(animal):
     return SOUNDS.get(type(animal), "unknown")
 
 
+def lives():
+    return getattr(Cat, "lives", None)
+
+
 def is_origin(point):
     return point == ORIGIN
 
@@ -218,6 +222,10 @@ def check(c):
     Config.Paths.root = "new"
     DEFAULTS["rate"] = 2
     same(read_config)
+    Cat.lives = 9
+    same(lives)
+    del Cat.lives
+    same(lives)
     if "client" in globals():
         Client.url = "production"
         same(urls)

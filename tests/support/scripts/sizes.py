@@ -3,6 +3,7 @@
 Seeded sequences of changes and calls go through `submit`, `map`, an executor and joblib.
 """
 
+import concurrent.futures
 import itertools
 import random
 import sys
@@ -124,6 +125,23 @@ def stored_bytes(cluster):
     return cluster._client.status()["store"]["bytes"]
 
 
+def item(at):
+    return float(array[at])
+
+
+def check_threads(cluster):
+    """Each thread sees its own change, while others change the same array."""
+    global array
+    array = np.zeros(200_000)
+
+    def change_and_read(at):
+        array[at] = at
+        return cluster.submit(item, at).result(60)
+
+    with concurrent.futures.ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(change_and_read, range(40))) == list(range(40))
+
+
 def apply(fn):
     fn()
     return "unused" in globals() and len(globals()["unused"])
@@ -169,6 +187,6 @@ def check_tight_loop(cluster):
 
 if __name__ == "__main__":
     with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as connected:
-        for check in (check_sizes, check_top, check_own_globals, check_tight_loop):
+        for check in (check_sizes, check_top, check_threads, check_own_globals, check_tight_loop):
             check(connected)
     print("fine")
