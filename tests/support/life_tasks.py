@@ -42,5 +42,6 @@ def draw():
 
 @hs.task
 def load_model():
-    state["model"] = b"x" * 170_000_000
+    if "model" not in state:
+        state["model"] = b"x" * 170_000_000
     time.sleep(0.3)  # memory is measured ten times a second

@@ -14,7 +14,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
-from joblib import _memmapping_reducer  # type: ignore[import-untyped,import-not-found,unused-ignore]
+import joblib._memmapping_reducer  # type: ignore[import-untyped,import-not-found,unused-ignore]
 
 from .. import _core
 from ..errors import HustingsError
@@ -28,7 +28,7 @@ def reduce(is_local: Callable[[], bool], value: Any) -> Any:
     numpy = sys.modules.get("numpy")
     if numpy is None or not isinstance(value, numpy.ndarray) or not value.flags.writeable:
         return NotImplemented
-    backing = _memmapping_reducer._get_backing_memmap(value)
+    backing = joblib._memmapping_reducer._get_backing_memmap(value)
     if backing is None or backing.mode not in ("r+", "w+") or not value.size:
         return NotImplemented
     path, address = str(backing.filename), value.ctypes.data

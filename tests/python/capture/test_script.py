@@ -131,6 +131,7 @@ print(fs[3].result(60))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_twenty_short_scripts_exit_cleanly_with_work_in_flight() -> None:
     for i in range(20):

@@ -283,7 +283,7 @@ def test_a_script_that_is_slow_to_import_costs_no_task_its_time(tmp_path: Path) 
     assert start([str(script)]) == "8\n8\n"
 
 
-@pytest.mark.parametrize("imported", ["1", "0"])
+@pytest.mark.parametrize("imported", ["1", pytest.param("0", marks=pytest.mark.slow)])
 def test_a_size_changes_no_answer(imported, address, monkeypatch):
     pytest.importorskip("joblib")
     monkeypatch.setenv("HUSTINGS_IMPORT_SCRIPT", imported)

@@ -144,6 +144,7 @@ def test_n_jobs_is_counted_in_slots(cluster: hs.Cluster, backend: Any) -> None:
         joblib.Parallel(n_jobs=0)(joblib.delayed(abs)(i) for i in range(3))
 
 
+@pytest.mark.slow
 def test_grid_search_of_scikit_learn_runs_on_it(cluster: hs.Cluster, backend: Any) -> None:
     pytest.importorskip("sklearn", reason="scikit-learn is not installed")
     with warnings.catch_warnings():
