@@ -3,7 +3,6 @@
 import atexit
 import os
 import random
-import time
 from pathlib import Path
 
 import hustings as hs
@@ -44,4 +43,3 @@ def draw():
 def load_model():
     if "model" not in state:
         state["model"] = b"x" * 170_000_000
-    time.sleep(0.3)  # memory is measured ten times a second

@@ -160,7 +160,7 @@ class Slow:
     value = 0
 
     def __reduce__(self):
-        time.sleep(0.2)
+        time.sleep(0.2)  # stands for pickling gigabytes; the test waits for the warning itself
         return dict, ({"value": self.value, "text": "x" * 5_000},)
 
 
