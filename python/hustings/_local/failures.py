@@ -14,8 +14,8 @@ SIMULATED_KINDS = ("one_way", "loss", "delay", "clock", "handover")
 """Failure kinds that exist only in simulation: one-way links, message loss, delay, a clock at half
 or double speed, and forced handovers."""
 DISK_KINDS = ("power_cut", "torn", "rot", "full", "sync_error", "slow_disk")
-"""Failure kinds of simulated disks (``disk="imagined"``): power loss on all voters or on one, a bit
-flip while the node is down, a full disk, a failed sync, and 50 to 500 ms of latency for each
+"""Failure kinds of simulated disks (``disk="simulated"``): power loss on all voters or on one, a
+bit flip while the node is down, a full disk, a failed sync, and 50 to 500 ms of latency for each
 durable write."""
 MIN_S, MAX_S = 0.01, 1e9
 """Bounds of both times, in seconds: from a hundredth to some thirty years."""

@@ -481,7 +481,7 @@ def add_sim(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--tasks", type=float, default=0.0, metavar="N", help="tasks a second (0)")
     parser.add_argument("--workers", type=int, default=0, help="nodes that only work (0)")
-    parser.add_argument("--failing-disks", action="store_true", help="imagine disks that can fail")
+    parser.add_argument("--failing-disks", action="store_true", help="simulate disks that can fail")
     parser.add_argument("--mtbf", type=float, metavar="S", help="mean seconds between failures")
     parser.add_argument("--mttr", type=float, metavar="S", default=5.0, help="and to repair (5)")
     parser.add_argument("--kinds", default="kill", help="what fails: kill,freeze,partition")

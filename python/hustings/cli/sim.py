@@ -41,7 +41,7 @@ def run(arguments: argparse.Namespace) -> int:
         failures=failures,
         workers=arguments.workers,
         tasks_per_s=arguments.tasks,
-        disk="imagined" if arguments.failing_disks else True,
+        disk="simulated" if arguments.failing_disks else True,
     )
     ran = simulation.run(seconds=arguments.seconds)
     print(json.dumps(_as_dict(ran)) if arguments.json else _as_text(ran))

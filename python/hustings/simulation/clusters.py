@@ -84,7 +84,7 @@ class Simulation:
         script: Timed steps, ``(seconds, action, *arguments)``, named like ``Cluster``'s methods:
             ``(5, "kill", "leader")``, ``(8, "restart", "n1")``,
             ``(9, "partition", ["n1", "n2"], ["n3", "n4", "n5"])``, ``(12, "heal")``. Where a node
-            is meant, ``"leader"`` is whoever leads then and ``"best"`` the best-ranked other one.
+            is meant, ``"leader"`` is the current leader and ``"best"`` the best-ranked other one.
             To restart or resume ``"leader"`` means the one that was killed or frozen last.
         failures: Random failures; ``None``: those of ``config.faults``.
         workers: Nodes that only work, from 0 to 64, called ``w1``, ``w2`` and so on.
@@ -92,7 +92,7 @@ class Simulation:
             under the same id, follow, acknowledge, cancel, and submit some ids again.
         task_s: Mean seconds an attempt takes, from 0.001 to 3600.
         disk: ``True``: a node that comes back finds its log again. ``False``: it comes back empty,
-            under a new id, and replaces its old voter. ``"simulated"``, or ``"imagined"``: voters
+            under a new id, and replaces its old voter. ``"simulated"``: voters
             use the real storage on simulated disks, which may lose what was not synced, tear, rot,
             fill up, fail and be slow.
         heal: Repair everything at the end and require that the cluster serves again.
