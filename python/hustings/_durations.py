@@ -36,6 +36,19 @@ def as_seconds(name: str, value: object) -> float:
     )
 
 
+def parse_duration(text: str, unit_s: float = 1.0) -> float:
+    """Return a duration of the command line in units of ``unit_s`` seconds. A plain number is in
+    those units already.
+
+    Raises:
+        ValueError: The text is neither a number nor a time such as ``15m``.
+    """
+    try:
+        return as_seconds("", text) / unit_s
+    except TypeError:
+        return float(text)
+
+
 def show(name: str, value: object) -> str:
     """Return ``name=value`` for an error message. A long value is shortened."""
     text = repr(value) if isinstance(value, timedelta) else reprlib.repr(value)

@@ -275,8 +275,9 @@ class Cluster(BaseCluster):
         timeout: Duration = 10.0,
         close_timeout: Duration = CLOSE_TIMEOUT_S,
     ) -> Cluster:
-        """Connects to a running cluster through any of its nodes. ``tls``: the folder with a
-        certificate, see :mod:`hustings.certs` (default: HUSTINGS_TLS; neither: no TLS).
+        """Connects to a running cluster through any of its nodes (default: the addresses in
+        HUSTINGS_CONNECT, separated by commas). ``tls``: the folder with a certificate, see
+        :mod:`hustings.certs` (default: HUSTINGS_TLS; neither: no TLS).
 
         ``close_timeout``: seconds that ``close``, the end of its ``with`` and the end of the script
         wait until everything submitted is accepted.
@@ -285,8 +286,12 @@ class Cluster(BaseCluster):
         answers.
         """
         refuse_import()
+        named = os.environ.get("HUSTINGS_CONNECT", "")
+        addresses = addresses or tuple(named.replace(",", " ").split())
         if not addresses:
-            raise ConfigError('connect: give at least one address, e.g. "127.0.0.1:7400"')
+            raise ConfigError(
+                'connect: give at least one address, e.g. "127.0.0.1:7400", or set HUSTINGS_CONNECT'
+            )
         timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
         try:
             client = _core.Client(

@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
+import textwrap
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
@@ -35,7 +37,7 @@ _SETTINGS = (
     "IMPORT_SCRIPT",
 )
 """``HUSTINGS_*`` names that are no knobs: file, profile, where ``up`` keeps its state, whom
-commands ask, what is logged, this end's certificate, a join token, the allocator, whether runners
+clients ask, what is logged, this end's certificate, a join token, the allocator, whether runners
 import the script."""
 _INTERNAL = (
     "SYS_PATH",
@@ -365,11 +367,20 @@ def _overrides_from_environment() -> dict[str, float | bool | str]:
             raise ConfigError(f"environment variable {variable}={text!r}: give mimalloc or system")
         elif variable in names:
             overrides[names[variable]] = _from_text(variable, names[variable], text)
-        elif word not in _SETTINGS and word not in _INTERNAL:
+        elif word not in _SETTINGS and word not in _INTERNAL and not _is_service_link(word, text):
             raise ConfigError(
                 f"environment variable {variable}: unknown knob{did_you_mean(variable, allowed)}"
             )
     return overrides
+
+
+def _is_service_link(word: str, text: str) -> bool:
+    """Whether Kubernetes set ``HUSTINGS_<word>`` for a Service named ``hustings[-NAME]``."""
+    # HUSTINGS_PORT with a plain number is somebody's attempt at a setting, and is still reported.
+    if re.fullmatch(r"(\w+_)?PORT", word) and text.startswith(("tcp://", "udp://", "sctp://")):
+        return True
+    ending = r"SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?"
+    return re.fullmatch(rf"(\w+_)?({ending})", word) is not None
 
 
 def _from_text(variable: str, name: str, text: str) -> float | str:
@@ -453,15 +464,25 @@ def _shown(value: object) -> str:
     return text if len(text) <= 60 else text[:50] + "..."
 
 
-def print_knobs(profile: str | None, *, as_json: bool) -> None:
-    """Every knob with its value, bounds and meaning: ``hustings config show``."""
+def print_knobs(profile: str | None, *, as_json: bool, width: int | None = None) -> None:
+    """Every knob with its value, bounds and meaning: ``hustings config show``. Lines are wrapped to
+    ``width``, that of a terminal."""
     values = Config(profile=profile).resolved()
     if as_json:
         print(json.dumps({k: v if v != float("inf") else "inf" for k, v in values.items()}))
         return
+    rows = []
     for knob in _core.knobs():
         bounds = f"[{knob['min']:g}, {knob['max']:g}]"
-        print(f"{knob['name']:32} {values[knob['name']]:<12g} {bounds:22} {knob['doc']}")
+        rows.append(
+            (f"{knob['name']:32} {values[knob['name']]:<12g} {bounds:22}", str(knob["doc"]))
+        )
+    for head, meaning in rows:
+        if width is None or all(len(a) + len(b) < width for a, b in rows):
+            print(head, meaning)
+        else:
+            below = textwrap.wrap(meaning, width, initial_indent="    ", subsequent_indent="    ")
+            print(*textwrap.wrap(head, width), *below, sep="\n")
     for name in ("placement", "out_of_reach"):
         print(f"{name:32} {values[name]}")
 

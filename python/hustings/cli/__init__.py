@@ -12,6 +12,7 @@ import warnings
 from collections.abc import Sequence
 from typing import Any
 
+from . import terminal
 from .arguments import (
     MAX_PORT,
     Parser,
@@ -26,6 +27,7 @@ from .arguments import (
     add_sim,
     add_threads,
     add_top,
+    duration,
     port,
     run_certs,
     seconds,
@@ -39,15 +41,18 @@ MAX_UP = 64
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs the command line ``argv`` and returns its exit code."""
     parser = _parser()
-    for word in sys.argv[1:] if argv is None else argv:
+    words = list(sys.argv[1:] if argv is None else argv)
+    for word in words:
         if any("\ud800" <= letter <= "\udfff" for letter in word):
             parser.error(f"{word!a} is not text in UTF-8")
-    arguments = parser.parse_args(argv)
+    if not words or words[0] == "help":
+        words = [*words[1:], "--help"]
+    arguments = parser.parse_args(words)
     warnings.showwarning = _warn
     try:
         return int(arguments.run(arguments))
     except KeyboardInterrupt:
-        print("hustings: interrupted", file=sys.stderr)
+        terminal.report("interrupted", "yellow")
         return CUT_SHORT
     except BrokenPipeError:
         return CUT_SHORT
@@ -57,7 +62,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _warn(message: Warning | str, *_: object, **__: object) -> None:
     """A warning is a sentence for a person, not a place in our code."""
-    print(f"hustings: warning: {message}", file=sys.stderr)
+    terminal.report(str(message), "yellow", "hustings: warning:")
 
 
 def _explain(error: Exception) -> int:
@@ -77,7 +82,7 @@ def _explain(error: Exception) -> int:
     bad_input = (*named, *busy, ModuleNotFoundError, Usage)
     if not isinstance(error, (HustingsError, *bad_input)):
         raise error
-    print(f"hustings: {error}", file=sys.stderr)
+    terminal.report(str(error), "red")
     if isinstance(error, bad_input):
         return USAGE
     return CUT_SHORT if isinstance(error, WaitTimeoutError) else FAILED
@@ -87,13 +92,10 @@ class Usage(ValueError):
     """Bad input; one sentence."""
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = Parser(
-        prog="hustings",
-        description="A task cluster that elects its own leader.",
-        epilog="Exit codes: 0 done, 1 the work failed, 2 bad input, 3 cut short (interrupt).",
-    )
-    parser.add_argument("--version", action=_Version, nargs=0, help="print the version and exit")
+def _parser() -> Parser:
+    """Return the parser of all commands. Each also needs a row in ``help.GROUPS``."""
+    parser = Parser(prog="hustings", description="A task cluster that elects its own leader.")
+    parser.add_argument("--version", action=_Version, nargs=0)
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
     _add_demo(commands)
     _add_up(commands)
@@ -177,7 +179,11 @@ def _add_up(commands: Any) -> None:
     p.add_argument("--http", type=port, metavar="PORT", help="the first port of the live pages")
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
     p.add_argument(
-        "--timeout", type=seconds, default=30.0, help="seconds until a leader must be there"
+        "--timeout",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="until a leader must be there (default 30s)",
     )
 
 
@@ -221,7 +227,9 @@ def _add_down(commands: Any) -> None:
     p = _command(
         commands, "down", _down, "end the nodes that `hustings up` started, and only those"
     )
-    p.add_argument("--grace", type=seconds, default=10.0, help="seconds before SIGKILL")
+    p.add_argument(
+        "--grace", type=seconds, default=10.0, metavar="TIME", help="before SIGKILL (default 10s)"
+    )
 
 
 def _down(arguments: argparse.Namespace) -> int:
@@ -302,7 +310,11 @@ def _add_node(commands: Any) -> None:
         "--data-dir", metavar="DIR", help="keep log and state there (default: in memory only)"
     )
     p.add_argument(
-        "--grace", type=seconds, default=30.0, help="seconds for running tasks at SIGTERM"
+        "--grace",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="for running tasks at SIGTERM (default 30s)",
     )
     add_certificate(p)
 
@@ -320,13 +332,14 @@ def _connect(arguments: argparse.Namespace, allow_pickle: bool = False) -> Any:
     from . import up
 
     addresses = [a for given in arguments.connect for a in given.split(",") if a]
-    addresses = addresses or [a for a in os.environ.get("HUSTINGS_CONNECT", "").split(",") if a]
-    addresses = addresses or up.addresses()
-    if not addresses:
-        raise Usage(
-            "no cluster: give --connect HOST:PORT, set HUSTINGS_CONNECT, or start one with: "
-            "hustings up 3"
-        )
+    # Without addresses, Cluster.connect reads the variable.
+    if not addresses and not os.environ.get("HUSTINGS_CONNECT", "").strip(", "):
+        addresses = up.addresses()
+        if not addresses:
+            raise Usage(
+                "no cluster: give --connect HOST:PORT, set HUSTINGS_CONNECT, or start one with: "
+                "hustings up 3"
+            )
     return Cluster.connect(
         *addresses, tls=arguments.tls, allow_pickle=allow_pickle, timeout=arguments.timeout
     )
@@ -345,7 +358,7 @@ def _status(arguments: argparse.Namespace) -> int:
 
 
 def _add_terminal(commands: Any) -> None:
-    p = _command(commands, "top", _top, "the same again and again: scores, queues, what moves")
+    p = _command(commands, "top", _top, "a live view of scores, queues and rates")
     add_top(p)
     add_connect(p)
     add_bench(_command(commands, "bench", None, "measure a cluster on this machine"))
@@ -404,16 +417,22 @@ def _add_submit(commands: Any) -> None:
     )
     p.add_argument(
         "--task-timeout",
-        type=float,
-        metavar="S",
-        help="seconds one attempt may take (default: as it declares)",
+        type=duration,
+        metavar="TIME",
+        help="how long one attempt may take (default: as it declares)",
     )
     p.add_argument(
         "--idempotent",
         action="store_true",
         help="it may run twice at once: stragglers get a copy elsewhere",
     )
-    p.add_argument("--wait", type=seconds, default=60.0, help="seconds for the last outcomes")
+    p.add_argument(
+        "--wait",
+        type=seconds,
+        default=60.0,
+        metavar="TIME",
+        help="for the last outcomes (default 60s)",
+    )
     add_connect(p)
 
 
@@ -467,5 +486,5 @@ def _add_config(commands: Any) -> None:
 def _config(arguments: argparse.Namespace) -> int:
     from .. import config
 
-    config.print_knobs(arguments.profile, as_json=arguments.json)
+    config.print_knobs(arguments.profile, as_json=arguments.json, width=terminal.width())
     return OK

@@ -4,10 +4,10 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import dataclasses
 import json
 import reprlib
-import sys
 import textwrap
 import time
 import uuid
@@ -21,6 +21,7 @@ from typing import Any
 from .. import _core
 from .._client.members import Snapshot
 from .._client.schedules import Schedule, find_schedule
+from .._durations import as_seconds
 from ..cluster import Cluster
 from ..errors import ConfigError, TaskNotFoundError
 from ..history.events import KINDS, EventLog
@@ -29,7 +30,7 @@ from ..history.ordering import natural_order
 from ..history.tasks import FailedGroup, FailedTask, build_filter, parse_when, show_time
 from ..names import in_one_line
 from ..options import task_id_bytes
-from . import table
+from . import table, terminal
 
 Repeated = dict[tuple[Any, ...], dict[str, Any]]
 """Rows that were told, by what makes others their repetitions."""
@@ -42,6 +43,8 @@ MAX_LISTED = 100_000
 MAX_DOWNLOADED_BYTES = 64 << 10
 """Of larger arguments of a failed task only the size is shown."""
 NAME_COLUMNS = 12
+PIPED_COLUMNS = 80
+"""Where text is wrapped if the output is no terminal."""
 STEADY = ("scored", "score_corrected", "loaded")
 """What is written several times a second; shown where it is asked for."""
 
@@ -148,16 +151,18 @@ def _line(row: dict[str, Any], log: EventLog) -> str:
     told += [f"term {row['term']}"] if row.get("term") else []
     told += [f"{name} {row[name]:.3g}" for name in ("score", "value") if row.get(name)]
     told += [f"task {row['task_id']}"] if row.get("task_id") else []
-    name = table.shorten(in_one_line(log.name_of(row["node"]) or "-"), NAME_COLUMNS)
+    name = in_one_line(log.name_of(row["node"]) or "-")
+    name = table.shorten(name, NAME_COLUMNS) if terminal.width() else name
     name += " " * (NAME_COLUMNS - table.width_of(name))
     begin = f"{when:14}  {name}  {row['kind']:<16}  "
-    room = max(table.LEAST, table.terminal_width() - table.width_of(begin))
-    return (begin + table.shorten(in_one_line(", ".join(told)), room)).rstrip()
+    return table.fit(
+        (begin + table.fit(in_one_line(", ".join(told)), table.width_of(begin))).rstrip()
+    )
 
 
 def _warn(text: str) -> None:
     """Beside the output, which may be JSON for a program."""
-    print(f"hustings: {text}", file=sys.stderr)
+    terminal.report(text, "yellow")
 
 
 def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
@@ -178,7 +183,9 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
         node = task["node_name"] or names.get(str(task["node"]), task["node"] or "-")
         rows.append((task["task_id"], task["state"], node, task["attempt"], task["function"]))
     header = ("task", "state", "node", "try", "function")
-    lines = table.lay_out(header, rows, right=("try",), cut=("node", "function"))
+    lines = table.lay_out(
+        header, rows, right=("try",), cut=("node", "function"), optional=("try", "node", "function")
+    )
     print(lines[0])
     for task, line in zip(tasks, lines[1:], strict=True):
         print(line)
@@ -186,7 +193,7 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
         more += [str(task["waits_for"])] if task["waits_for"] else []
         more += [str(task["error"])] if task["error"] else []
         if more:
-            print("    " + table.shorten(_safe("; ".join(more)), table.terminal_width() - 4))
+            print("    " + table.fit(_safe("; ".join(more)), 4))
     return 0
 
 
@@ -194,6 +201,8 @@ def _failed_filter(arguments: Namespace) -> dict[str, Any]:
     asked = {name: getattr(arguments, name) for name in ("name", "key", "node")}
     for name in ("since", "until"):
         text = getattr(arguments, name)
+        with contextlib.suppress(TypeError):
+            text = f"{as_seconds(name, text):f}s"  # parse_when takes a single unit, up to days
         try:
             asked[name] = None if text is None else parse_when(text)
         except ValueError as error:
@@ -226,7 +235,7 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
     known = {task.task_id for task in found}
     unknown = [task for task in arguments.task_ids if str(uuid.UUID(task)) not in known]
     for task in unknown:
-        print(f"hustings: no failed task {task} is kept; see: hustings why {task}", file=sys.stderr)
+        terminal.report(f"no failed task {task} is kept; see: hustings why {task}", "red")
     return 1 if unknown else 0
 
 
@@ -445,7 +454,7 @@ def _values(store: Mapping[str, int], now: Snapshot) -> str:
 
 
 def _wrap(name: str, text: str) -> str:
-    room = max(40, table.terminal_width())
+    room = max(40, terminal.width() or PIPED_COLUMNS)
     indent = f"{name:<8}"
     return textwrap.fill(in_one_line(text), room, initial_indent=indent, subsequent_indent=" " * 8)
 
@@ -459,7 +468,8 @@ def _member_lines(now: Snapshot) -> list[str]:
         role = now.role_of(member)
         rows.append((member.name, role, member.state, score, member.queued, busy, member.address))
     header = ("node", "role", "state", "score", "queued", "running", "address")
-    return table.lay_out(header, rows, right=("score", "queued", "running"), cut=("node",))
+    figures = ("score", "queued", "running")
+    return table.lay_out(header, rows, right=figures, cut=("node",), optional=(*figures, "address"))
 
 
 def _limit_lines(status: Mapping[str, Any]) -> list[str]:
@@ -471,7 +481,9 @@ def _limit_lines(status: Mapping[str, Any]) -> list[str]:
         pace = "-" if pace is None else f"{pace:g}"
         rows.append((limit["key"], busy, pace, limit["tasks"]))
     right = ("running", "per second", "tasks")
-    lines = table.lay_out(("limit", *right), rows, right=right, cut=("limit",))
+    lines = table.lay_out(
+        ("limit", *right), rows, right=right, cut=("limit",), optional=("per second",)
+    )
     more = status["limited_keys"] - len(rows)
     return [*lines, f"and {more} more"] if more > 0 else lines
 

@@ -4,41 +4,98 @@ heavy, as ``--help`` needs it."""
 from __future__ import annotations
 
 import argparse
-import contextlib
+import itertools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn
 
-from .._durations import as_seconds
+from .._durations import parse_duration
+from . import terminal
+from .help import add_examples, format_overview, paint_help
 
 MAX_SECONDS = 30 * 86_400.0
 """The longest time that a command waits or grants."""
 MAX_PORT = 65_535
+_TIMES = "a time such as 30s, 5m or 1h30m"
 
 
 class Parser(argparse.ArgumentParser):
-    """Says what is wrong in one sentence, and ends with exit code 2. Options may stand between the
-    words of a command."""
+    """Says what is wrong in one sentence, with a suggestion for a typo, and ends with exit code 2.
+    Options may stand between the words of a command."""
 
     _is_mixing = False
+    _words: Sequence[str] = ()
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.color = False  # from Python 3.14 on, argparse would add colours to ours
+
+    @property
+    def commands(self) -> dict[str, Parser]:
+        """The parsers of the commands below this one, by name."""
+        below = (a.choices for a in self._actions if isinstance(a, argparse._SubParsersAction))
+        return next(below, {})
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Overrides the one that takes no word after an option where a word may be missing."""
-        if self._is_mixing or self._subparsers is not None:
+        if self._is_mixing:
             return super().parse_known_args(args, namespace)
+        self._words = args or ()
+        parse = super().parse_known_args if self.commands else self.parse_known_intermixed_args
         self._is_mixing = True
         try:
-            found, unknown = self.parse_known_intermixed_args(args, namespace)
+            found, unknown = parse(args, namespace)
         finally:
             self._is_mixing = False
         if unknown:
             self.error(f"unrecognized arguments: {' '.join(unknown)}")
         return found, []
 
+    def format_help(self) -> str:
+        """Overrides the one without groups, examples and colour."""
+        if command := self.prog.partition(" ")[2]:
+            return paint_help(add_examples(super().format_help(), command))
+        summaries = {name: parser.description or "" for name, parser in self.commands.items()}
+        return paint_help(format_overview(self.description or "", summaries))
+
     def error(self, message: str) -> NoReturn:
         """Overrides the one that prints the usage first."""
         told = message.removeprefix("argument ")
-        self.exit(2, f"{self.prog}: {told} (see {self.prog} --help)\n")
+        if told.startswith("unrecognized arguments"):
+            told += self._find_typo()[1]
+        elif told.startswith("the following arguments are required"):
+            # argparse reports what is missing first, but a mistyped option is then the cause.
+            word, suggestion = self._find_typo()
+            told = f"unrecognized arguments: {word}{suggestion}" if suggestion else told
+        terminal.report(f"{told} (see {self.prog} --help)", "red", f"{self.prog}:")
+        self.exit(2)
+
+    def _check_value(self, action: argparse.Action, value: Any) -> None:
+        # Overridden because argparse lists all choices, and suggests one only from Python 3.14 on.
+        choices = action.choices
+        if choices and value not in choices and (suggestion := _suggest(str(value), choices)):
+            raise argparse.ArgumentError(action, f"invalid choice: {value!r}{suggestion}")
+        super()._check_value(action, value)
+
+    def _find_typo(self) -> tuple[str, str]:
+        """Return the first unknown option that resembles a known one, and the suggestion."""
+        known = [option for option in self._option_string_actions if option.startswith("--")]
+        own = itertools.takewhile(lambda w: w != "--" and w not in self.commands, self._words)
+        for word in (word.partition("=")[0] for word in own):
+            is_unknown = word.startswith("-") and not any(o.startswith(word) for o in known)
+            if is_unknown and (suggestion := _suggest(word, known)):
+                return word, suggestion
+        return "", ""
+
+
+def _suggest(word: str, known: Iterable[str]) -> str:
+    """Return the suggestion for a mistyped command, choice or option, or an empty text."""
+    import difflib
+
+    # Without the dashes, which would make any two short options similar.
+    names = {name.lstrip("-"): name for name in known}
+    close = difflib.get_close_matches(word.lstrip("-").lower(), names, n=1)
+    return f"; did you mean {names[close[0]]!r}?" if close else ""
 
 
 def whole(least: int, most: int) -> Callable[[str], int]:
@@ -58,33 +115,41 @@ def whole(least: int, most: int) -> Callable[[str], int]:
     return read
 
 
-def number(least: float, most: float) -> Callable[[str], float]:
-    """The type of an argument that is a number in these bounds; ``inf`` counts as ``most``."""
-
-    def read(text: str) -> float:
-        try:
-            value = float(text)
-        except ValueError:
-            value = math.nan
-        if value == math.inf:
-            return most
-        if not least <= value <= most:
-            raise argparse.ArgumentTypeError(
-                f"{_shown(text)} is no number from {least:g} to {most:.10g}"
-            )
-        return value
-
-    return read
+def duration(text: str, unit_s: float = 1.0) -> float:
+    """The type of an argument that is a time whose bounds the command checks: a number of units of
+    ``unit_s`` seconds, or text such as ``15m``."""
+    try:
+        return parse_duration(text, unit_s)
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{_shown(text)} is no number, nor {_TIMES}") from None
 
 
 def seconds(text: str) -> float:
-    """The type of an argument that is a duration: seconds, or text such as ``15m``."""
-    with contextlib.suppress(TypeError):
-        text = str(as_seconds("", text))
-    return number(0, MAX_SECONDS)(text)
+    """The type of an argument that is a time from 0 to :data:`MAX_SECONDS`, or ``inf`` for that."""
+    value = duration(text)
+    if value == math.inf:
+        return MAX_SECONDS
+    if not 0 <= value <= MAX_SECONDS:
+        raise argparse.ArgumentTypeError(
+            f"{_shown(text)} is no number from 0 to {MAX_SECONDS:.0f}, nor a time of up to "
+            f"{MAX_SECONDS / 86_400:g}d"
+        )
+    return value
 
 
-"""The type of a time that may be 0."""
+def hours(text: str) -> float:
+    """The type of an argument that is a time, where a plain number means hours."""
+    return duration(text, 3_600.0)
+
+
+def days(text: str) -> int:
+    """The type of an argument that is a whole number of days: ``90``, or text such as ``12w``."""
+    value = duration(text, 86_400.0)
+    if not (value.is_integer() and 0 <= value < 2**31):
+        raise argparse.ArgumentTypeError(f"{_shown(text)} is no whole number of days in bounds")
+    return int(value)
+
+
 port = whole(1, MAX_PORT)
 
 
@@ -109,7 +174,9 @@ def add_connect(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT",
         help="any node (default: HUSTINGS_CONNECT, else the nodes of `hustings up`)",
     )
-    parser.add_argument("--timeout", type=seconds, default=10.0, help="seconds")
+    parser.add_argument(
+        "--timeout", type=seconds, default=10.0, metavar="TIME", help="for an answer (default 10s)"
+    )
     add_tls(parser)
 
 
@@ -190,7 +257,7 @@ def add_places(p: argparse.ArgumentParser) -> None:
 def add_top(parser: argparse.ArgumentParser) -> None:
     """The options of ``hustings top``."""
     parser.add_argument(
-        "--interval", type=float, default=1.0, metavar="S", help="seconds (default 1)"
+        "--interval", type=duration, default=1.0, metavar="TIME", help="between views (default 1s)"
     )
     parser.add_argument(
         "--count", type=int, metavar="N", help="so often, then end (default: until Ctrl-C)"
@@ -218,7 +285,11 @@ def add_bench(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--tasks", type=int, default=50_000, metavar="N", help="a round (50000)")
     parser.add_argument("--rounds", type=int, default=5, metavar="N", help="of each (default 5)")
     parser.add_argument(
-        "--seconds", type=float, default=3.0, help="at each rate, where latency is measured (3)"
+        "--seconds",
+        type=duration,
+        default=3.0,
+        metavar="TIME",
+        help="at each rate, where latency is measured (default 3s)",
     )
     parser.add_argument(
         "--sections",
@@ -277,7 +348,7 @@ def add_certs(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT",
         help="where a node admits: its --admit",
     )
-    p.add_argument("--days", type=int, default=365, help="how long its certificate lasts")
+    p.add_argument("--days", type=days, default=365, help="how long its certificate lasts")
     p = _certs_command(
         commands, "show", "whose certificate lies in FOLDER, and whether it can be used"
     )
@@ -296,7 +367,7 @@ def _add_issuing(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--out", required=True, metavar="FOLDER", help="where ca.pem, cert.pem and key.pem go"
     )
-    parser.add_argument("--days", type=int, default=365, help="how long it lasts (default 365)")
+    parser.add_argument("--days", type=days, default=365, help="how long it lasts (default 365)")
 
 
 def add_tls(parser: argparse.ArgumentParser) -> None:
@@ -440,13 +511,25 @@ def _add_schedules(parser: argparse.ArgumentParser) -> str:
 
 def _add_remove(parser: argparse.ArgumentParser) -> str:
     parser.add_argument("node", help="its name, id or address")
-    parser.add_argument("--grace", type=seconds, default=10.0, help="seconds for its running tasks")
+    parser.add_argument(
+        "--grace",
+        type=seconds,
+        default=10.0,
+        metavar="TIME",
+        help="for its running tasks (default 10s)",
+    )
     return "remove"
 
 
 def _add_drain(parser: argparse.ArgumentParser) -> str:
     parser.add_argument("node", help="its name, id or address")
-    parser.add_argument("--grace", type=seconds, default=30.0, help="seconds for its running tasks")
+    parser.add_argument(
+        "--grace",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="for its running tasks (default 30s)",
+    )
     return "drain"
 
 
@@ -464,10 +547,12 @@ def add_sim(parser: argparse.ArgumentParser) -> None:
     """The options of the command."""
     parser.add_argument("--nodes", type=int, default=5, help="voters, 1 to 7 (default 5)")
     parser.add_argument("--seed", type=int, default=0, help="the same seed, the same run")
-    parser.add_argument("--seconds", type=float, default=60.0, help="virtual seconds (default 60)")
+    parser.add_argument(
+        "--seconds", type=duration, default=60.0, metavar="TIME", help="virtual time (default 60s)"
+    )
     parser.add_argument(
         "--hours",
-        type=float,
+        type=hours,
         metavar="N",
         help="instead: schedules and waiting tasks for N virtual hours of faults, on all cores",
     )
@@ -482,8 +567,10 @@ def add_sim(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--tasks", type=float, default=0.0, metavar="N", help="tasks a second (0)")
     parser.add_argument("--workers", type=int, default=0, help="nodes that only work (0)")
     parser.add_argument("--failing-disks", action="store_true", help="simulate disks that can fail")
-    parser.add_argument("--mtbf", type=float, metavar="S", help="mean seconds between failures")
-    parser.add_argument("--mttr", type=float, metavar="S", default=5.0, help="and to repair (5)")
+    parser.add_argument("--mtbf", type=duration, metavar="TIME", help="mean time between failures")
+    parser.add_argument(
+        "--mttr", type=duration, metavar="TIME", default=5.0, help="and to repair (default 5s)"
+    )
     parser.add_argument("--kinds", default="kill", help="what fails: kill,freeze,partition")
     parser.add_argument("--plot", metavar="FILE", help="draws the elections into this file")
     parser.add_argument(

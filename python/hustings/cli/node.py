@@ -11,7 +11,15 @@ from pathlib import Path
 
 from .. import _core, certs, loads
 from ..config import Config, read_toml
-from ..errors import ConfigError, HustingsWarning, StorageError
+from ..errors import (
+    BindError,
+    ConfigError,
+    DataDirLockedError,
+    HustingsError,
+    HustingsWarning,
+    InvalidAddressError,
+    StorageError,
+)
 from ..node import Node
 from ..options import check_labels, check_resources
 from ..registry import import_initializer
@@ -31,6 +39,24 @@ def run(arguments: argparse.Namespace) -> int:
     waiter = SignalWaiter()  # first of all: from here on a signal asks, and does not end us
     _core.share_arenas()
     manager = ServiceManager()
+    try:
+        return _serve(arguments, waiter, manager)
+    except HustingsError as error:
+        if manager.is_present and _is_temporary(error):
+            # Exit code 1: the unit does not restart a node after 2, which means bad input.
+            raise HustingsError(str(error)) from error
+        raise
+
+
+def _is_temporary(error: HustingsError) -> bool:
+    """Whether the same command may succeed later: when another process has ended, the machine has
+    its address, or DNS answers."""
+    if isinstance(error, InvalidAddressError):
+        return "failed to lookup address" in str(error)
+    return isinstance(error, (BindError, DataDirLockedError))
+
+
+def _serve(arguments: argparse.Namespace, waiter: SignalWaiter, manager: ServiceManager) -> int:
     config = _config(arguments.config, arguments.profile)
     tls = _certificate(arguments)
     if arguments.name is None and tls is not None and certs.holds_certificate(tls):

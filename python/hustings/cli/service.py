@@ -32,9 +32,14 @@ class ServiceManager:
         self.watchdog_s = int(usec) / 1e6 if ours and usec.isdecimal() else 0.0
         self._ended = threading.Event()
 
+    @property
+    def is_present(self) -> bool:
+        """Whether a service manager started this process."""
+        return self._path.startswith(("/", "@"))
+
     def tell(self, *words: str) -> bool:
         """Sends assignments such as ``READY=1``; false if there is nobody to tell."""
-        if not self._path.startswith(("/", "@")):
+        if not self.is_present:
             return False
         address = "\0" + self._path[1:] if self._path.startswith("@") else self._path
         text = "\n".join(words).encode("utf-8", "replace")

@@ -10,6 +10,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from .._durations import parse_duration
 from .._local.failures import RandomFailures
 from ..config import Config
 from ..errors import ConfigError
@@ -111,11 +112,13 @@ def parse_step(text: str) -> Step:
     """``"8:partition:n1,n2:n3"`` as a step of a script."""
     at, *words = text.split(":")
     try:
-        seconds = float(at)
+        seconds = parse_duration(at)
         if not 0 <= seconds < math.inf:
             raise ValueError
     except ValueError:
-        raise ConfigError(f"--at {text!r}: give T:ACTION[:NODE...], T in seconds") from None
+        raise ConfigError(
+            f"--at {text!r}: give T:ACTION[:NODE...], T in seconds or such as 2m"
+        ) from None
     if not words:
         raise ConfigError(f"--at {text!r}: the action is missing, e.g. 5:kill:leader")
     action, *rest = words
@@ -128,7 +131,7 @@ def _word(word: str) -> str | float | None:
     if word in ("", "*"):
         return None
     try:
-        return float(word)
+        return parse_duration(word)
     except ValueError:
         return word
 

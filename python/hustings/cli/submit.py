@@ -15,6 +15,7 @@ from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
 from ..future import as_completed
 from ..text_file import decode_text, read_text
+from . import terminal
 
 if TYPE_CHECKING:
     from .._client.submission import Submission
@@ -113,7 +114,7 @@ def run(
     if cut_short:
         more = f" and {len(left) - MAX_SHOWN} more (--json: all)" if len(left) > MAX_SHOWN else ""
         told = f"; these go on: {', '.join(left[:MAX_SHOWN])}{more}; see: hustings why ID"
-        print(f"hustings: {cut_short}{told if left else ''}", file=sys.stderr)
+        terminal.report(f"{cut_short}{told if left else ''}", "yellow")
         return CUT_SHORT
     return OK if outcomes["succeeded"] == count else FAILED
 

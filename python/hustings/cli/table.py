@@ -1,27 +1,19 @@
-"""Tables for a terminal: as wide as it is, with long names cut in the middle."""
+"""Tables that fit the terminal: long names are cut in the middle, and minor columns are left out.
+Output to a pipe or a file is never cut."""
 
 from __future__ import annotations
 
-import os
-import sys
 import unicodedata
 from collections.abc import Sequence
 
 from ..names import in_one_line
+from . import terminal
 
-WIDTH = 80
-"""Columns where the output is no terminal."""
 LEAST = 8
 """No column that may be cut becomes narrower."""
 _CUT = ".."
-
-
-def terminal_width() -> int:
-    """Columns of the terminal, or :data:`WIDTH`."""
-    try:
-        return os.get_terminal_size(sys.stdout.fileno()).columns or WIDTH
-    except (OSError, ValueError):
-        return WIDTH
+_COLOURED = ("role", "state")
+"""Columns whose words are shown in colour."""
 
 
 def width_of(text: str) -> int:
@@ -50,13 +42,19 @@ def shorten(text: str, room: int) -> str:
     return f"{head}{_CUT}{tail}"
 
 
+def fit(text: str, used: int = 0) -> str:
+    """``text`` shortened to the rest of a terminal's line, of which ``used`` columns are taken."""
+    room = terminal.width()
+    return text if room is None else shorten(text, max(LEAST, room - used))
+
+
 def lay_out(
     header: Sequence[str],
     rows: Sequence[Sequence[object]],
     *,
     right: Sequence[str] = (),
     cut: Sequence[str] = (),
-    room: int | None = None,
+    optional: Sequence[str] = (),
 ) -> list[str]:
     """The lines of a table.
 
@@ -65,26 +63,42 @@ def lay_out(
         rows: Their cells.
         right: Columns of figures, which end below each other.
         cut: Columns that may be cut where the table is too wide, the widest first.
-        room: Columns of the terminal; by default those of this one.
+        optional: Columns that are left out, in this order, where cutting is not enough.
     """
-    cells = [list(header), *([in_one_line(str(cell)) for cell in row] for row in rows)]
-    wide = [max(width_of(line[i]) for line in cells) for i in range(len(header))]
-    excess = sum(wide) + 2 * (len(wide) - 1) - (terminal_width() if room is None else room)
-    yielding = [i for i, name in enumerate(header) if name in cut]
-    while excess > 0 and yielding:
-        widest = max(yielding, key=wide.__getitem__)
-        if wide[widest] <= LEAST:
+    body = [
+        {name: in_one_line(str(cell)) for name, cell in zip(header, row, strict=True)}
+        for row in rows
+    ]
+    wide = {name: max(map(width_of, [name, *(row[name] for row in body)])) for name in header}
+    if (room := terminal.width()) is not None:
+        wide = _narrow(wide, room, cut, optional)
+
+    def format_cell(name: str, text: str, is_header: bool) -> str:
+        text = shorten(text, wide[name])
+        padding = " " * (wide[name] - width_of(text))
+        if is_header:
+            text = terminal.paint(text, "bold")
+        elif name in _COLOURED:
+            text = terminal.paint_state(text)
+        return padding + text if name in right else text + padding
+
+    lines = [[format_cell(name, name, True) for name in wide]]
+    lines += [[format_cell(name, row[name], False) for name in wide] for row in body]
+    return ["  ".join(line).rstrip() for line in lines]
+
+
+def _narrow(
+    needed: dict[str, int], room: int, cut: Sequence[str], optional: Sequence[str]
+) -> dict[str, int]:
+    """Return the widths of the columns that remain in ``room`` columns of a terminal."""
+    wide = dict(needed)
+    while sum(wide.values()) + 2 * (len(wide) - 1) > room:
+        if can_shrink := [name for name in wide if name in cut and wide[name] > LEAST]:
+            wide[max(can_shrink, key=wide.__getitem__)] -= 1
+        elif optional:
+            # From the full widths again: the others may use the room of the column that goes.
+            rest = {name: width for name, width in needed.items() if name != optional[0]}
+            return _narrow(rest, room, cut, optional[1:])
+        else:
             break
-        wide[widest] -= 1
-        excess -= 1
-    lines = []
-    for line in cells:
-        told = [shorten(cell, space) for cell, space in zip(line, wide, strict=True)]
-        padded = (
-            " " * (space - width_of(cell)) + cell
-            if name in right
-            else cell + " " * (space - width_of(cell))
-            for name, cell, space in zip(header, told, wide, strict=True)
-        )
-        lines.append("  ".join(padded).rstrip())
-    return lines
+    return wide

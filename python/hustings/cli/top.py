@@ -23,6 +23,7 @@ MAX_INTERVAL_S = 3600.0
 _BAR = 8
 _HEADER = ("node", "role", "state", "score", "cpu free", "mem free", "queued", "running")
 _CUT = ("node",)
+_OPTIONAL = ("mem free", "cpu free", "score", "queued")
 _MOVING = ("accepted", "succeeded", "failed", "retries", "steals", "reassigned")
 """Counters shown with how fast they grow."""
 _CLEAR = "\x1b[H\x1b[J"
@@ -140,12 +141,13 @@ def draw(
     view = Snapshot.from_status(status)
     leader = view.leader.name if view.leader is not None else "NOBODY"
     rows = [_row(member, view) for member in _ordered(view)]
-    lines = [
+    above = [
         f"leader {leader}   term {view.term}   {quorum_text(status)}   {time.strftime('%H:%M:%S')}",
         *([missing] if missing else []),
         "",
-        *table.lay_out(_HEADER, rows, right=_HEADER[4:], cut=_CUT),
     ]
+    members = table.lay_out(_HEADER, rows, right=_HEADER[4:], cut=_CUT, optional=_OPTIONAL)
+    lines = []
     if synthetic := [member.name for member in _ordered(view) if member.synthetic]:
         lines.append(f"synthetic scores and loads: {', '.join(synthetic)}")
     counters = view.counters
@@ -159,8 +161,11 @@ def draw(
     lines += [f"fault        {fault}" for fault in view.faults]
     happened = list(latest)[::-1]
     lines += ["", *happened] if happened else []
-    width = table.terminal_width()
-    return "\n".join(table.shorten(in_one_line(line), width) for line in lines)
+    return "\n".join([*map(_fit, above), *members, *map(_fit, lines)])
+
+
+def _fit(line: str) -> str:
+    return table.fit(in_one_line(line))
 
 
 def _ordered(view: Snapshot) -> list[Member]:

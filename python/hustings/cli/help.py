@@ -1,0 +1,127 @@
+"""The text of ``--help``: the groups of commands, and the examples of each command."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import textwrap
+from collections.abc import Mapping
+
+from .terminal import paint
+
+_ID = "0198c2f0-5b1e-7c3a-9d42-6f0e8a1b2c3d"
+
+GROUPS: dict[str, dict[str, list[str]]] = {
+    "Run nodes": {
+        "up": ["up 3 --tasks app", "up 5 --data-dir state --http 7480"],
+        "down": ["down", "down --grace 2m"],
+        "node": [
+            "node --tasks app --data-dir state",
+            "node --tasks app --listen 127.0.0.1:7401 --join 127.0.0.1:7400",
+        ],
+    },
+    "Work with tasks": {
+        "submit": ["submit app.square 12", "submit app.add '[1, 2]' --count 100 --wait 5m"],
+        "tasks": ["tasks --state pending", "tasks --limit 1000 --json"],
+        "why": [f"why {_ID}"],
+        "failed": ["failed --since 12h", f"failed {_ID}"],
+        "retry": ["retry --name app.square --since 1h", f"retry {_ID} --resume"],
+        "cancel": [f"cancel {_ID} --kill"],
+        "signal": [f"signal {_ID} approved true"],
+        "schedules": ["schedules", "schedules pause app.report"],
+    },
+    "Watch a cluster": {
+        "status": ["status", "status --connect 10.0.0.1:7400 --tls tls/admin"],
+        "top": ["top --interval 5s"],
+        "members": ["members --json"],
+        "events": ["events --follow", "events --kind became_leader --last 5"],
+    },
+    "Operate a cluster": {
+        "drain": ["drain n2 --grace 5m"],
+        "remove": ["remove n2"],
+        "handover": ["handover", "handover n3"],
+        "certs": [
+            "certs init ca",
+            "certs node a 10.0.0.1 --ca ca --out tls/a",
+            "certs client scripts --ca ca --out tls/scripts --days 90",
+            "certs admin ada --ca ca --out tls/admin",
+            "certs token w 10.0.0.4 --ca ca --at 10.0.0.1:7410",
+            "certs show tls/a",
+        ],
+        "force-new-cluster": ["force-new-cluster /var/lib/hustings/a/data"],
+    },
+    "Learn and measure": {
+        "demo": ["demo", "demo src --out results"],
+        "class": ["class 5 --http 7480"],
+        "sim": ["sim --seconds 2m --at 5:kill:leader", "sim --mtbf 20s --replay out.html"],
+        "bench": ["bench --nodes 3 --disk"],
+    },
+    "Settings": {
+        "config": ["config show --profile wan"],
+        "completion": ["completion bash"],
+    },
+}
+"""Every command by its group, with its examples. A test checks that no command is missing and that
+each example is valid."""
+
+FIRST_STEPS = ["up 3 --tasks app", "submit app.square 12", "status", "down"]
+"""The examples of ``hustings --help``."""
+
+_FOOTER = (
+    "'hustings COMMAND --help' shows the options and examples of a command. Every command takes "
+    "--json. A time is seconds, or text such as 500ms, 5m or 1h30m.",
+    "Exit codes: 0 done, 1 the work failed, 2 bad input, 3 cut short (interrupt).",
+)
+_LEAST_WIDTH = 40
+
+
+def format_overview(description: str, summaries: Mapping[str, str]) -> str:
+    """Return the help of ``hustings`` itself, given the summary of each command."""
+    width = max(_LEAST_WIDTH, shutil.get_terminal_size().columns - 2)
+    indent = max(map(len, summaries)) + 4
+
+    def section(title: str, rows: Mapping[str, str]) -> str:
+        lines = (
+            textwrap.fill(
+                text,
+                width,
+                initial_indent=f"  {name}".ljust(indent),
+                subsequent_indent=" " * indent,
+            )
+            for name, text in rows.items()
+        )
+        return "\n".join([f"{title}:", *lines])
+
+    options = {"-h, --help": "show this help and exit", "--version": "print the version and exit"}
+    parts = [
+        "usage: hustings COMMAND [OPTIONS]",
+        textwrap.fill(description, width),
+        *(section(title, {n: summaries[n] for n in names}) for title, names in GROUPS.items()),
+        section("Options", options),
+        _format_examples(FIRST_STEPS),
+        *(textwrap.fill(text, width) for text in _FOOTER),
+    ]
+    return "\n\n".join(parts) + "\n"
+
+
+def find_examples(command: str) -> list[str]:
+    """Return the examples of a command such as ``"up"`` or ``"certs node"``."""
+    words = command.split()
+    listed = (line for group in GROUPS.values() for lines in group.values() for line in lines)
+    return [line for line in listed if line.split()[: len(words)] == words]
+
+
+def add_examples(text: str, command: str) -> str:
+    """Return the help of a command followed by its examples."""
+    return f"{text}\n{_format_examples(find_examples(command))}\n"
+
+
+def paint_help(text: str) -> str:
+    """Colour the headings of a help text, and the commands and options that it lists."""
+    text = re.sub(r"(?m)^usage:|^\w[\w ]*:$", lambda found: paint(found[0], "bold"), text)
+    names = r"(?m)(?<=^  )(?:-\w, )?[\w-]+"
+    return re.sub(names, lambda found: paint(found[0], "cyan"), text)
+
+
+def _format_examples(lines: list[str]) -> str:
+    return "\n".join(["Examples:", *(f"  hustings {line}" for line in lines)])

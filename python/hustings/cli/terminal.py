@@ -1,0 +1,46 @@
+"""What only a terminal gets: its width and colour. Output to a pipe or a file gets neither."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from typing import Literal, TextIO
+
+Style = Literal["bold", "red", "green", "yellow", "cyan"]
+
+_CODES: dict[Style, int] = {"bold": 1, "red": 31, "green": 32, "yellow": 33, "cyan": 36}
+_STYLES_OF_STATES: dict[str, Style] = {
+    **dict.fromkeys(("alive", "succeeded"), "green"),
+    **dict.fromkeys(("draining", "cancelled"), "yellow"),
+    **dict.fromkeys(("gone", "failed", "quarantined", "expired"), "red"),
+    **dict.fromkeys(("leader", "assigned"), "cyan"),
+}
+
+
+def width() -> int | None:
+    """Return the columns of the terminal, or ``None`` if standard output is no terminal."""
+    return shutil.get_terminal_size().columns or None if _is_terminal(sys.stdout) else None
+
+
+def paint(text: str, style: Style | None, stream: TextIO | None = None) -> str:
+    """Return ``text`` in ``style`` if ``stream`` (default: standard output) shows colour."""
+    is_wanted = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+    if text and style and is_wanted and _is_terminal(stream or sys.stdout):
+        return f"\x1b[{_CODES[style]}m{text}\x1b[0m"
+    return text
+
+
+def paint_state(word: str) -> str:
+    """Return the role or state of a node or task in its colour."""
+    return paint(word, _STYLES_OF_STATES.get(word))
+
+
+def report(text: str, style: Style, prefix: str = "hustings:") -> None:
+    """Print an error or a warning on standard error, since standard output may be JSON."""
+    print(f"{paint(prefix, style, sys.stderr)} {text}", file=sys.stderr)
+
+
+def _is_terminal(stream: TextIO | None) -> bool:
+    # A standard stream is None in a process that was started with it closed.
+    return stream is not None and stream.isatty()
