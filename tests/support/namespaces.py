@@ -1,5 +1,6 @@
 """Hosts on one machine: a network namespace for each, wired to one bridge; a cable can be pulled
-and put back. Everything is removed at the end, whatever happened."""
+and put back, packets can be dropped, and a host can be a NAT router for another. Everything is
+removed at the end, whatever happened."""
 
 from __future__ import annotations
 
@@ -12,6 +13,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).parent
+NAT_RULES = """
+add table ip router
+add chain ip router out { type nat hook postrouting priority srcnat; }
+add rule ip router out oifname eth0 masquerade
+add chain ip router through { type filter hook forward priority filter; policy drop; }
+add rule ip router through iifname lan0 accept
+add rule ip router through ct state established,related accept
+"""
 
 
 def why_not() -> str | None:
@@ -52,13 +61,15 @@ class Hosts:
         self._length = cable
         self._mark = f"{os.getpid() % 46_656:x}"
         self._net = f"10.213.{os.getpid() % 250 + 1}"
+        self._private = f"10.214.{os.getpid() % 250 + 1}"
+        self._count = count
         self.names = [f"hst{self._mark}-{i}" for i in range(count)]
         self.bridge = f"hb{self._mark}"
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def address(self, i: int) -> str:
-        """Of host ``i``."""
-        return f"{self._net}.{i + 1}"
+        """Of host ``i``. All hosts behind NAT have the same one."""
+        return f"{self._net}.{i + 1}" if i < self._count else f"{self._private}.2"
 
     @property
     def here(self) -> str:
@@ -133,6 +144,34 @@ class Hosts:
     def heal(self, i: int) -> None:
         """Puts it back."""
         _ip("link", "set", self._cable(i), "up")
+
+    def ignore(self, i: int, address: str | None = None) -> None:
+        """Host ``i`` sends nothing to ``address``, or to anybody: callers get no answer at all."""
+        for target in [address] if address else [f"{self._net}.0/25", f"{self._net}.128/25"]:
+            _ip("-n", self.names[i], "route", "add", "blackhole", target)
+
+    def add_behind_nat(self, router: int) -> int:
+        """Adds a host that connects through host ``router`` and cannot be connected to; returns
+        its number. Needs ``nft``."""
+        i, outer = len(self.names), self.names[router]
+        inner = f"hst{self._mark}-{i}"
+        self.names.append(inner)
+        _ip("netns", "add", inner)
+        _ip("-n", outer, "link", "add", "lan0", "type", "veth", "peer", "eth0", "netns", inner)
+        for name, link, last in ((outer, "lan0", 1), (inner, "eth0", 2)):
+            _ip("-n", name, "addr", "add", f"{self._private}.{last}/24", "dev", link)
+            _ip("-n", name, "link", "set", link, "up")
+        _ip("-n", inner, "link", "set", "lo", "up")
+        _ip("-n", inner, "route", "add", "default", "via", f"{self._private}.1")
+        _ip("netns", "exec", outer, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
+        _ip("netns", "exec", outer, "nft", NAT_RULES)
+        # Packets for the private address go to a router, which drops them without an answer.
+        route = ("route", "replace", f"{self._private}.0/24", "via", self.address(router))
+        _ip(*route)
+        for name in self.names[: self._count]:
+            if name != outer:
+                _ip("-n", name, *route, "metric", "100")
+        return i
 
     def close(self) -> None:
         """Ends what was started there and removes what was made."""
