@@ -50,3 +50,13 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Tasks of {{ $labels.task }} went past their crash budget and are quarantined
+      - alert: HustingsCertificateExpiresSoon
+        # Nodes renew after half of the lifetime, so short-lived certificates alert only if that fails.
+        expr: >-
+          hustings_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+          and hustings_certificate_expiry_timestamp_seconds - time() < hustings_certificate_lifetime_seconds / 3
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          description: The node's log says why it was not renewed.

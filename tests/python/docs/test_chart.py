@@ -3,16 +3,23 @@ and what it has nodes do, done here."""
 
 from __future__ import annotations
 
-import shlex
+import contextlib
+import os
+import re
+import shutil
+import socket
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from harness import ROOT
-from hustings import cli
+import hustings as hs
+import sample_tasks
+from harness import ROOT, SUPPORT
+from hustings import certs, cli
 
 CHART = ROOT / "examples" / "deploy" / "helm" / "hustings"
 KUBERNETES = ("1.25", "1.31")
@@ -28,20 +35,26 @@ RENDER = "import sys, go_template; go_template.render_template(*sys.argv[1:])"
 def render(folder: Path, **values: Any) -> list[dict[str, Any]]:
     """Every object of the chart with these values, as release ``tasks`` in namespace ``work``."""
     given = yaml.safe_load((CHART / "values.yaml").read_text())
-    for name, value in values.items():
-        given["nodes"].update({name: {**given["nodes"][name], **value}})
-    scope = {"Values": given, "Release": {"Name": "tasks", "Namespace": "work"}}
-    (folder / "values.yaml").write_text(yaml.safe_dump(scope))
+    for kind, defaults in given["nodes"].items():
+        defaults.update(values.pop(kind, {}))
+        defaults["ordinals"] = list(range(defaults["replicas"]))
+    scope = {"Values": {**given, **values}, "Release": {"Name": "tasks", "Namespace": "work"}}
+    paths = source, inputs, out = [folder / name for name in ("chart", "values.yaml", "rendered")]
+    inputs.write_text(yaml.safe_dump(scope))
     names = (CHART / "templates" / "_names.tpl").read_text()
-    found = []
-    for template in sorted((CHART / "templates").glob("*.yaml")):
-        source, out = folder / template.name, folder / f"rendered-{template.name}"
-        source.write_text(names + template.read_text())
-        paths = [str(source), str(folder / "values.yaml"), str(out)]
-        done = subprocess.run([sys.executable, "-c", RENDER, *paths], capture_output=True)
-        assert done.returncode == 0, done.stderr
-        found += [made for made in yaml.safe_load_all(out.read_text()) if made]
-    return found
+    # go_template has Go's functions only, not those that Helm adds.
+    names = names.replace("(until (int $set.replicas))", "$set.ordinals")
+    templates = [file.read_text() for file in sorted((CHART / "templates").glob("*.yaml"))]
+    source.write_text(names + "\n---\n".join(templates))
+    done = subprocess.run([sys.executable, "-c", RENDER, *paths], capture_output=True)
+    assert done.returncode == 0, done.stderr
+    return [made for made in yaml.safe_load_all(out.read_text()) if made]
+
+
+@pytest.fixture(scope="module")
+def objects(tmp_path_factory: pytest.TempPathFactory) -> list[dict[str, Any]]:
+    """The objects with the default values."""
+    return render(tmp_path_factory.mktemp("chart"))
 
 
 def sets(objects: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
@@ -49,72 +62,195 @@ def sets(objects: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
     return {
         made["metadata"]["labels"]["app.kubernetes.io/component"]: made
         for made in objects
-        if made["kind"] == "StatefulSet"
+        if made["kind"] in ("StatefulSet", "Deployment")
     }
 
 
+def services(objects: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """The specifications of the services by name."""
+    return {made["metadata"]["name"]: made["spec"] for made in objects if made["kind"] == "Service"}
+
+
+def pod(made: dict[str, Any]) -> dict[str, Any]:
+    return made["spec"]["template"]["spec"]
+
+
+def variables(container: dict[str, Any], name: str, ip: str) -> dict[str, str]:
+    """The environment of a container in the pod with this name and address."""
+    fields = {"metadata.name": name, "status.podIP": ip}
+    return {v["name"]: fields[v["valueFrom"]["fieldRef"]["fieldPath"]] for v in container["env"]}
+
+
+def argv(container: dict[str, Any], name: str, ip: str) -> list[str]:
+    """The arguments of a container, with ``$(VARIABLE)`` expanded as Kubernetes does."""
+    known = variables(container, name, ip)
+    return [re.sub(r"\$\((\w+)\)", lambda m: known[m[1]], word) for word in container["args"]]
+
+
 @pytest.mark.parametrize("version", KUBERNETES)
-def test_every_object_is_what_kubernetes_takes(tmp_path: Path, version: str) -> None:
-    objects = render(tmp_path, worker={"certificates": ["w0", "w1"]})
+def test_every_object_is_what_kubernetes_takes(objects: list[dict[str, Any]], version: str) -> None:
     assert sorted(made["kind"] for made in objects) == [
+        "Deployment",
         "PodDisruptionBudget",
         "Service",
-        "StatefulSet",
+        "Service",
         "StatefulSet",
     ]
     for made in objects:
         kubernetes_validate.validate(made, version, strict=True)
-    objects[-1]["spec"]["replica"] = 3
+    wrong = {**objects[-1], "spec": {**objects[-1]["spec"], "replica": 3}}
     with pytest.raises(kubernetes_validate.ValidationError):
-        kubernetes_validate.validate(objects[-1], version, strict=True)
+        kubernetes_validate.validate(wrong, version, strict=True)
 
 
-def test_the_sets_select_their_own_pods_and_the_service_all(tmp_path: Path) -> None:
-    objects = render(tmp_path, worker={"certificates": ["w0"]})
-    service = next(made for made in objects if made["kind"] == "Service")
+def test_the_sets_select_their_own_pods_and_the_service_all(objects: list[dict[str, Any]]) -> None:
+    service, admit = services(objects)["tasks"], services(objects)["tasks-admit"]
     budget = next(made for made in objects if made["kind"] == "PodDisruptionBudget")
     for kind, made in sets(objects).items():
         labels = made["spec"]["template"]["metadata"]["labels"].items()
         assert made["spec"]["selector"]["matchLabels"].items() <= labels
-        assert service["spec"]["selector"].items() <= labels
+        assert service["selector"].items() <= labels
+        assert (admit["selector"].items() <= labels) == (kind == "voter")
         assert (budget["spec"]["selector"]["matchLabels"].items() <= labels) == (kind == "voter")
-        assert made["spec"]["serviceName"] == service["metadata"]["name"]
+    voters = sets(objects)["voter"]
+    assert voters["spec"]["serviceName"] == "tasks"
+    ports = {port["name"]: port["containerPort"] for port in pod(voters)["containers"][0]["ports"]}
+    assert [(port["port"], ports[port["targetPort"]]) for port in admit["ports"]] == [(7401, 7401)]
 
 
-def test_nodes_are_started_as_the_command_line_takes_it(tmp_path: Path) -> None:
-    objects = render(tmp_path, worker={"certificates": ["w0"]})
+def test_nodes_are_started_as_the_command_line_takes_it(objects: list[dict[str, Any]]) -> None:
     domain = "tasks.work.svc.cluster.local:7400"
     voters = ",".join(f"tasks-voter-{i}.{domain}" for i in range(3))
+    expected = {
+        "voter": (f"tasks-voter-0.{domain}", 3, 0, "0.0.0.0:7401"),
+        "worker": ("192.0.2.1:7400", None, 1, None),
+    }
     for kind, made in sets(objects).items():
-        (container,) = made["spec"]["template"]["spec"]["containers"]
-        argv = [word.replace("$(POD_NAME)", f"tasks-{kind}-0") for word in container["args"]]
-        arguments = cli._parser().parse_args(argv)
-        assert arguments.advertise == f"tasks-{kind}-0.{domain}"
-        assert arguments.join == voters
-        assert arguments.voters == (3 if kind == "voter" else None)
-        assert arguments.grace < made["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
+        (container,) = pod(made)["containers"]
+        given = cli._parser().parse_args(argv(container, f"tasks-{kind}-0", "192.0.2.1"))
+        assert (given.advertise, given.voters, given.slots, given.admit) == expected[kind]
+        assert given.join == voters
+        assert given.grace < pod(made)["terminationGracePeriodSeconds"]
 
 
-def test_a_pod_finds_its_own_certificate_where_the_node_looks(tmp_path: Path) -> None:
+def test_a_worker_gets_no_secret_but_its_token(objects: list[dict[str, Any]]) -> None:
+    worker = pod(sets(objects)["worker"])
+    filled = [volume for volume in worker["volumes"] if "emptyDir" not in volume]
+    assert [volume["secret"]["secretName"] for volume in filled] == ["hustings-worker-token"]
+    assert "secretKeyRef" not in str(worker)
+    assert "envFrom" not in str(worker)
+    assert worker["automountServiceAccountToken"] is False
+
+
+def test_a_list_of_certificates_gives_the_number_of_nodes(tmp_path: Path) -> None:
+    lists = {"voter": {"certificates": list("abcde")}, "worker": {"certificates": ["w"]}}
+    made = sets(render(tmp_path, **lists))
+    assert [made[kind]["spec"]["replicas"] for kind in ("voter", "worker")] == [5, 1]
+    given = cli._parser().parse_args(argv(pod(made["voter"])["containers"][0], "v", "192.0.2.1"))
+    assert given.voters == len(given.join.split(",")) == 5
+
+
+def free_ports(count: int) -> list[int]:
+    with contextlib.ExitStack() as held:
+        taken = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [one.getsockname()[1] for one in taken]
+
+
+def create_secrets(folder: Path, at: str) -> dict[str, Path]:
+    """Creates an authority in ``folder / "ca"``, a token, and a folder for each Secret."""
+    ca = folder / "ca"
+    certs.create_authority(ca)
+    token = certs.create_worker_token(ca=ca, at=at)
+    names = ("hustings-authority", "hustings-token-hashes", "hustings-worker-token")
+    authority, hashes, given = (folder / name for name in names)
+    shutil.copytree(ca, authority, ignore=shutil.ignore_patterns("tokens"))
+    shutil.copytree(ca / "tokens", hashes)
+    given.mkdir()
+    (given / "token").write_text(f"{token}\n")
+    return {name: folder / name for name in names}
+
+
+def init_pod(
+    spec: dict[str, Any], name: str, folder: Path, secrets: dict[str, Path], listen: int
+) -> list[str]:
+    """Runs a pod's init containers, with folders for its volumes. Returns the command of its node,
+    changed to listen on loopback at the port ``listen``."""
+    folder.mkdir()
+    volumes = {}
+    for volume in spec["volumes"]:
+        if "secret" in volume:
+            volumes[volume["name"]] = source = secrets[volume["secret"]["secretName"]]
+            for file in source.iterdir():
+                file.chmod(volume["secret"]["defaultMode"])
+    (node,) = spec["containers"]
+    inits = spec.get("initContainers", [])
+    mounts = {
+        mount["mountPath"]: volumes.get(mount["name"], folder / mount["name"])
+        for container in (*inits, node)
+        for mount in container["volumeMounts"]
+    }
+    for path in mounts.values():
+        path.mkdir(exist_ok=True)
+
+    def local(word: str) -> str:
+        word = re.sub(r"(?<=[ =@])/\w+", lambda path: str(mounts[path[0]]), word)
+        word = re.sub(r"^(--(?:listen|advertise))=.*", rf"\1=127.0.0.1:{listen}", word)
+        word = re.sub(r"^--metrics=.*", "--metrics=127.0.0.1:0", word)
+        return re.sub(r"(0\.0\.0\.0|[\w.-]+\.cluster\.local):", "127.0.0.1:", word)
+
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"
+    for init in inits:
+        environment = {"PATH": path, **variables(init, name, "127.0.0.1")}
+        subprocess.run([local(word) for word in init["command"]], check=True, env=environment)
+    return [sys.executable, "-m", "hustings", *map(local, argv(node, name, "127.0.0.1"))]
+
+
+@contextlib.contextmanager
+def running(command: list[str]) -> Iterator[None]:
+    process = subprocess.Popen(command, cwd=SUPPORT)
+    try:
+        yield
+    finally:
+        process.terminate()
+        process.wait(60)
+
+
+def test_a_voter_finds_its_certificate_and_the_tokens_where_the_node_looks(
+    objects: list[dict[str, Any]], tmp_path: Path
+) -> None:
     """The init container's own script, on folders as Kubernetes would mount them."""
-    made = sets(render(tmp_path))["voter"]["spec"]["template"]["spec"]
-    (script,) = [c["command"][2] for c in made["initContainers"]]
-    projected = next(v["projected"] for v in made["volumes"] if v["name"] == "all")
-    everything, own = tmp_path / "all", tmp_path / "tls"
-    own.mkdir()
-    for source in projected["sources"]:
-        for item in source["secret"]["items"]:
-            file = everything / item["path"]
-            file.parent.mkdir(parents=True, exist_ok=True)
-            file.write_text(f"{source['secret']['name']} {item['key']}")
-    script = script.replace("/all/", f"{shlex.quote(str(everything))}/")
-    script = script.replace("/tls/", f"{shlex.quote(str(own))}/")
-    subprocess.run(["sh", "-ec", script], check=True, env={"POD_NAME": "tasks-voter-1"})
-    assert (own / "node" / "key.pem").read_text() == "hustings-voter-1 key.pem"
-    assert sorted(file.name for file in (own / "node").iterdir()) == [
-        "ca.pem",
-        "cert.pem",
-        "key.pem",
-    ]
-    assert (own / "node" / "key.pem").stat().st_mode & 0o777 == 0o600
-    assert (own / "node").stat().st_mode & 0o777 == 0o700
+    secrets = create_secrets(tmp_path, "127.0.0.1:7401")
+    command = init_pod(pod(sets(objects)["voter"]), "tasks-voter-1", tmp_path / "pod", secrets, 0)
+    given = cli._parser().parse_args(command[3:])
+    own = Path(given.tls)
+    assert certs.read(own)[1:] == ("peer", "tasks-voter-1")
+    assert sorted(file.name for file in own.iterdir()) == ["ca.pem", "cert.pem", "key.pem"]
+    assert (own / "key.pem").stat().st_mode & 0o777 == 0o600
+    assert own.stat().st_mode & 0o777 == 0o700
+    (token,) = certs.worker_tokens(given.ca)
+    (secrets["hustings-token-hashes"] / token).unlink()
+    assert certs.worker_tokens(given.ca) == {}
+
+
+@pytest.mark.slow
+def test_a_worker_joins_by_its_token_until_that_is_revoked(tmp_path: Path) -> None:
+    port, admit, other = free_ports(3)
+    values = {"voter": {"replicas": 1}, "worker": {"autoscaled": True}, "tasks": ["sample_tasks"]}
+    made = sets(render(tmp_path, port=port, admitPort=admit, **values))
+    assert "replicas" not in made["worker"]["spec"]
+    secrets = create_secrets(tmp_path, f"127.0.0.1:{admit}")
+    certs.issue("client", "me", ca=tmp_path / "ca", out=tmp_path / "me")
+    voter = init_pod(pod(made["voter"]), "tasks-voter-0", tmp_path / "voter", secrets, port)
+    worker = init_pod(pod(made["worker"]), "tasks-worker-x", tmp_path / "worker", secrets, other)
+    with (
+        running(voter),
+        hs.Cluster.connect(f"127.0.0.1:{port}", tls=tmp_path / "me", timeout=60) as cluster,
+        running(worker),
+    ):
+        assert cluster.submit(sample_tasks.square, 7).result(60) == 49
+        assert certs.read(tmp_path / "worker" / "tls" / "node")[1:] == ("worker", "tasks-worker-x")
+        (stored,) = secrets["hustings-token-hashes"].iterdir()
+        stored.unlink()  # as the kubelet does when the Secret is replaced
+        token = (secrets["hustings-worker-token"] / "token").read_text()
+        with pytest.raises(hs.AuthError, match="revoked"):
+            certs.enrol(token, tmp_path / "late")

@@ -5,23 +5,35 @@ pullPolicy: IfNotPresent
 # Modules of the image whose tasks the nodes know.
 tasks: []
 
-# Two kinds of nodes. Each node has a Secret of its own with ca.pem, cert.pem and key.pem, in the
-# order of the pods; there are as many nodes as Secrets. docs/operations.md says how to make them.
+# Names of three Secrets; docs/operations.md says how to create them.
+secrets:
+  # ca.pem and ca.key. Only voters mount it.
+  authority: hustings-authority
+  # The files of the authority's folder "tokens": hashes of the valid tokens. Only voters mount it.
+  tokenHashes: hustings-token-hashes
+  # The workers' join token, under the key "token". Only workers mount it.
+  workerToken: hustings-worker-token
+
+# If a kind has a list "certificates", the length of that list replaces its "replicas".
 nodes:
-  # An odd number, which stays as it was when the cluster was founded.
+  # Voters hold the authority's key and run no tasks.
   voter:
-    certificates: [hustings-voter-0, hustings-voter-1, hustings-voter-2]
+    # An odd number, which stays as it was when the cluster was founded.
+    replicas: 3
     storage: 2Gi
     cpu: "1"
     memory: 1Gi
-  # As many as you like, more or fewer at any time.
   worker:
-    certificates: []
+    # As many as you like, more or fewer at any time.
+    replicas: 2
+    # If true, the chart leaves the number of workers to an autoscaler.
+    autoscaled: false
+    # Ephemeral storage: it is deleted with the pod.
     storage: 1Gi
     cpu: "1"
     memory: 1Gi
 
-# Callbacks at once on each node.
+# Tasks at once on each worker.
 slots: 1
 
 # Seconds that tasks have to finish in when a node is stopped, and after which its pod is killed:
@@ -30,5 +42,7 @@ grace: 30
 stopWithin: 60
 
 port: 7400
+# Where voters admit workers that have a token.
+admitPort: 7401
 metricsPort: 9464
 clusterDomain: cluster.local

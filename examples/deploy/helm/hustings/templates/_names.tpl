@@ -1,5 +1,10 @@
+{{- define "hustings.replicas" -}}
+{{ if .certificates }}{{ len .certificates }}{{ else }}{{ .replicas }}{{ end }}
+{{- end -}}
+
 {{- define "hustings.voters" -}}
-{{- range $i, $_ := .Values.nodes.voter.certificates -}}
+{{- $set := .Values.nodes.voter -}}
+{{- range $i, $_ := or $set.certificates (until (int $set.replicas)) -}}
 {{ if $i }},{{ end }}{{ $.Release.Name }}-voter-{{ $i }}.{{ template "hustings.domain" $ }}:{{ $.Values.port }}
 {{- end -}}
 {{- end -}}

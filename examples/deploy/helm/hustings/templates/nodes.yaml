@@ -1,8 +1,8 @@
 {{- range $kind, $set := .Values.nodes }}
-{{- if $set.certificates }}
+{{- $votes := eq $kind "voter" }}
 ---
 apiVersion: apps/v1
-kind: StatefulSet
+kind: {{ if $votes }}StatefulSet{{ else }}Deployment{{ end }}
 metadata:
   name: {{ $.Release.Name }}-{{ $kind }}
   labels:
@@ -10,12 +10,16 @@ metadata:
     app.kubernetes.io/instance: {{ $.Release.Name }}
     app.kubernetes.io/component: {{ $kind }}
 spec:
+  {{- if or $votes (not $set.autoscaled) }}
+  replicas: {{ template "hustings.replicas" $set }}
+  {{- end }}
+  {{- if $votes }}
   serviceName: {{ $.Release.Name }}
-  replicas: {{ len $set.certificates }}
   # Founders wait for each other; an update still goes one by one, when the last is ready again.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+  {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: hustings
@@ -53,15 +57,21 @@ spec:
                     app.kubernetes.io/name: hustings
                     app.kubernetes.io/instance: {{ $.Release.Name }}
                     app.kubernetes.io/component: {{ $kind }}
+      {{- if $votes }}
       initContainers:
-        # The node sees its own key alone, in a file that nobody else can read.
+        # The key is copied because a mounted Secret is readable by its group, which a node refuses.
+        # The hashes are linked, so that a running voter sees new and revoked tokens.
         - name: certificate
           image: {{ printf "%q" $.Values.image }}
           imagePullPolicy: {{ $.Values.pullPolicy }}
           command:
             - sh
             - -ec
-            - mkdir -p -m 700 /tls/node; cp -f /all/"$POD_NAME"/*.pem /tls/node; chmod 600 /tls/node/*
+            - |
+              mkdir -p -m 700 /tls/ca
+              install -m 600 /authority/ca.pem /authority/ca.key /tls/ca
+              ln -sfn /hashes /tls/ca/tokens
+              hustings certs node "$POD_NAME" "$POD_NAME.{{ template "hustings.domain" $ }}" --ca /tls/ca --out /tls/node
           env:
             - name: POD_NAME
               valueFrom:
@@ -73,11 +83,12 @@ spec:
             capabilities:
               drop: [ALL]
           volumeMounts:
-            - name: all
-              mountPath: /all
+            - name: authority
+              mountPath: /authority
               readOnly: true
             - name: tls
               mountPath: /tls
+      {{- end }}
       containers:
         - name: node
           image: {{ printf "%q" $.Values.image }}
@@ -86,13 +97,20 @@ spec:
             - node
             - --tls=/tls/node
             - --listen=0.0.0.0:{{ $.Values.port }}
-            - --advertise=$(POD_NAME).{{ template "hustings.domain" $ }}:{{ $.Values.port }}
             - --join={{ template "hustings.voters" $ }}
-            {{- if eq $kind "voter" }}
-            - --voters={{ len $set.certificates }}
+            {{- if $votes }}
+            - --advertise=$(POD_NAME).{{ template "hustings.domain" $ }}:{{ $.Values.port }}
+            - --voters={{ template "hustings.replicas" $set }}
+            - --ca=/tls/ca
+            - --admit=0.0.0.0:{{ $.Values.admitPort }}
+            - --slots=0
+            {{- else }}
+            - --advertise=$(POD_IP):{{ $.Values.port }}
+            - --name=$(POD_NAME)
+            - --token=@/token/token
+            - --slots={{ $.Values.slots }}
             {{- end }}
             - --data-dir=/data/node
-            - --slots={{ $.Values.slots }}
             - --grace={{ $.Values.grace }}
             - --metrics=0.0.0.0:{{ $.Values.metricsPort }}
             - --metrics-open
@@ -104,11 +122,19 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
           ports:
             - name: grpc
               containerPort: {{ $.Values.port }}
             - name: metrics
               containerPort: {{ $.Values.metricsPort }}
+            {{- if $votes }}
+            - name: admit
+              containerPort: {{ $.Values.admitPort }}
+            {{- end }}
           startupProbe:
             httpGet:
               path: /healthz
@@ -132,6 +158,9 @@ spec:
             requests:
               cpu: {{ printf "%v" $set.cpu | printf "%q" }}
               memory: {{ $set.memory }}
+              {{- if not $votes }}
+              ephemeral-storage: {{ $set.storage }}
+              {{- end }}
             limits:
               memory: {{ $set.memory }}
           securityContext:
@@ -144,9 +173,17 @@ spec:
               mountPath: /data
             - name: tls
               mountPath: /tls
-              readOnly: true
             - name: tmp
               mountPath: /tmp
+            {{- if $votes }}
+            - name: hashes
+              mountPath: /hashes
+              readOnly: true
+            {{- else }}
+            - name: token
+              mountPath: /token
+              readOnly: true
+            {{- end }}
       volumes:
         - name: tls
           emptyDir:
@@ -154,21 +191,24 @@ spec:
             sizeLimit: 1Mi
         - name: tmp
           emptyDir: {}
-        - name: all
-          projected:
+        {{- if $votes }}
+        - name: authority
+          secret:
+            secretName: {{ $.Values.secrets.authority }}
             defaultMode: 0440
-            sources:
-              {{- range $i, $secret := $set.certificates }}
-              - secret:
-                  name: {{ $secret }}
-                  items:
-                    - key: ca.pem
-                      path: {{ $.Release.Name }}-{{ $kind }}-{{ $i }}/ca.pem
-                    - key: cert.pem
-                      path: {{ $.Release.Name }}-{{ $kind }}-{{ $i }}/cert.pem
-                    - key: key.pem
-                      path: {{ $.Release.Name }}-{{ $kind }}-{{ $i }}/key.pem
-              {{- end }}
+        - name: hashes
+          secret:
+            secretName: {{ $.Values.secrets.tokenHashes }}
+            defaultMode: 0440
+        {{- else }}
+        - name: data
+          emptyDir: {}
+        - name: token
+          secret:
+            secretName: {{ $.Values.secrets.workerToken }}
+            defaultMode: 0440
+        {{- end }}
+  {{- if $votes }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -177,5 +217,5 @@ spec:
         resources:
           requests:
             storage: {{ $set.storage }}
-{{- end }}
+  {{- end }}
 {{- end }}

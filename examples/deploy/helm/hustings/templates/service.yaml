@@ -1,4 +1,4 @@
-# Gives every node a name of its own; clients connect to the voters' names.
+# Gives every voter a name of its own; clients connect to the voters' names.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,3 +18,21 @@ spec:
       port: {{ .Values.port }}
     - name: metrics
       port: {{ .Values.metricsPort }}
+---
+# The address in the workers' token.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-admit
+  labels:
+    app.kubernetes.io/name: hustings
+    app.kubernetes.io/instance: {{ .Release.Name }}
+spec:
+  selector:
+    app.kubernetes.io/name: hustings
+    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/component: voter
+  ports:
+    - name: admit
+      port: {{ .Values.admitPort }}
+      targetPort: admit
