@@ -54,6 +54,7 @@ async def main():
 asyncio.run(main())
 """
 
+both_failures = pytest.mark.parametrize("silent", [False, True], ids=["process", "host"])
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
@@ -63,6 +64,7 @@ class Network:
     def __init__(self, hosts: Hosts, place: Path) -> None:
         self.hosts, self.place, self.ca = hosts, place, place / "ca"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.host_of: dict[str, int] = {}
         self.voters: list[str] = []
         self.entries: list[str] = []
         """The addresses that clients are given."""
@@ -81,6 +83,7 @@ class Network:
         command += ["--tls", str(tls), "--listen", self.address(host), "--label", f"node={name}"]
         command += ["--tasks", "namespace_tasks", "--slots", "2", *options]
         log = self.place / f"{name}.log"
+        self.host_of[name] = host
         self.processes[name] = self.hosts.run(host, command, log, HUSTINGS_LOG="info")
 
     def start_voters(self, at: Sequence[int] = (0, 1, 2), *, admit: bool = False) -> None:
@@ -199,9 +202,12 @@ def check_drain_and_undrain(network: Network, cluster: hs.Cluster, node: str) ->
     eventually(lambda: states(cluster)[node] == "alive")
 
 
-def kill_leader(network: Network, cluster: hs.Cluster, node: str) -> str:
-    """Kills the leader, waits for a result from ``node``, and returns the name of the dead one."""
+def kill_leader(network: Network, cluster: hs.Cluster, node: str, silent: bool = False) -> str:
+    """Kills the leader, waits for a result from ``node``, and returns the name of the dead one.
+    ``silent``: its host stops answering too, so that no connection is reset or refused."""
     old = cluster.wait_leader(PATIENCE_S).name
+    if silent:
+        network.hosts.ignore(network.host_of[old])
     with timed(f"from the kill of the leader to a result from {node}", UNREACHABLE_S):
         network.kill(old)
         assert on(node, square_slowly).submit(5).result(PATIENCE_S)[0] == 25
@@ -248,8 +254,9 @@ def tunnel(network: Network) -> Network:
     return network
 
 
+@both_failures
 def test_a_client_behind_a_tunnel_does_all_work_before_and_after_a_failover(
-    tunnel: Network,
+    tunnel: Network, silent: bool
 ) -> None:
     with contextlib.ExitStack() as stack:
         with timed("connect and first result through the tunnel", UNREACHABLE_S):
@@ -260,7 +267,7 @@ def test_a_client_behind_a_tunnel_does_all_work_before_and_after_a_failover(
         running = HeldTask(tunnel.place, "far")
         with on("far", numbered).stream(1_000, 100) as stream:
             items = [stream.next(PATIENCE_S)]
-            dead = kill_leader(tunnel, cluster, "near")
+            dead = kill_leader(tunnel, cluster, "near", silent)
             items += [stream.next(PATIENCE_S) for _ in range(999)]
         assert items == [random.Random(seed).randbytes(100) for seed in range(1_000)]
         assert len(running.release()) == 1
@@ -341,13 +348,14 @@ def test_a_worker_behind_nat_does_all_work(nat: Network, node: str) -> None:
     assert "gone" not in nat.output("client", "status")
 
 
-def test_tasks_behind_nat_run_once_when_the_leader_is_killed(nat: Network) -> None:
+@both_failures
+def test_tasks_behind_nat_run_once_when_the_leader_is_killed(nat: Network, silent: bool) -> None:
     with nat.connect("admin") as cluster:
         # The only voter that ``enrolled`` was given is the one that dies.
         if cluster.wait_leader(PATIENCE_S).name != "a":
             cluster.handover("a")
         running = [HeldTask(nat.place, node) for node in BEHIND_NAT]
-        assert kill_leader(nat, cluster, "enrolled") == "a"
+        assert kill_leader(nat, cluster, "enrolled", silent) == "a"
         for node in BEHIND_NAT:
             check_tasks_values_and_streams(cluster, node)
         assert [len(task.release()) for task in running] == [1, 1]
