@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");
     println!("cargo::rerun-if-changed={}", root.display());
-    let files = ["peer", "client", "blob", "enrolment", "snapshot"]
+    let files = ["peer", "client", "blob", "enrolment", "relay", "snapshot"]
         .map(|name| root.join(format!("hustings/v1/{name}.proto")));
     let descriptors = protox::compile(files, [root])?;
     if env!("CARGO_PKG_NAME") == "hustings-node" {

@@ -38,7 +38,10 @@ __all__ = [
     "certs_init",
     "certs_issue",
     "certs_read",
+    "certs_revoke",
     "certs_token",
+    "certs_tokens",
+    "certs_worker_token",
     "check_history",
     "count_waits",
     "end_programs",
@@ -116,12 +119,21 @@ def read_traceparent(text: str) -> str | None:
     """A ``traceparent`` as version 00; ``None`` if it must be ignored."""
 
 def certs_token(
-    authority: str | os.PathLike[str], name: str, hosts: Sequence[str], days: int
+    authority: str | os.PathLike[str], name: str, hosts: Sequence[str], days: int, life: int
 ) -> str:
     """A join token for a node of that name and addresses. Raises ``ConfigError`` and its kinds."""
 
-def certs_read(folder: str | os.PathLike[str]) -> tuple[str, str, str]:
-    """Cluster, role and name in a certificate. Raises ``TlsConfigError``, ``AuthError``."""
+def certs_worker_token(authority: str | os.PathLike[str], lasts: int, life: int) -> str:
+    """A join token that admits workers for ``life`` seconds; a certificate ``lasts`` so many."""
+
+def certs_tokens(authority: str | os.PathLike[str]) -> list[tuple[str, int]]:
+    """The id of each token of workers, and the end of its admission in seconds since 1970."""
+
+def certs_revoke(authority: str | os.PathLike[str], id: str) -> None:
+    """Revokes a token of workers. Raises ``ConfigError``."""
+
+def certs_read(folder: str | os.PathLike[str]) -> tuple[str, str, str, int]:
+    """Cluster, role, name and expiry. Raises ``TlsConfigError``, ``AuthError``."""
 
 def event_fields(kind: str, detail: str) -> dict[str, Any]:
     """Return ``cause``, ``name`` and ``groups`` for a history row that has only its text."""
@@ -598,7 +610,11 @@ class Client:
         ``last_log_index``, ``applied_index``. Ids are 16-digit hex strings, ``None`` for nobody.
         """
     def tasks(
-        self, state: str | None = None, limit: int = 1000, timeout: float = 5.0
+        self,
+        state: str | None = None,
+        limit: int = 1000,
+        timeout: float = 5.0,
+        only: tuple[str, str, str] | None = None,
     ) -> list[dict[str, Any]]:
         """Tasks as ``{task_id, function, state, node, attempt, token, key, node_name, submitted_at,
         finished_at, error}``; ``state``: ``"pending"``, ``"assigned"``, ``"succeeded"``,
@@ -620,6 +636,8 @@ class Client:
     ) -> list[tuple[str | None, str | None, str]]:
         """Runs failed tasks again. Of each its id, that of the new task, and why there is none."""
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
+    def undrain(self, address: str, timeout: float) -> None: ...
+    def pause(self, function: str, paused: bool, timeout: float) -> None: ...
     def restart_runners(self, address: str, timeout: float = 5.0) -> int: ...
     def handover(self, to: str | None = None, timeout: float = 5.0) -> str: ...
     def remove_member(self, node: str, *, check_only: bool = False, timeout: float = 10.0) -> str:

@@ -11,21 +11,22 @@ nowhere else.
 
 from __future__ import annotations
 
-import argparse
-import json
 import os
 from collections.abc import Sequence
+from datetime import datetime, timezone
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from . import _core
-from .errors import ConfigError
+from ._durations import Duration, as_seconds
+from .errors import AuthError, ConfigError
 
-OK = 0
 DAYS = 365
 """How long a certificate lasts unless told otherwise."""
 CERT = "cert.pem"
 ENVIRONMENT = "HUSTINGS_TLS"
+_LONGEST_S = 3_650 * 86_400
+_SHORTEST_S = 5
 
 AnyPath: TypeAlias = "str | os.PathLike[str]"
 
@@ -91,7 +92,7 @@ def issue(
         name: A node's name in the cluster; for others, a word for people.
         ca: The authority's folder.
         out: Where ca.pem, cert.pem and key.pem go.
-        hosts: A node's addresses, without ports: those under which others reach it.
+        hosts: A node's addresses, without ports. Only earlier releases check them.
         days: How long it lasts.
 
     Example:
@@ -112,9 +113,24 @@ def issue(
     return _core.certs_issue(ca, out, role, name, list(hosts), days)
 
 
-def create_token(name: str, *, ca: AnyPath, at: str, hosts: Sequence[str], days: int = DAYS) -> str:
-    """A token by which one node, of that name and at those addresses, gets its certificate: once,
-    within 15 minutes, at the node that admits (``hustings node --admit``) at ``at``.
+def _whole_seconds(field: str, value: Duration) -> int:
+    seconds = as_seconds(field, value)
+    if not _SHORTEST_S <= seconds <= _LONGEST_S:
+        raise ConfigError(f"{field}={value!r}: give a time from {_SHORTEST_S} s to 10 years")
+    return round(seconds)
+
+
+def create_token(
+    name: str,
+    *,
+    ca: AnyPath,
+    at: str,
+    hosts: Sequence[str] = (),
+    days: int = DAYS,
+    ttl: Duration = "15m",
+) -> str:
+    """A token by which one node of that name gets its certificate: once, within ``ttl``, at the
+    node that admits (``hustings node --admit``) at ``at``.
 
     Example:
         >>> import tempfile
@@ -130,7 +146,39 @@ def create_token(name: str, *, ca: AnyPath, at: str, hosts: Sequence[str], days:
     Raises:
         TlsConfigError: the authority cannot be used, or too many tokens wait to be used.
     """
-    return f"{_core.certs_token(ca, name, list(hosts), days)}@{at}"
+    return f"{_core.certs_token(ca, name, list(hosts), days, _whole_seconds('ttl', ttl))}@{at}"
+
+
+def create_worker_token(
+    *, ca: AnyPath, at: str, ttl: Duration = "24h", lasts: Duration = "1h"
+) -> str:
+    """Return a token by which any number of nodes get a certificate of the role ``worker``.
+
+    Args:
+        ca: The authority's folder.
+        at: Where a node admits: its ``--admit``.
+        ttl: How long the token admits new workers. Those that run renew until it is revoked.
+        lasts: How long each certificate is valid. A worker ends at most so long after the token
+            is revoked, and outlasts half of this time without the authority.
+    """
+    token = _core.certs_worker_token(ca, _whole_seconds("lasts", lasts), _whole_seconds("ttl", ttl))
+    return f"{token}@{at}"
+
+
+def worker_tokens(ca: AnyPath) -> dict[str, datetime]:
+    """Return the ids of the tokens of workers that are not revoked, with the end of admission."""
+    return {
+        token: datetime.fromtimestamp(end, timezone.utc) for token, end in _core.certs_tokens(ca)
+    }
+
+
+def revoke(token: str, *, ca: AnyPath) -> None:
+    """End admission and renewal with a token of workers, given by its id or whole.
+
+    Raises:
+        ConfigError: The authority has no such token.
+    """
+    _core.certs_revoke(ca, token.strip().removeprefix("hustings-join-").partition("-")[0])
 
 
 def read(folder: AnyPath) -> Holder:
@@ -140,7 +188,13 @@ def read(folder: AnyPath) -> Holder:
         TlsConfigError: a file is missing, broken, or readable by others.
         AuthError: the certificate has expired, or is not valid yet.
     """
-    return Holder(*_core.certs_read(folder))
+    return Holder(*_core.certs_read(folder)[:3])
+
+
+def expiry(folder: AnyPath) -> datetime:
+    """Return when the certificate in ``folder`` expires, or its authority's if that is earlier.
+    Raises the same errors as :func:`read`."""
+    return datetime.fromtimestamp(_core.certs_read(folder)[3], timezone.utc)
 
 
 def enrol(token: str, out: AnyPath, name: str | None = None) -> Holder:
@@ -150,7 +204,7 @@ def enrol(token: str, out: AnyPath, name: str | None = None) -> Holder:
         token: As it was printed.
         out: Where ca.pem, cert.pem and key.pem go.
         name: The name that the node will have. If the token is for another one it is refused and
-            stays good.
+            stays good. A worker without a name gets a new one.
 
     Raises:
         ConfigError: not a token.
@@ -169,42 +223,12 @@ def holds_certificate(folder: AnyPath) -> bool:
     return (Path(folder) / CERT).exists()
 
 
-def run(arguments: argparse.Namespace) -> int:
-    """Performs ``hustings certs ...``."""
-    what: str = arguments.what
-    if what == "init":
-        cluster, fingerprint = create_authority(arguments.folder)
-        told = {"cluster": cluster, "fingerprint": fingerprint, "folder": arguments.folder}
-        text = (
-            f"authority of cluster {cluster} in {arguments.folder}\nfingerprint {fingerprint}\n"
-            f"keep {arguments.folder}/ca.key to yourself: whoever has it can let anybody in"
-        )
-    elif what == "show":
-        told = read(arguments.folder)._asdict()
-        text = "{role} {name} of cluster {cluster}".format(**told)
-    elif what == "token":
-        token = create_token(
-            arguments.name,
-            ca=arguments.ca,
-            at=arguments.at,
-            hosts=arguments.hosts,
-            days=arguments.days,
-        )
-        told, text = {"token": token}, token
-    else:
-        role = "peer" if what == "node" else what
-        hosts = arguments.hosts if what == "node" else []
-        uri = issue(
-            role,
-            arguments.name,
-            ca=arguments.ca,
-            out=arguments.out,
-            hosts=hosts,
-            days=arguments.days,
-        )
-        told, text = {"identity": uri, "folder": arguments.out}, f"{uri} in {arguments.out}"
-    print(json.dumps(told) if arguments.json else text)
-    return OK
+def needs_certificate(folder: AnyPath) -> bool:
+    """Whether ``folder`` has no certificate, or one that is out of date."""
+    try:
+        return not holds_certificate(folder) or expiry(folder) <= datetime.now(timezone.utc)
+    except AuthError:
+        return True
 
 
 __all__ = [
@@ -212,7 +236,11 @@ __all__ = [
     "check_folder",
     "create_authority",
     "create_token",
+    "create_worker_token",
     "enrol",
+    "expiry",
     "issue",
     "read",
+    "revoke",
+    "worker_tokens",
 ]

@@ -18,7 +18,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _core
-from ._client import current
+from ._client import current, selection
 from ._client.current import current_cluster
 from ._client.current import has_opened_cluster as has_opened_cluster
 from ._client.members import (
@@ -414,20 +414,28 @@ class Cluster(BaseCluster):
         return dict(self.snapshot().counters)
 
     def tasks(
-        self, state: str | None = None, limit: int | None = None, timeout: Duration = 5.0
+        self,
+        state: str | None = None,
+        limit: int | None = None,
+        timeout: Duration = 5.0,
+        *,
+        name: str | None = None,
+        key: str | None = None,
     ) -> list[dict[str, Any]]:
         """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
         ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error`` and ``waits_for``.
-        ``state="quarantined"`` lists those whose nodes or runners died too often.
+        ``state="quarantined"`` lists those whose nodes or runners died too often. ``name``
+        selects those of a function (``app.mail`` or ``mail``), ``key`` those with that key; of
+        finished tasks, only failed ones keep their key.
 
         At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
 
         Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``.
         """
-        timeout = _seconds(timeout)
+        timeout, only = _seconds(timeout), selection.check_filter(name, key)
         if limit is not None:
-            return self._client.tasks(state, limit, timeout)
-        rows = self._client.tasks(state, _LISTED + 1, timeout)
+            return self._client.tasks(state, limit, timeout, only)
+        rows = self._client.tasks(state, _LISTED + 1, timeout, only)
         if len(rows) > _LISTED:
             warnings.warn(
                 f"tasks(): there are more than the {_LISTED} that are listed; give limit=",
@@ -435,6 +443,51 @@ class Cluster(BaseCluster):
                 stacklevel=2,
             )
         return rows[:_LISTED]
+
+    def cancel_all(
+        self,
+        *,
+        name: str | None = None,
+        key: str | None = None,
+        kill: bool = False,
+        timeout: Duration = 30.0,
+    ) -> list[str]:
+        """Cancel the unfinished tasks that :meth:`tasks` lists for ``name`` and ``key``, and return
+        the ids of those that were cancelled. Running tasks go on, unless ``kill`` is set.
+
+        Raises:
+            ConfigError: Neither ``name`` nor ``key`` is given.
+        """
+        self._check_open()
+        only, timeout = selection.check_filter(name, key), _seconds(timeout)
+        if not any(only):
+            raise ConfigError("cancel_all: give name= or key=")
+        # Tasks of this client that are still on their way count too.
+        self.flush(timeout)
+        done = selection.cancel_selected(self._client, only, kill, timeout)
+        return [task for task, is_cancelled in done.items() if is_cancelled]
+
+    def pause_function(self, name: str, timeout: Duration = 10.0) -> None:
+        """Start no task of the function with this full name until :meth:`resume_function`.
+
+        Its tasks are still accepted, and running ones finish. Their time limits keep counting. The
+        pause is in the log, so it outlasts leaders and restarts. With TLS it needs an admin.
+
+        Raises:
+            ConfigError: The cluster knows no such function, or has nodes of an earlier release.
+        """
+        self._check_open()
+        self._client.pause(name, True, _seconds(timeout))
+
+    def resume_function(self, name: str, timeout: Duration = 10.0) -> None:
+        """End :meth:`pause_function`."""
+        self._check_open()
+        self._client.pause(name, False, _seconds(timeout))
+
+    def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
+        """Overrides the one that takes only whole ids."""
+        suffix = selection.suffix_of(task)
+        return super()._id_bytes(selection.complete_id(self._client, suffix) if suffix else task)
 
     def wait_leader(self, timeout: Duration = 30.0) -> Leader:
         """Blocks until a node leads with its quorum. Raises ``NoQuorumError``."""
@@ -701,6 +754,10 @@ class Cluster(BaseCluster):
         address = self._address_of(node)
         return self._client.drain_node(address, _seconds(timeout))
 
+    def undrain(self, node: AnyNode, timeout: Duration = 10.0) -> None:
+        """Let a node take work again after :meth:`drain`."""
+        self._client.undrain(self._address_of(node), _seconds(timeout))
+
     def restart_runners(self) -> int:
         """Replaces the processes that run tasks by fresh ones on all nodes, so that they import
         edited modules anew. Tasks that run finish first. Returns how many there were.
@@ -833,7 +890,7 @@ class Cluster(BaseCluster):
     ) -> FailedTasks:
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
         ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
-        asked = build_filter(tasks, name, key, node, since, until)
+        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until)
         rows, total = self._client.failed(asked, limit, True, _seconds(timeout))
         found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
         found.total = total
@@ -858,7 +915,9 @@ class Cluster(BaseCluster):
             ConfigError: Neither tasks nor a filter was given.
             HustingsError: One of ``tasks`` cannot be run again; the others are.
         """
-        told = self._retry(build_filter(tasks, name, key, node, since, until), timeout, resume)
+        told = self._retry(
+            build_filter(map(self._id_bytes, tasks), name, key, node, since, until), timeout, resume
+        )
         refused = [f"{task}: {why}" for task, _, why in told if why]
         if refused and tasks:
             raise HustingsError("; ".join(refused[:10]))

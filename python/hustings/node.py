@@ -93,11 +93,11 @@ def check_endpoint(name: str, value: object, is_open: object) -> tuple[str, bool
     return value, bool(is_open)
 
 
-def check_slots(value: object) -> int:
-    """Slots are a whole number from 1 to ``MAX_SLOTS``."""
+def check_slots(value: object, least: int = 1) -> int:
+    """Slots are a whole number from ``least`` to ``MAX_SLOTS``."""
     value = plain(value)
-    if isinstance(value, bool) or not isinstance(value, int) or not 1 <= value <= MAX_SLOTS:
-        raise ConfigError(f"slots={value!r}: give a whole number from 1 to {MAX_SLOTS}")
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= MAX_SLOTS:
+        raise ConfigError(f"slots={value!r}: give a whole number from {least} to {MAX_SLOTS}")
     return value
 
 
@@ -129,9 +129,9 @@ def _check_otlp(otlp: object) -> str | None:
 def _check_admission(
     admit: str | None, ca: str | os.PathLike[str] | None
 ) -> tuple[str, str | os.PathLike[str]] | None:
-    if admit is not None and ca is not None:
-        return admit, ca
-    if admit is None and ca is None:
+    if ca is not None:
+        return admit or "", ca
+    if admit is None:
         return None
     raise ConfigError("admit, ca: to admit nodes takes both, HOST:PORT and a folder")
 
@@ -171,9 +171,10 @@ class Node:
     processes of their own like all others.
 
     ``slots`` tasks run at once; by default as many as the process has cores, by those it is pinned
-    to and the CPU quota of its container, where half a core counts as one. ``labels`` and
-    ``resources`` (``{"gpu": 1, "memory": 8e9}``) are what tasks may ask for; a task runs nowhere
-    else. ``position``: two coordinates, or one, or a map from names to these that has this node.
+    to and the CPU quota of its container, where half a core counts as one. With 0 it runs none.
+    ``labels`` and ``resources`` (``{"gpu": 1, "memory": 8e9}``) are what tasks may ask for; a task
+    runs nowhere else. ``position``: two coordinates, or one, or a map from names to these that has
+    this node.
 
     ``score_fn`` replaces the formula of the score: it gets a :class:`NodeLoad` four times a second
     and returns a number from 0 to 1. If it raises, hangs or returns something else, the node keeps
@@ -206,8 +207,8 @@ class Node:
     ``tls``: the folder with this node's certificate, see :mod:`hustings.certs` (default:
     HUSTINGS_TLS). Then all its connections are inside TLS, it may listen beyond loopback, and its
     name is the certificate's. ``http_tls``: the folder of a client's certificate, with which the
-    page asks its cluster there. ``admit="HOST:PORT"`` with ``ca``, the authority's folder: it gives
-    nodes that have a token their certificate there.
+    page asks its cluster there. With ``ca``, the authority's folder, it renews the certificates of
+    members; with ``admit="HOST:PORT"`` too, nodes that have a token get theirs there.
     """
 
     def __init__(
@@ -257,7 +258,7 @@ class Node:
         functions = import_tasks(modules)
         self.task_count = len(functions)
         """How many tasks ``tasks`` led to."""
-        places = cores() if slots is None else check_slots(slots)
+        places = cores() if slots is None else check_slots(slots, 0)
         name, config = name or default_name(tls), _check_config(config)
         config._warn_unused(has_score_fn=check_score_fn(score_fn) is not None)
         if config.faults is not None:
@@ -280,7 +281,7 @@ class Node:
             runner_argv=runner_argv(),
             runner_env=runner_env(
                 modules,
-                cores=cores() / places,
+                cores=cores() / max(places, 1),
                 gpus=name_gpus(check_resources(resources, cpu=False)),
                 initializer=pack_initializer(initializer, initargs, with_script=bool(allow_pickle)),
             ),

@@ -121,6 +121,8 @@ pub enum Event {
     },
     /// Take no more work and hand back all unstarted tasks.
     DrainStarted,
+    /// Take work again.
+    DrainEnded,
 }
 
 /// An output of the engine. Effects are performed in order.
@@ -374,6 +376,11 @@ pub enum Change {
     Forgotten {
         functions: Vec<FunctionHash>,
     },
+    /// A function was paused or resumed.
+    Paused {
+        name: String,
+        paused: bool,
+    },
     /// A node became a member, or joined again.
     Admitted {
         member: Member,
@@ -440,6 +447,8 @@ pub struct NodeStatus {
     /// Progress that attempts reported since the last status.
     pub progress: Vec<(TaskId, FencingToken, Progress)>,
     pub values: ValueStatus,
+    /// In seconds since 1970; 0: the node has no certificate.
+    pub certificate_expires_s: u64,
 }
 
 /// Progress of an attempt, as its user code reports it.

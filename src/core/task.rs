@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// The highest feature level that this version knows. Give the next level to a new option that older releases would
 /// ignore; see [`TaskSpec::level`].
-pub const LEVEL: u32 = 4;
+pub const LEVEL: u32 = 5;
 
 const MAX_RETRIES: u32 = 1_000_000;
 /// Upper bound of the doubling backoff, unless the task sets one.

@@ -6,7 +6,8 @@ use crate::net::{address, listen};
 use crate::options::NodeOptions;
 use crate::services::enrolment::{self, EnrolmentServer};
 use crate::services::server::{self, Services};
-use crate::tls::Tls;
+use crate::tls::authority::Authority;
+use crate::tls::{Role, Tls};
 use hustings_core::error::{Error, Result};
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -19,6 +20,7 @@ pub(crate) struct Listeners {
     pub address: String,
     /// The clients' own listener and its address.
     clients: Option<(TcpListener, String)>,
+    pub authority: Option<Arc<Authority>>,
     enrolment: Option<EnrolmentServer>,
     http: dashboard::Listeners,
 }
@@ -38,9 +40,14 @@ impl Listeners {
             }
             None => None,
         };
-        let enrolment = enrolment::open(options.enrolment.clone(), &tls).await?;
+        let (authority, enrolment) = enrolment::open(options.enrolment.clone(), &tls).await?;
         let http = dashboard::Listeners::bind(&options.endpoints, tls.is_some()).await?;
-        Ok(Listeners { tls, listener, address, clients, enrolment, http })
+        Ok(Listeners { tls, listener, address, clients, authority, enrolment, http })
+    }
+
+    /// True if the certificate allows no seat among the voters.
+    pub(crate) fn is_worker(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.current().me.role == Role::Worker)
     }
 
     /// The addresses of the HTTP servers.
@@ -72,13 +79,13 @@ impl Listeners {
             None => serve(self.listener, Entrance::Common),
         }
         if let Some(enrolment) = self.enrolment {
-            tokio::spawn(enrolment.serve());
+            tokio::spawn(enrolment.serve(services.peer.view.clone()));
         }
     }
 }
 
-/// Listens at `listen`. Returns the address to tell others: `advertised` if given. The certificate must be valid for
-/// it. `field` is the option that errors name.
+/// Listens at `listen`. Returns the address to tell others: `advertised` if given. `field` is the option that errors
+/// name.
 async fn open(
     (listen, advertised): (&str, Option<&str>),
     field: &str,
@@ -91,8 +98,5 @@ async fn open(
         .local_addr()
         .map_err(|e| Error::Bind { address: listen.to_owned(), reason: e.to_string() })?;
     let address = advertised.unwrap_or_else(|| here.to_string());
-    if let Some(tls) = tls {
-        tls.check_host(address::host(&address))?;
-    }
     Ok((listener, address))
 }

@@ -83,7 +83,8 @@ impl Node {
         entry.founders.sort();
         entry.founders.dedup();
         let me = &self.parts.view.me.address;
-        if !entry.founders.is_empty() && !entry.founders.contains(me) {
+        // A node that has its log founds nothing, and may have moved since the list was written.
+        if !self.is_founded() && !entry.founders.is_empty() && !entry.founders.contains(me) {
             let problem =
                 format!("the founders' list [{}] lacks this node, {me}", entry.founders.join(", "));
             return Err(Error::InvalidPeers { problem });
@@ -93,7 +94,7 @@ impl Node {
         }
         let votes = !entry.founders.is_empty() || entry.join.is_empty() || entry.voter;
         if self.parts.view.consensus.is_none() && votes {
-            let problem = "this node was made a worker (may_vote=False), it cannot vote".to_owned();
+            let problem = "this node was made a worker (may_vote=False, or the certificate of a worker), it cannot vote".to_owned();
             return Err(Error::InvalidPeers { problem });
         }
         self.parts.view.set_voting(votes);
@@ -279,7 +280,8 @@ impl Node {
         limit: usize,
     ) -> Result<proto::ListTasksResponse> {
         let filter = state.unwrap_or(proto::TaskState::Unspecified);
-        let query = TaskQuery { filter, wanted: Vec::new(), after: None, limit };
+        let query =
+            TaskQuery { filter, wanted: Vec::new(), after: None, limit, only: Default::default() };
         self.parts.driver.ask(|answer| Request::Tasks(query, answer)).await
     }
 
@@ -344,7 +346,7 @@ impl Node {
 /// Checks the slots, labels, resources and position that the node offers.
 fn check_offer(options: &NodeOptions) -> Result<()> {
     let checked = [
-        ("slots", needs::check_slots(options.slots)),
+        ("slots", needs::check_slots(options.slots, 0)),
         ("labels", needs::check_labels(&options.labels)),
         ("resources", needs::check_resources(&options.resources)),
         ("position", options.position.check()),

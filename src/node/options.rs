@@ -26,7 +26,7 @@ pub struct NodeOptions {
     pub enrolment: Option<Enrolment>,
     /// Distances between positions only affect the assignment of tasks.
     pub position: Position,
-    /// Number of tasks that run at once.
+    /// Number of tasks that run at once; 0: the node runs none.
     pub slots: u32,
     /// Labels that tasks can require.
     pub labels: BTreeMap<String, String>,

@@ -78,6 +78,17 @@ impl Shutdown {
         finished
     }
 
+    /// Takes work again after a drain. Returns false if the node is leaving for good.
+    pub(crate) fn undrain(&self) -> bool {
+        let Lifecycle { stopping, removed, draining, .. } = &*self.lifecycle;
+        if stopping.load(Ordering::Acquire) || removed.load(Ordering::Acquire) {
+            return false;
+        }
+        draining.store(false, Ordering::Release);
+        self.driver.handle(Event::DrainEnded);
+        true
+    }
+
     /// Waits a moment until the collector has taken the last spans.
     async fn send_spans(&self) {
         let Some(queue) = &self.spans else { return };

@@ -15,10 +15,12 @@ use crate::log::history::History;
 use crate::membership::admission::AdmissionCalls;
 use crate::membership::envelope::EnvelopeCheck;
 use crate::membership::founding::FoundingState;
+use crate::membership::renewal::Renewal;
 use crate::membership::{ClusterView, Joiner, Lifecycle};
 use crate::metrics::tasks::SharedTally;
 use crate::metrics::{Metrics, Sources};
 use crate::net::blob_calls::GrpcValueTransport;
+use crate::net::callbacks::Listening;
 use crate::net::dialling::Dialler;
 use crate::net::fault_injector::FaultInjector;
 use crate::net::faulty_raft_transport::FaultyRaftTransport;
@@ -37,16 +39,19 @@ use crate::services::blob::Blobs;
 use crate::services::client::Client;
 use crate::services::client_streams::ClientStreams;
 use crate::services::fault_service::FaultService;
-use crate::services::forward::Forwarder;
+use crate::services::forward::{Forwarder, Members};
 use crate::services::peer::Peer;
+use crate::services::relay::Relay;
 use crate::services::runner_socket::RunnerSocket;
-use crate::services::server::Services;
+use crate::services::server::{self, Services};
 use crate::services::status::StatusService;
 use crate::shutdown::Shutdown;
 use crate::spans::collector::Collector;
 use crate::spans::{self, SpanQueue};
 use crate::storage::disk::Disk;
 use crate::storage::{Identity, Storage, Stores};
+use crate::tls::Tls;
+use crate::tls::authority::Authority;
 use crate::upkeep::{Scoring, warm_up};
 use hustings_core::config::{Config, Limits};
 use hustings_core::error::{Error, Result};
@@ -61,6 +66,8 @@ use tokio::sync::mpsc;
 
 /// Recently used large values may take 1/8 of the memory.
 const CACHE_SHARE: u64 = 8;
+/// Connections through tunnels that wait to be served.
+const WAITING_TUNNELS: usize = 64;
 /// The `nice` value of runners, relative to the node.
 const RUNNER_NICE: i32 = 5;
 
@@ -85,9 +92,12 @@ pub(crate) struct Parts {
 }
 
 /// Starts all parts of the node. Each gets the handles that it uses.
-pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
+pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
     let clock = Clock::start();
     let listeners = Listeners::open(&options).await?;
+    if listeners.is_worker() {
+        options.may_vote = false;
+    }
     let spans = spans::open(options.otlp.as_deref(), &options.name)?;
     let (storage, stores) = open_storage(options.disk.clone()).await?;
     let capacity = Capacity::new(usable_memory(), storage.as_ref().and_then(|s| s.capacity()));
@@ -152,6 +162,7 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
             executor: BlobExecutor::start(values.clone(), pool.clone(), ends),
             values: values.clone(),
             functions: functions.clone(),
+            tls: listeners.tls.clone(),
         },
         history: history.clone(),
         driver: driver.clone(),
@@ -180,6 +191,7 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
         clock: clock.clone(),
         history: history.clone(),
     });
+    let (inlet, tunnels) = mpsc::channel(WAITING_TUNNELS);
     let parts = Parts {
         joiner: Arc::new(Joiner {
             config: config.clone(),
@@ -189,6 +201,7 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
             driver: driver.clone(),
             leader: leader.clone(),
             lifecycle: lifecycle.clone(),
+            listening: Arc::new(Listening { dialler, inlet, voters: Default::default() }),
         }),
         status: Arc::new(StatusService {
             config: config.clone(),
@@ -222,8 +235,15 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
         values,
         pool,
     };
-    let services = services(&parts, &admission, state);
-    listeners.serve(&services, scrape(&parts, &clock, tally, spans));
+    let (tls, authority) = (listeners.tls.clone(), listeners.authority.clone());
+    let services = services(&parts, &admission, state, authority.clone());
+    listeners.serve(&services, scrape(&parts, &clock, (tally, spans), tls.clone()));
+    tokio::spawn(server::serve_tunnels(services.clone(), tunnels, tls.clone()));
+    if let Some(tls) = tls {
+        let (admission, driver, lifecycle) =
+            (admission.clone(), parts.driver.clone(), parts.lifecycle.clone());
+        tokio::spawn(Renewal { tls, authority, admission, driver, lifecycle }.run());
+    }
     socket.serve(&me.name, services, parts.pool.clone());
     spawn_upkeep(&parts, clock, admission, options.load, options.own_score);
     let started = Record::new(RecordKind::NodeStarted);
@@ -234,12 +254,18 @@ pub(crate) async fn start(options: NodeOptions) -> Result<Parts> {
     Ok(parts)
 }
 
-fn services(parts: &Parts, admission: &Arc<AdmissionCalls>, state: Replica) -> Services {
+fn services(
+    parts: &Parts,
+    admission: &Arc<AdmissionCalls>,
+    state: Replica,
+    authority: Option<Arc<Authority>>,
+) -> Services {
     let Parts { config, view, driver, leader, values, status, .. } = parts;
     let (dialler, injector) = (&admission.dialler, &status.faults.injector);
     let (name, allow_pickle) = (view.me.name.clone(), parts.functions.allows_pickle());
     let lifecycle = parts.lifecycle.clone();
     let streams = ClientStreams::new(name, config.clone(), allow_pickle, driver.clone(), lifecycle);
+    let members = Members { state, driver: driver.clone() };
     let client = Client {
         config: config.clone(),
         allow_pickle,
@@ -255,8 +281,7 @@ fn services(parts: &Parts, admission: &Arc<AdmissionCalls>, state: Replica) -> S
         forwarder: Forwarder {
             me: view.me.clone(),
             message_bytes: config.limits.message_bytes as usize,
-            state,
-            driver: driver.clone(),
+            members: members.clone(),
             leader: leader.clone(),
             dialler: dialler.clone(),
             injector: injector.clone(),
@@ -265,14 +290,21 @@ fn services(parts: &Parts, admission: &Arc<AdmissionCalls>, state: Replica) -> S
         faults: status.faults.clone(),
         shutdown: parts.shutdown.clone(),
     };
+    let (identities, refusals) = (Default::default(), status.refusals.clone());
+    let envelopes = Arc::new(EnvelopeCheck { view: view.clone(), identities, refusals });
+    let relay = Relay {
+        me: view.me.id,
+        members,
+        leader: leader.clone(),
+        dialler: dialler.clone(),
+        envelopes: envelopes.clone(),
+        inlet: parts.joiner.listening.inlet.clone(),
+    };
     let peer = Peer {
         config: config.clone(),
         view: view.clone(),
-        envelopes: EnvelopeCheck {
-            view: view.clone(),
-            identities: Default::default(),
-            refusals: status.refusals.clone(),
-        },
+        envelopes,
+        authority,
         admission: admission.clone(),
         driver: driver.clone(),
         leader: leader.clone(),
@@ -287,14 +319,14 @@ fn services(parts: &Parts, admission: &Arc<AdmissionCalls>, state: Replica) -> S
         dialler: dialler.clone(),
         room: Default::default(),
     };
-    Services { client: Arc::new(client), peer: Arc::new(peer), blobs }
+    Services { client: Arc::new(client), peer: Arc::new(peer), relay: Arc::new(relay), blobs }
 }
 
 fn scrape(
     parts: &Parts,
     clock: &Clock,
-    tally: SharedTally,
-    spans: Option<Arc<SpanQueue>>,
+    (tally, spans): (SharedTally, Option<Arc<SpanQueue>>),
+    tls: Option<Arc<Tls>>,
 ) -> Scrape {
     let (view, driver, leader) = (parts.view.clone(), parts.driver.clone(), parts.leader.clone());
     let sources = Sources {
@@ -304,6 +336,7 @@ fn scrape(
         history: parts.history.clone(),
         tally,
         spans,
+        tls,
     };
     let (lifecycle, values) = (parts.lifecycle.clone(), parts.values.clone());
     Scrape {
@@ -336,7 +369,9 @@ fn spawn_upkeep(
     };
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
     tokio::spawn(scoring.run(source, pool.clone()));
-    tokio::spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
+    if parts.view.me.slots > 0 {
+        tokio::spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
+    }
 }
 
 /// Opens the data directory and reads its stores; without one, returns empty stores in memory.

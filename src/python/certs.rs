@@ -8,6 +8,7 @@ use hustings_node::tls::authority::{Authority, Subject, hex};
 use hustings_node::tls::{Identity, Role, Tls, tokens};
 use pyo3::prelude::*;
 use std::path::PathBuf;
+use std::time::Duration;
 
 fn told<T: Send>(py: Python<'_>, work: impl FnOnce() -> Result<T> + Send) -> PyResult<T> {
     py.detach(work).map_err(|error| errors::raise(py, error))
@@ -41,7 +42,7 @@ pub(super) fn certs_issue(
     })
 }
 
-/// Creates a join token for a node with this name and these addresses.
+/// Creates a join token for a node with this name and these addresses. It admits for `life` seconds.
 #[pyfunction]
 pub(super) fn certs_token(
     py: Python<'_>,
@@ -49,19 +50,51 @@ pub(super) fn certs_token(
     name: &str,
     hosts: Vec<String>,
     days: u64,
+    life: u64,
 ) -> PyResult<String> {
     told(py, || {
-        let subject = Subject::new(Role::Peer, name, &hosts, days)?;
-        Ok(tokens::create(&Authority::open(&authority)?, &subject, tokens::LIFE)?.reveal())
+        let (subject, life) =
+            (Subject::new(Role::Peer, name, &hosts, days)?, Duration::from_secs(life));
+        Ok(tokens::create(&Authority::open(&authority)?, &subject, life)?.reveal())
     })
 }
 
-/// Returns cluster, role and name of the certificate in `folder`, after the same checks as a node or client makes.
+/// Creates a join token for any number of workers. It admits for `life` seconds; a certificate `lasts` so many.
 #[pyfunction]
-pub(super) fn certs_read(py: Python<'_>, folder: PathBuf) -> PyResult<(String, String, String)> {
-    let Identity { cluster, role, name } =
-        told(py, || Ok(Tls::open(&folder)?.current().me.clone()))?;
-    Ok((cluster, role.as_str().to_owned(), name))
+pub(super) fn certs_worker_token(
+    py: Python<'_>,
+    authority: PathBuf,
+    lasts: u64,
+    life: u64,
+) -> PyResult<String> {
+    told(py, || {
+        let (lasts, life) = (Duration::from_secs(lasts), Duration::from_secs(life));
+        let subject = Subject { lasts, ..Subject::new(Role::Worker, "workers", &[], 1)? };
+        Ok(tokens::create(&Authority::open(&authority)?, &subject, life)?.reveal())
+    })
+}
+
+/// Returns the id of each token of workers, and the end of its admission in seconds since 1970.
+#[pyfunction]
+pub(super) fn certs_tokens(py: Python<'_>, authority: PathBuf) -> PyResult<Vec<(String, u64)>> {
+    told(py, || Ok(tokens::list(&Authority::open(&authority)?)))
+}
+
+/// Revokes the token of workers with this id.
+#[pyfunction]
+pub(super) fn certs_revoke(py: Python<'_>, authority: PathBuf, id: &str) -> PyResult<()> {
+    told(py, || tokens::revoke(&Authority::open(&authority)?, id))
+}
+
+/// Returns cluster, role, name and expiry of the certificate in `folder`, after the same checks as a node makes.
+#[pyfunction]
+pub(super) fn certs_read(
+    py: Python<'_>,
+    folder: PathBuf,
+) -> PyResult<(String, String, String, u64)> {
+    let material = told(py, || Ok(Tls::open(&folder)?.current()))?;
+    let Identity { cluster, role, name, .. } = material.me.clone();
+    Ok((cluster, role.as_str().to_owned(), name, material.expires_s))
 }
 
 /// Gets a certificate for a token from the node at `address`. Blocks for at most a minute.

@@ -386,18 +386,23 @@ impl Client {
         status_dict(py, &status)
     }
 
-    #[pyo3(signature = (state=None, limit=1000, timeout=5.0))]
+    /// `only` is a function, a key and the end of an id; each may be empty.
+    #[pyo3(signature = (state=None, limit=1000, timeout=5.0, only=None))]
     fn tasks<'py>(
         &self,
         py: Python<'py>,
         state: Option<&str>,
         limit: u32,
         timeout: f64,
+        only: Option<(String, String, String)>,
     ) -> PyResult<Vec<Bound<'py, PyDict>>> {
+        let (function, key, id_suffix) = only.unwrap_or_default();
+        let only = hustings_node::net::task_filter::TaskFilter { function, key, id_suffix };
         let timeout = parse_seconds(py, "timeout", timeout)?;
         let wanted = state.map(words::state).transpose().map_err(|e| errors::raise(py, e))?;
-        let listed =
-            self.ask(py, |home| async move { home.client.tasks(wanted, limit, timeout).await })?;
+        let listed = self.ask(py, |home| async move {
+            home.client.find_tasks(wanted, &only, limit, timeout).await
+        })?;
         listed.tasks.iter().map(|task| task_dict(py, task)).collect()
     }
 
@@ -480,6 +485,16 @@ impl Client {
     fn drain_node(&self, py: Python<'_>, address: String, grace: f64) -> PyResult<u32> {
         let grace = parse_seconds(py, "grace", grace)?;
         self.ask(py, |home| async move { home.client.drain(&address, grace).await })
+    }
+
+    fn undrain(&self, py: Python<'_>, address: String, timeout: f64) -> PyResult<()> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        self.ask(py, |home| async move { home.client.undrain(&address, timeout).await })
+    }
+
+    fn pause(&self, py: Python<'_>, function: String, paused: bool, timeout: f64) -> PyResult<()> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        self.ask(py, |home| async move { home.client.pause(&function, paused, timeout).await })
     }
 
     #[pyo3(signature = (address, timeout=5.0))]

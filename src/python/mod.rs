@@ -40,7 +40,10 @@ mod _core {
     #[pymodule_export]
     use super::arguments::read_traceparent;
     #[pymodule_export]
-    use super::certs::{certs_enrol, certs_init, certs_issue, certs_read, certs_token};
+    use super::certs::{
+        certs_enrol, certs_init, certs_issue, certs_read, certs_revoke, certs_token, certs_tokens,
+        certs_worker_token,
+    };
     #[pymodule_export]
     use super::client::{Call, Client};
     #[pymodule_export]

@@ -529,7 +529,7 @@ fn optional(load: &Bound<'_, PyMapping>, name: &str) -> PyResult<Option<f64>> {
 
 fn parse_slots(py: Python<'_>, slots: i64) -> PyResult<u32> {
     u32::try_from(slots).map_err(|_| {
-        let problem = format!("{slots} is out of bounds; it must lie in [1, 4096]");
+        let problem = format!("{slots} is out of bounds; it must lie in [0, 4096]");
         errors::raise(py, Error::config("slots", problem))
     })
 }

@@ -41,6 +41,8 @@ pub enum Bug {
     StaleRead,
     /// Voters agree to a poll although they still hear the leader.
     PollIgnored,
+    /// Voters call each other only at the addresses in the log.
+    AddressNotLearned,
     /// A disk reports a sync that did not happen.
     SyncForgets,
     /// The last record of a log is accepted although it was only partly written.
@@ -63,6 +65,8 @@ pub enum Bug {
     FailedInputIgnored,
     /// A task starts although its limit does not allow it.
     LimitIgnored,
+    /// The tasks of a paused function are not started again when it is resumed.
+    ResumeForgotten,
     /// A child is known by its id alone, so it runs again once its outcome has expired.
     ChildNotJournaled,
     /// A sleep ends after half of its time.
@@ -93,6 +97,7 @@ pub const BUGS: &[(&str, Bug)] = &[
     ("ack_before_commit", Bug::AckBeforeCommit),
     ("stale_read", Bug::StaleRead),
     ("poll_ignored", Bug::PollIgnored),
+    ("address_not_learned", Bug::AddressNotLearned),
 ];
 
 /// Bugs of tasks and disks, for simulations that have some.
@@ -121,6 +126,7 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
 /// Bugs that only the simulation of many hours can show.
 pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
     ("limit_ignored", Bug::LimitIgnored),
+    ("resume_forgotten", Bug::ResumeForgotten),
     ("child_not_journaled", Bug::ChildNotJournaled),
     ("sleep_shortened", Bug::SleepShortened),
     ("early_signal_lost", Bug::EarlySignalLost),
@@ -162,6 +168,7 @@ pub(super) fn distort(
             let spec = Arc::new(TaskSpec { inputs: Vec::new(), ..(*spec).clone() });
             vec![Command::Submit { spec, to }]
         }
+        (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => Vec::new(),
         (Bug::LimitIgnored, Command::Submit { spec, to }) => {
             let spec = Arc::new(TaskSpec { limit: None, ..(*spec).clone() });
             vec![Command::Submit { spec, to }]

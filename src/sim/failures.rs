@@ -57,6 +57,8 @@ pub enum FailureKind {
     SyncError,
     /// Durable writes on the node's disk take 50 to 500 ms.
     SlowDisk,
+    /// The process dies and is restarted at another address, which another node may have had.
+    Move,
 }
 
 impl FailureKind {
@@ -83,6 +85,7 @@ pub const FAILURE_KINDS: &[(&str, FailureKind)] = &[
     ("full", FailureKind::Full),
     ("sync_error", FailureKind::SyncError),
     ("slow_disk", FailureKind::SlowDisk),
+    ("move", FailureKind::Move),
 ];
 
 /// Only one in this many power cuts happens, because each stops all voters.
@@ -163,6 +166,7 @@ impl Director {
         let none = LinkFault::default();
         let action = match kind {
             FailureKind::Kill => Action::Kill(who),
+            FailureKind::Move => Action::Move(who),
             FailureKind::Freeze => Action::Freeze(who),
             FailureKind::Partition => Action::Isolate(who),
             FailureKind::OneWay => {
@@ -196,7 +200,7 @@ impl Director {
     async fn repair(&self, name: &Arc<str>, kind: FailureKind) {
         let who = Who::Named(name.clone());
         match kind {
-            FailureKind::Kill => self.perform(Action::Restart(who)).await,
+            FailureKind::Kill | FailureKind::Move => self.perform(Action::Restart(who)).await,
             FailureKind::Freeze => self.perform(Action::Resume(who)).await,
             FailureKind::Clock => self.perform(Action::ClockRate(who, 1.0)).await,
             FailureKind::Handover => {}

@@ -1,6 +1,6 @@
 //! Lets simulated founders run the product's founding protocol over links in memory.
 
-use crate::network::{Wire, name_in};
+use crate::network::Wire;
 use crate::nodes::member;
 use crate::world::{SimVoter, World};
 use hustings_core::config::Config;
@@ -41,9 +41,10 @@ pub(super) async fn found(
 
 impl FounderTransport for FounderWire<'_> {
     async fn call(&self, address: &str) -> Result<Introduction, Refused> {
+        let name = self.world.name_at(address);
         let silent = || Refused::ForNow(format!("{address}: no answer"));
-        let Some(post) = self.world.post(name_in(address)) else { return Err(silent()) };
-        let them = member(post.id, name_in(address));
+        let Some(post) = self.world.post(&name) else { return Err(silent()) };
+        let them = member(self.world, post.id, &name);
         let words = self.post.founding.lock().introduce(self.me.clone(), None);
         let wire = Wire::new(self.world.clone(), self.me.id, self.post.life.clone());
         let asking = async {

@@ -25,6 +25,7 @@ pub mod inline;
 pub(crate) mod invariants;
 pub mod loads;
 pub mod messages;
+mod moves;
 pub(crate) mod network;
 mod nodes;
 pub mod places;

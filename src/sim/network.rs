@@ -107,7 +107,7 @@ impl Wire {
     }
 
     fn receiver(&self, to: &Target) -> Result<(Arc<Consensus>, Arc<Incarnation>), PeerError> {
-        match self.world.post(name_in(&to.address)) {
+        match self.world.post(&self.world.name_at(&to.address)) {
             Some(post) if post.life.has_ended() => Err(unreachable(to, "connection refused")),
             Some(post) if post.id == to.node => Ok((post.consensus, post.life)),
             _ => Err(PeerError::Refused {
@@ -195,15 +195,6 @@ impl Wire {
             }
         }
     }
-}
-
-/// The address of a simulated node.
-pub(crate) fn address_of(name: &str) -> String {
-    format!("sim:{name}")
-}
-
-pub(super) fn name_in(address: &str) -> &str {
-    address.strip_prefix("sim:").unwrap_or(address)
 }
 
 fn unreachable(to: &Target, reason: &str) -> PeerError {
@@ -370,7 +361,7 @@ impl RaftTransport for Wire {
                     Sent::Lost | Sent::Cut | Sent::Dead => return pending().await,
                 }
             }
-            match wire.world.post(name_in(&to.address)) {
+            match wire.world.post(&wire.world.name_at(&to.address)) {
                 Some(post) if !post.life.has_ended() => Dialled::Accepted,
                 _ => Dialled::Refused,
             }

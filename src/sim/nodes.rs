@@ -4,11 +4,11 @@ use crate::bugs::Bug;
 use crate::disk::{Down, SimulatedDisk};
 use crate::invariants::{Fact, TaskFact};
 use crate::loads::{Loads, ScoreFn, measure};
-use crate::network::{Wire, address_of};
+use crate::network::Wire;
 use crate::places::{Place, Tenant};
 use crate::work::{Work, content, word};
 use crate::world::{Incarnation, SimVoter, World};
-use crate::{founding, timetable};
+use crate::{founding, moves, timetable};
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, SessionId};
@@ -73,8 +73,11 @@ impl Nodes {
 
     /// Starts `names` as the first voters of one cluster, with the ids 1, 2, 3 and so on.
     pub(crate) async fn found(&self, names: &[Arc<str>]) -> Result<()> {
-        let members: BTreeMap<NodeId, Member> =
-            (1..).map(NodeId).zip(names).map(|(id, name)| (id, member(id, name))).collect();
+        let members: BTreeMap<NodeId, Member> = (1..)
+            .map(NodeId)
+            .zip(names)
+            .map(|(id, name)| (id, member(&self.world, id, name)))
+            .collect();
         for (id, name) in members.keys().zip(names) {
             self.start(name, *id, self.new_home()).await?;
         }
@@ -110,7 +113,7 @@ impl Nodes {
         let (told, teller, writer) = (world.clone(), name.clone(), life.clone());
         let consensus = Consensus::start(ConsensusOptions {
             me: id,
-            address: address_of(name),
+            address: world.address_of(name),
             config: self.config.clone(),
             clock: clock.clone(),
             peers: Arc::new(Wire::new(world.clone(), id, life.clone())),
@@ -269,6 +272,9 @@ impl Nodes {
             }
             other => other?,
         }
+        if self.world.has_moved(&name) {
+            tokio::spawn(moves::announce(self.world.clone(), name.clone()));
+        }
         if id != post.id {
             tokio::spawn(take_seat(self.world.clone(), name, id));
         }
@@ -280,7 +286,7 @@ impl Nodes {
         let Some(post) = self.world.post(name) else { return };
         let leads = |(_, post): &(Arc<str>, SimVoter)| post.consensus.view().ready;
         for (_, leader) in self.world.living().into_iter().filter(leads) {
-            let (id, member) = (post.id, member(post.id, name));
+            let (id, member) = (post.id, member(&self.world, post.id, name));
             tokio::spawn(async move {
                 // The answer does not matter here: the invariants check the group afterwards.
                 let _ = match seated {
@@ -327,8 +333,8 @@ impl Nodes {
     }
 }
 
-pub(super) fn member(id: NodeId, name: &str) -> Member {
-    let (name, address) = (name.to_owned(), address_of(name));
+pub(super) fn member(world: &World, id: NodeId, name: &str) -> Member {
+    let (name, address) = (name.to_owned(), world.address_of(name));
     Member { id, name, address, voter: true, ..Member::default() }
 }
 
@@ -348,7 +354,7 @@ async fn take_seat(world: Arc<World>, name: Arc<str>, new: NodeId) {
             return;
         }
         // If the request is refused or lost, it is repeated in the next round.
-        let _ = leader.consensus.seat(member(new, &name)).await;
+        let _ = leader.consensus.seat(member(&world, new, &name)).await;
     }
 }
 

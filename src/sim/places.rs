@@ -1,6 +1,6 @@
 //! The task half of simulated nodes: the product's task loop with simulated runners, and joining the cluster.
 
-use crate::network::{Sent, Wire, address_of};
+use crate::network::{Sent, Wire};
 use crate::runners::Runners;
 use crate::tampering;
 use crate::work::Work;
@@ -76,7 +76,7 @@ impl Place {
         let member = Member {
             id,
             name: name.to_string(),
-            address: address_of(&name),
+            address: world.address_of(&name),
             slots: work.slots,
             voter: consensus.is_some(),
             incarnation,
@@ -123,6 +123,7 @@ impl Place {
                 executor: BlobExecutor::start(values.clone(), Arc::new(runners), ended),
                 values,
                 functions: crate::work::registered(),
+                tls: None,
             },
             history: history.clone(),
             driver: driver.clone(),

@@ -27,6 +27,8 @@ pub enum Who {
 pub enum Action {
     /// Ends a node without a shutdown.
     Kill(Who),
+    /// Ends a node, which gets another address for its next start.
+    Move(Who),
     /// Restarts a dead node.
     Restart(Who),
     /// Pauses a node.
@@ -129,6 +131,11 @@ impl Director {
             Action::Kill(who) => {
                 if let Some(name) = self.name(&who) {
                     self.nodes.kill(&name).await;
+                }
+            }
+            Action::Move(who) => {
+                if let Some(name) = self.name(&who) {
+                    self.move_node(&name).await;
                 }
             }
             Action::Restart(who) => {

@@ -1,7 +1,7 @@
 //! Transfers of large values between simulated nodes. They can be late, break, and end with either process.
 
 use crate::bugs::Bug;
-use crate::network::{Wire, name_in};
+use crate::network::Wire;
 use crate::places::Place;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -30,7 +30,7 @@ impl Wire {
         F: Future<Output = Transfer<T>> + Send,
     {
         let (wire, node) = (self.clone(), to.id);
-        let place = self.world.place(name_in(&to.address));
+        let place = self.world.place(&self.world.name_at(&to.address));
         let call = async move {
             let place = place.filter(|place| place.member.id == node)?;
             let life = place.life.clone();

@@ -1,7 +1,7 @@
 //! The streams between leaders and workers, in memory. They can be late, break, and end with either process.
 
 use crate::messages::Content;
-use crate::network::{IN_FLIGHT, KEEP_ALIVE, RETRANSMISSION, Sent, Wire, name_in};
+use crate::network::{IN_FLIGHT, KEEP_ALIVE, RETRANSMISSION, Sent, Wire};
 use crate::places::Place;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -32,7 +32,7 @@ const WORK: u8 = 10;
 impl Wire {
     /// Connects to a member, if its address still belongs to it.
     async fn dial_place(&self, to: &Member) -> Result<Place, End> {
-        let place = self.world.place(name_in(&to.address)).ok_or(End::Refused)?;
+        let place = self.world.place(&self.world.name_at(&to.address)).ok_or(End::Refused)?;
         let dialled = match self.carry(&Default::default(), self.me, to.id).await {
             Sent::Arrived => self.carry(&Default::default(), to.id, self.me).await,
             other => other,

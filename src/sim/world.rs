@@ -6,6 +6,7 @@ use crate::diary::Diary;
 use crate::disk::SimulatedDisk;
 use crate::invariants::{Fact, LogEntry, Observer, TaskFact, Violation};
 use crate::messages::Recorder;
+use crate::moves::Moves;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
 use crate::places::Place;
 use crate::total_queue::Kind;
@@ -166,6 +167,7 @@ pub struct World {
     ways: NetworkModel,
     posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
+    moves: Mutex<Moves>,
     diary: Mutex<Diary>,
     numbers: AtomicU64,
     /// The last entry that the invariants have read.
@@ -199,6 +201,7 @@ impl World {
             ways,
             posts: Mutex::default(),
             places: Mutex::default(),
+            moves: Mutex::default(),
             diary: Mutex::default(),
             numbers: AtomicU64::new(0),
             read: AtomicU64::new(0),
@@ -261,6 +264,23 @@ impl World {
 
     pub(super) fn take_place(&self, name: &Arc<str>, place: Place) {
         lock(&self.places).insert(name.clone(), place);
+    }
+
+    pub(crate) fn moves(&self) -> MutexGuard<'_, Moves> {
+        lock(&self.moves)
+    }
+
+    pub(crate) fn has_moved(&self, name: &str) -> bool {
+        self.moves().0.contains_key(name)
+    }
+
+    pub(crate) fn address_of(&self, name: &str) -> String {
+        self.moves().address_of(name)
+    }
+
+    /// The name of the node at `address`; empty if there is none.
+    pub(crate) fn name_at(&self, address: &str) -> Arc<str> {
+        self.moves().name_at(address)
     }
 
     /// Returns a new number each time.

@@ -131,6 +131,13 @@ impl PeerService for Service {
         Err(Status::unimplemented("meet"))
     }
 
+    async fn renew(
+        &self,
+        _: Request<proto::RenewRequest>,
+    ) -> Result<Response<proto::RenewResponse>, Status> {
+        Err(Status::unimplemented("renew"))
+    }
+
     async fn join(
         &self,
         _: Request<proto::JoinRequest>,

@@ -89,14 +89,21 @@ async fn no_call_crosses_from_one_cluster_into_another() {
     // First a call to the right node from another cluster, then a call for a node that no longer uses this address.
     let foreign = GrpcRaftTransport::new(mine.id(), 8 << 20, Dialler::default());
     foreign.set_cluster(x_id);
-    let calls = call_all(&foreign, &Target { node: theirs.id(), address: address.clone() }).await;
+    let calls = call_all(
+        &foreign,
+        &Target { node: theirs.id(), name: String::new(), address: address.clone() },
+    )
+    .await;
     let late = GrpcRaftTransport::new(mine.id(), 8 << 20, Dialler::default());
     late.set_cluster(y_id);
-    call_all(&late, &Target { node: NodeId(99), address: address.clone() }).await;
+    call_all(&late, &Target { node: NodeId(99), name: String::new(), address: address.clone() })
+        .await;
     // Only a new node may leave out both cluster and node.
     let nobody = GrpcRaftTransport::new(mine.id(), 8 << 20, Dialler::default());
-    call_all(&nobody, &Target { node: theirs.id(), address: address.clone() }).await;
-    call_all(&late, &Target { node: NodeId(0), address: address.clone() }).await;
+    call_all(&nobody, &Target { node: theirs.id(), name: String::new(), address: address.clone() })
+        .await;
+    call_all(&late, &Target { node: NodeId(0), name: String::new(), address: address.clone() })
+        .await;
 
     // The calls for tasks and for joining.
     let envelope = |cluster: ClusterId, to: u64| proto::Envelope {

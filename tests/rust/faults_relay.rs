@@ -68,7 +68,7 @@ async fn behind_a_relay() -> (Cluster, Relay, Target, Arc<GrpcRaftTransport>) {
     let cluster = Cluster::start(1).await;
     let node = cluster.leader().await;
     let relay = Relay::to(node.address()).await;
-    let target = Target { node: node.id(), address: relay.address.clone() };
+    let target = Target { node: node.id(), name: String::new(), address: relay.address.clone() };
     let peers = Arc::new(GrpcRaftTransport::new(NodeId(77), 8 << 20, Dialler::default()));
     let id = node.status().await.unwrap().cluster_id;
     peers.set_cluster(ClusterId::from_bytes(&id).unwrap());

@@ -164,6 +164,13 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
         let deaf = Action::Link(Some(Who::Leader), Some(Who::Named("n2".into())), fault);
         spec.script = vec![Step { at: secs(20.0), action: deaf }];
     }
+    if bug == Bug::AddressNotLearned {
+        // The first voter gets a new address; the others swap theirs with it.
+        let voters = || (1..=nodes).map(|n| Who::Named(format!("n{n}").into()));
+        let actions = voters().map(Action::Move).chain(voters().map(Action::Restart));
+        spec.script = actions.map(|action| Step { at: secs(20.0), action }).collect();
+        spec.failures = None;
+    }
     if bug == Bug::IdReusedAfterLoss {
         // A majority never loses its data here, and lost seats are filled in time.
         spec.failures = chaos(nodes, seed, 60.0).failures;

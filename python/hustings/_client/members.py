@@ -84,6 +84,8 @@ class Member:
     """Large values of which this voter has no copy yet."""
     synthetic: bool = False
     """True if its score and load were given, not measured."""
+    certificate_expires_at: float | None = None
+    """In seconds since 1970; ``None`` without TLS, or without a leader."""
 
     @property
     def score_text(self) -> str:
@@ -116,6 +118,7 @@ class Member:
             draining=bool(row.get("draining")),
             missing_copies=int(row.get("missing_copies") or 0),
             synthetic=bool(row.get("synthetic")),
+            certificate_expires_at=row.get("certificate_expires_at"),
             score=float(row.get("score") or 0.0),
             queued=int(row.get("queued") or 0),
             running=int(row.get("running") or 0),

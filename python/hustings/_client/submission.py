@@ -337,15 +337,14 @@ class BaseCluster:
         nobody can say, ``state`` raises ``NoQuorumError``, and the other two are false. Whoever
         stops waiting for it cancels nothing.
         """
-        return self._client.future(task_id_bytes(task_id))
+        return self._client.future(self._id_bytes(task_id))
 
     def cancel(
         self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False
     ) -> bool:
         """Cancels a task; ``kill``: also one that runs. False if it had finished (or runs)
         already."""
-        identity = task.task_id if isinstance(task, _core.Future) else task
-        return bool(self._client.cancel([task_id_bytes(identity)], kill=kill))
+        return bool(self._client.cancel([self._id_bytes(task)], kill=kill))
 
     def signal(
         self,
@@ -371,7 +370,7 @@ class BaseCluster:
         seconds = MAX_S if self._is_nested else as_seconds("timeout", timeout)
         if isinstance(task, _core.Future):
             task.accepted(seconds)
-        identity = task_id_bytes(task.task_id if isinstance(task, _core.Future) else task)
+        identity = self._id_bytes(task)
         codec = "pickle" if self._allow_pickle else "safe"
         encoded = codec, encode_value(codec, value, f"the value of signal {name!r}")
 
@@ -397,8 +396,10 @@ class BaseCluster:
         return build_history(self._explain(task))
 
     def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
-        identity = task.task_id if isinstance(task, _core.Future) else task
-        return self._client.explain(task_id_bytes(identity))
+        return self._client.explain(self._id_bytes(task))
+
+    def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
+        return task_id_bytes(task.task_id if isinstance(task, _core.Future) else task)
 
     def _submit(
         self, call: Task[..., Any] | NamedCall, args: tuple[Any, ...], kwargs: dict[str, Any]

@@ -10,9 +10,9 @@ from ..errors import ConfigError, did_you_mean
 
 KINDS = ("kill", "freeze", "partition")
 """Failure kinds of both live and simulated clusters."""
-SIMULATED_KINDS = ("one_way", "loss", "delay", "clock", "handover")
+SIMULATED_KINDS = ("one_way", "loss", "delay", "clock", "handover", "move")
 """Failure kinds that exist only in simulation: one-way links, message loss, delay, a clock at half
-or double speed, and forced handovers."""
+or double speed, forced handovers, and a restart at another address."""
 DISK_KINDS = ("power_cut", "torn", "rot", "full", "sync_error", "slow_disk")
 """Failure kinds of simulated disks (``disk="simulated"``): power loss on all voters or on one, a
 bit flip while the node is down, a full disk, a failed sync, and 50 to 500 ms of latency for each
@@ -31,9 +31,9 @@ class RandomFailures:
         mttr_s: Mean seconds from a node's failure to its repair, in [0.01, 1e9].
         kinds: What may happen, each equally likely: ``"kill"`` (and a restart, empty and under a
             new id), ``"freeze"`` (and a resume), ``"partition"`` (the node alone on one side, and a
-            healing). A simulation also knows ``"one_way"``, ``"loss"``, ``"delay"``, ``"clock"``
-            and ``"handover"``, and with simulated disks ``"power_cut"``, ``"torn"``, ``"rot"``,
-            ``"full"``, ``"sync_error"`` and ``"slow_disk"``.
+            healing). A simulation also knows ``"one_way"``, ``"loss"``, ``"delay"``, ``"clock"``,
+            ``"handover"`` and ``"move"``, and with simulated disks ``"power_cut"``, ``"torn"``,
+            ``"rot"``, ``"full"``, ``"sync_error"`` and ``"slow_disk"``.
         seed: Of the generator, from 0 to 2**64 - 1. In a simulation the same seed gives the same
             failures; on a live cluster the same plan, but the machine's clock decides the moments.
         spare_majority: Never have so many voters down at once that the rest is no majority; such a

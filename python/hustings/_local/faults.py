@@ -123,12 +123,12 @@ class LinkFaults:
 
     def in_force(self) -> list[LinkFault | ClockFault]:
         """Return the faults that the nodes report. Dead and frozen nodes are skipped."""
-        ids = self._ids()
+        ids, gone = self._ids(), self._gone()
         names = {identity: name for name, (identity, _) in ids.items()}
         links: dict[tuple[str, str], LinkFault] = {}
         clocks: list[LinkFault | ClockFault] = []
         for name, (_, address) in sorted(ids.items()):
-            if not self._is_up(name):
+            if not self._is_up(name) or name in gone:
                 continue
             with contextlib.suppress(NoQuorumError):  # it does not answer
                 status = self._client.status(address, FAULTS_TIMEOUT_S)
@@ -271,6 +271,13 @@ class LinkFaults:
             members = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
             return {m.name: (m.id, m.address) for m in members}
         return {n.name: (n.id, n.address) for n in self._local.nodes}
+
+    def _gone(self) -> set[str]:
+        """Return the members of another script's cluster that its leader has given up."""
+        if self._local is not None:
+            return set()
+        now = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S))
+        return {member.name for member in now.members if now.leader and not member.alive}
 
     def _is_up(self, name: str) -> bool:
         """Return True if the node can answer, as far as this script knows."""

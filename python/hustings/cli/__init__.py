@@ -14,6 +14,7 @@ from typing import Any
 
 from . import terminal
 from .arguments import (
+    ID_HELP,
     MAX_PORT,
     Parser,
     add_bench,
@@ -281,7 +282,15 @@ def _add_node(commands: Any) -> None:
     p.add_argument(
         "--initializer", metavar="MODULE:FUNCTION", help="call it in each runner before any task"
     )
-    p.add_argument("--slots", type=int, help="callbacks at once (default: the cores it may use)")
+    p.add_argument(
+        "--slots", type=int, help="tasks at once; 0: none (default: the cores it may use)"
+    )
+    p.add_argument(
+        "--exit-when-idle",
+        type=seconds,
+        metavar="TIME",
+        help="a worker stops after so long without a task",
+    )
     p.add_argument("--position", default="0,0", metavar="X,Y", help="where the node stands")
     p.add_argument(
         "--label",
@@ -447,16 +456,16 @@ def _submit(arguments: argparse.Namespace) -> int:
 
 def _add_why(commands: Any) -> None:
     p = _command(commands, "why", _why, "why a task is where it is, and what happened to it")
-    p.add_argument("task_id", metavar="ID", help="the task's id, a UUID")
+    p.add_argument("task_id", metavar="ID", help=ID_HELP)
     add_connect(p)
 
 
 def _why(arguments: argparse.Namespace) -> int:
     from dataclasses import asdict
 
-    from ..options import task_id_bytes
+    from . import admin
 
-    task_id_bytes(arguments.task_id)
+    admin.check_id(arguments.task_id)
     with _connect(arguments) as cluster:
         why, events = cluster.why(arguments.task_id), cluster.history(arguments.task_id)
     if arguments.json:
@@ -467,7 +476,7 @@ def _why(arguments: argparse.Namespace) -> int:
 
 
 def _add_sim(commands: Any) -> None:
-    p = _command(commands, "sim", _sim, "imagine a cluster: elections, faults, the same by seed")
+    p = _command(commands, "sim", _sim, "simulate a cluster: elections, faults, the same by seed")
     add_sim(p)
 
 

@@ -14,16 +14,19 @@ import uuid
 from argparse import Namespace
 from collections.abc import Mapping
 from dataclasses import fields
-from datetime import datetime
+from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
 from .. import _core
-from .._client.members import Snapshot
+from .._client import selection
+from .._client.members import Member, Snapshot
 from .._client.schedules import Schedule, find_schedule
+from .._client.selection import MAX_LISTED
 from .._durations import as_seconds
 from ..cluster import Cluster
 from ..errors import ConfigError, TaskNotFoundError
+from ..future import wait
 from ..history.events import KINDS, EventLog
 from ..history.missing import lack_of_voters
 from ..history.ordering import natural_order
@@ -31,6 +34,7 @@ from ..history.tasks import FailedGroup, FailedTask, build_filter, parse_when, s
 from ..names import in_one_line
 from ..options import task_id_bytes
 from . import table, terminal
+from .certificates import show_date
 
 Repeated = dict[tuple[Any, ...], dict[str, Any]]
 """Rows that were told, by what makes others their repetitions."""
@@ -38,8 +42,6 @@ REPEATED_US = 60_000_000
 QUIET_S = 0.3
 """So long nothing new must come before what the nodes remember counts as told."""
 LOOK_S = 0.1
-MAX_LISTED = 100_000
-"""Tasks a cluster lists at most."""
 MAX_DOWNLOADED_BYTES = 64 << 10
 """Of larger arguments of a failed task only the size is shown."""
 NAME_COLUMNS = 12
@@ -52,7 +54,11 @@ STEADY = ("scored", "score_corrected", "loaded")
 def check(run: str, arguments: Namespace) -> None:
     """Refuses what is wrong with the arguments of a command, before a cluster is looked for."""
     for task in getattr(arguments, "task_ids", ()):
-        task_id_bytes(task)
+        check_id(task)
+    if run in ("print_tasks", "cancel"):
+        is_selected = any(selection.check_filter(arguments.name, arguments.key))
+        if run == "cancel" and is_selected == bool(arguments.task_ids):
+            raise ConfigError("cancel: give IDs, or else --name or --key")
     if run == "print_events":
         EventLog(()).filter(*arguments.kind)
     if run in ("print_failed", "retry"):
@@ -65,6 +71,21 @@ def check(run: str, arguments: Namespace) -> None:
         _signal_value(arguments.value)
     if run == "schedules" and arguments.what != "list" and arguments.name is None:
         raise ConfigError(f"schedules {arguments.what}: give the schedule's name")
+
+
+def check_id(text: str) -> None:
+    """Refuses what is neither the id of a task nor the end of one."""
+    if not selection.suffix_of(text):
+        task_id_bytes(text)
+
+
+def complete_ids(cluster: Cluster, arguments: Namespace) -> None:
+    """Replaces the ends of ids by whole ids."""
+    for at, task in enumerate(getattr(arguments, "task_ids", ())):
+        if suffix := selection.suffix_of(task):
+            arguments.task_ids[at] = selection.complete_id(
+                cluster._client, suffix, arguments.timeout
+            )
 
 
 def print_events(cluster: Cluster, arguments: Namespace) -> int:
@@ -167,10 +188,11 @@ def _warn(text: str) -> None:
 
 def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     """Prints tasks, the newest first."""
-    tasks = cluster.tasks(arguments.state, min(arguments.limit + 1, MAX_LISTED), arguments.timeout)
+    asked = {name: getattr(arguments, name) for name in ("timeout", "name", "key")}
+    tasks = cluster.tasks(arguments.state, min(arguments.limit + 1, MAX_LISTED), **asked)
     if len(tasks) > arguments.limit:
         # The cluster lists the oldest first.
-        tasks = cluster.tasks(arguments.state, MAX_LISTED, arguments.timeout)
+        tasks = cluster.tasks(arguments.state, MAX_LISTED, **asked)
         _warn(f"only the newest {arguments.limit} are listed; --limit N lists more")
     tasks.sort(key=lambda task: float(task["submitted_at"]), reverse=True)
     tasks = tasks[: arguments.limit]
@@ -332,18 +354,90 @@ def _signal_value(text: str) -> Any:
 
 def cancel(cluster: Cluster, arguments: Namespace) -> int:
     """Cancels tasks; 1 if one of them had an outcome, or runs and was not to be killed."""
-    left = "has an outcome" if arguments.kill else "runs (--kill ends it), or has an outcome"
-    done: dict[str, str] = {}
-    for task in arguments.task_ids:
-        try:
-            done[task] = "cancelled" if cluster.cancel(task, kill=arguments.kill) else left
-        except TaskNotFoundError:
-            done[task] = "is not known: never accepted, or forgotten"
-        if not arguments.json:
-            print(f"{task}  {done[task]}")
+    client, kill, timeout = cluster._client, arguments.kill, arguments.timeout
+    left = "has an outcome" if kill else "runs (--kill ends it), or has an outcome"
+    if arguments.task_ids:
+        ids = {task: task_id_bytes(task) for task in arguments.task_ids}
+        cancelled = selection.cancel_ids(client, list(set(ids.values())), kill, timeout)
+        done = {task: identity in cancelled for task, identity in ids.items()}
+    else:
+        only = selection.check_filter(arguments.name, arguments.key)
+        done = selection.cancel_selected(client, only, kill, timeout)
     if arguments.json:
-        print(json.dumps({task: told == "cancelled" for task, told in done.items()}))
-    return 0 if all(told == "cancelled" for told in done.values()) else 1
+        print(json.dumps(done))
+    elif arguments.task_ids:
+        for task, is_cancelled in done.items():
+            is_unknown = not is_cancelled and cluster.why(task).kind == "unknown"
+            told = "is not known: never accepted, or forgotten" if is_unknown else left
+            print(f"{task}  {'cancelled' if is_cancelled else told}")
+    else:
+        print(f"{sum(done.values())} cancelled")
+        print("".join(f"{task}  {left}\n" for task in done if not done[task]), end="")
+    return 0 if all(done.values()) else 1
+
+
+def _finished(cluster: Cluster, arguments: Namespace) -> _core.Future[Any] | None:
+    """Return the future of the named task once it has ended, or report why it has not."""
+    (task,) = arguments.task_ids
+    future = cluster.future(task)
+    if not future.done() and not wait([future], timeout=arguments.wait).done:
+        _warn(f"{task} has not ended (--wait TIME waits): {_safe(str(cluster.why(task)))}")
+        return None
+    return future
+
+
+def print_result(cluster: Cluster, arguments: Namespace) -> int:
+    """Prints a task's result as JSON, or as Python shows it; 1 if it failed, 3 if it goes on."""
+    future = _finished(cluster, arguments)
+    if future is None:
+        return 3
+    if future.cancelled() or (error := future.exception()) is not None:
+        told = "it was cancelled" if future.cancelled() else f"{type(error).__name__}: {error}"
+        terminal.report(_safe(told), "red")
+        return 1
+    value = future.result()
+    try:
+        print(json.dumps(value))
+    except (TypeError, ValueError):
+        print(json.dumps(repr(value)) if arguments.json else "\n".join(_safe_lines(repr(value))))
+    return 0
+
+
+def print_output(cluster: Cluster, arguments: Namespace) -> int:
+    """Prints what a task's last attempt printed and logged; 3 if it goes on."""
+    # Failed tasks are kept for longer than their outcomes.
+    if failed := cluster.failed(*arguments.task_ids, timeout=arguments.timeout):
+        output = failed[0].output
+    elif (future := _finished(cluster, arguments)) is None:
+        return 3
+    elif not future.cancelled() and isinstance(error := future.exception(), TaskNotFoundError):
+        raise error
+    else:
+        output = future.output()
+    if arguments.json:
+        print(json.dumps({"task_id": arguments.task_ids[0], "output": output}))
+    elif output:
+        print("\n".join(_safe_lines(output)))
+    return 0
+
+
+def _safe_lines(text: str) -> list[str]:
+    return [_safe(line) for line in text.removesuffix("\n").split("\n")]
+
+
+def pause(cluster: Cluster, arguments: Namespace) -> int:
+    """Pauses a function."""
+    cluster.pause_function(arguments.name, arguments.timeout)
+    told = "paused; its running tasks finish, and the others wait"
+    print(json.dumps({"name": arguments.name, "paused": True}) if arguments.json else told)
+    return 0
+
+
+def resume(cluster: Cluster, arguments: Namespace) -> int:
+    """Resumes a function."""
+    cluster.resume_function(arguments.name, arguments.timeout)
+    print(json.dumps({"name": arguments.name, "paused": False}) if arguments.json else "resumed")
+    return 0
 
 
 def schedules(cluster: Cluster, arguments: Namespace) -> int:
@@ -376,8 +470,16 @@ def remove(cluster: Cluster, arguments: Namespace) -> int:
 def drain(cluster: Cluster, arguments: Namespace) -> int:
     """Has a node hand back what it has not begun, and waits for the rest."""
     handed = cluster.drain(arguments.node, arguments.grace)
-    told = f"drained; {handed} tasks handed back; it takes no more until it is started again"
+    told = f"drained; {handed} tasks handed back; it takes no more until: hustings undrain"
     print(json.dumps({"node": arguments.node, "handed_back": handed}) if arguments.json else told)
+    return 0
+
+
+def undrain(cluster: Cluster, arguments: Namespace) -> int:
+    """Has a drained node take work again."""
+    cluster.undrain(arguments.node, arguments.timeout)
+    told = "it takes work again"
+    print(json.dumps({"node": arguments.node, "draining": False}) if arguments.json else told)
     return 0
 
 
@@ -413,6 +515,12 @@ def print_status(cluster: Cluster, as_json: bool) -> int:
         print(f"fault   {in_one_line(fault)}")
     counts = [f"{name.replace('_', ' ')} {count}" for name, count in now.counters.items() if count]
     print(_wrap("tasks", ", ".join(counts) or "none yet"))
+    for name, count in status["missing_functions"].items():
+        print(_wrap("missing", f"{name}: {count} waiting, and no node has this function"))
+    for name, count in status["paused_functions"].items():
+        print(_wrap("paused", f"{name}: {count} waiting"))
+    if dated := [m for m in now.members if m.certificate_expires_at]:
+        print(_wrap("certs", _first_expiry(dated)))
     if leader is not None and status["feature_level"] > 1 and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
     if (store := status["store"]) and store["values"]:
@@ -421,6 +529,16 @@ def print_status(cluster: Cluster, as_json: bool) -> int:
     if status["limits"]:
         print("\n" + "\n".join(_limit_lines(status)))
     return 0 if leader is not None else 1
+
+
+def _first_expiry(members: list[Member]) -> str:
+    """The first certificate to expire among the voters, and among the workers."""
+    words = []
+    for group in ([m for m in members if m.voter], [m for m in members if not m.voter]):
+        if group:
+            at, name = min((member.certificate_expires_at or 0.0, member.name) for member in group)
+            words.append(f"{name} expires {show_date(datetime.fromtimestamp(at, timezone.utc))}")
+    return "; ".join(words)
 
 
 def _runs(schedules: list[Schedule]) -> str:

@@ -16,6 +16,7 @@ from .help import add_examples, format_overview, paint_help
 MAX_SECONDS = 30 * 86_400.0
 """The longest time that a command waits or grants."""
 MAX_PORT = 65_535
+ID_HELP = "a task's id, or its last 4 or more digits"
 _TIMES = "a time such as 30s, 5m or 1h30m"
 
 
@@ -311,9 +312,9 @@ def run_bench(arguments: argparse.Namespace) -> int:
 
 def run_certs(arguments: argparse.Namespace) -> int:
     """Performs them."""
-    from .. import certs
+    from . import certificates
 
-    return certs.run(arguments)
+    return certificates.run(arguments)
 
 
 def add_certs(parser: argparse.ArgumentParser) -> None:
@@ -323,9 +324,7 @@ def add_certs(parser: argparse.ArgumentParser) -> None:
     p.add_argument("folder", metavar="FOLDER")
     p = _certs_command(commands, "node", "a certificate for a node")
     p.add_argument("name", metavar="NAME", help="its name in the cluster")
-    p.add_argument(
-        "hosts", nargs="+", metavar="HOST", help="its addresses without port, as others reach it"
-    )
+    _add_hosts(p)
     _add_issuing(p)
     p = _certs_command(commands, "client", "a certificate for a script: tasks and their outcomes")
     p.add_argument("name", metavar="NAME", help="a word for people")
@@ -335,24 +334,53 @@ def add_certs(parser: argparse.ArgumentParser) -> None:
     )
     p.add_argument("name", metavar="NAME", help="a word for people")
     _add_issuing(p)
-    p = _certs_command(
-        commands, "token", "a token for one node: its certificate, once, in 15 minutes"
-    )
+    p = _certs_command(commands, "token", "a token by which one node gets its certificate, once")
     p.add_argument("name", metavar="NAME", help="the node's name in the cluster")
-    p.add_argument("hosts", nargs="+", metavar="HOST", help="its addresses without port")
-    p.add_argument("--ca", required=True, metavar="FOLDER", help="the authority's folder")
+    _add_hosts(p)
+    _add_admission(p, "15m")
+    p.add_argument("--days", type=days, default=365, help="how long its certificate lasts")
+    p = _certs_command(commands, "worker-token", "a token for any number of workers")
+    _add_admission(p, "24h")
     p.add_argument(
+        "--lasts", type=duration, default="1h", metavar="TIME", help="each certificate (default 1h)"
+    )
+    _add_authority(_certs_command(commands, "tokens", "list the tokens of workers"))
+    p = _certs_command(commands, "revoke", "end admission and renewal with a token of workers")
+    p.add_argument("token", metavar="ID", help="from `hustings certs tokens`")
+    _add_authority(p)
+    p = _certs_command(commands, "show", "whose certificate lies in FOLDER, and when it expires")
+    p.add_argument("folder", metavar="FOLDER")
+
+
+def _add_hosts(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "hosts",
+        nargs="*",
+        metavar="HOST",
+        help="its addresses without port; only earlier releases check them",
+    )
+
+
+def _add_authority(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--ca", required=True, metavar="FOLDER", help="the authority's folder")
+
+
+def _add_admission(parser: argparse.ArgumentParser, ttl: str) -> None:
+    _add_authority(parser)
+    parser.add_argument(
         "--at",
         required=True,
         type=place,
         metavar="HOST:PORT",
         help="where a node admits: its --admit",
     )
-    p.add_argument("--days", type=days, default=365, help="how long its certificate lasts")
-    p = _certs_command(
-        commands, "show", "whose certificate lies in FOLDER, and whether it can be used"
+    parser.add_argument(
+        "--ttl",
+        type=duration,
+        default=ttl,
+        metavar="TIME",
+        help=f"how long it admits (default {ttl})",
     )
-    p.add_argument("folder", metavar="FOLDER")
 
 
 def _certs_command(commands: Any, name: str, summary: str) -> argparse.ArgumentParser:
@@ -363,7 +391,7 @@ def _certs_command(commands: Any, name: str, summary: str) -> argparse.ArgumentP
 
 
 def _add_issuing(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--ca", required=True, metavar="FOLDER", help="the authority's folder")
+    _add_authority(parser)
     parser.add_argument(
         "--out", required=True, metavar="FOLDER", help="where ca.pem, cert.pem and key.pem go"
     )
@@ -391,14 +419,16 @@ def add_certificate(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--admit", metavar="HOST:PORT", help="admit nodes with a token here; needs --ca"
     )
-    parser.add_argument("--ca", metavar="FOLDER", help="the authority's folder, for --admit")
+    parser.add_argument(
+        "--ca", metavar="FOLDER", help="the authority's folder: renew the certificates of members"
+    )
 
 
 # --- commands of an operator ----------------------------------------------------------------------
 
 
-Connect = Callable[[argparse.Namespace], Any]
-"""Connects to the cluster that is asked."""
+Connect = Callable[[argparse.Namespace, bool], Any]
+"""Connects to the cluster that is asked, with or without pickle."""
 NewCommand = Callable[[str, str], argparse.ArgumentParser]
 """Makes the parser of a command, by its name and summary."""
 
@@ -411,10 +441,15 @@ def add_operator(new_command: NewCommand, connect: Connect) -> None:
         (_add_failed, "failed", "failed tasks, by function and error; with an ID all about one"),
         (_add_retry, "retry", "run failed tasks again, as new ones"),
         (_add_cancel, "cancel", "cancel tasks"),
+        (_add_result, "result", "print the result of a task"),
+        (_add_output, "output", "print what a finished task printed and logged"),
+        (_add_pause, "pause", "start no task of a function until it is resumed"),
+        (_add_resume, "resume", "start the tasks of a paused function again"),
         (_add_signal, "signal", "send a value to a task that waits for it"),
         (_add_schedules, "schedules", "what runs again and again: list, pause, run now, remove"),
         (_add_remove, "remove", "remove a member for good; its work goes elsewhere"),
         (_add_drain, "drain", "have a node hand back its work and take no more"),
+        (_add_undrain, "undrain", "have a drained node take work again"),
         (_add_handover, "handover", "move leadership to another voter"),
     ):
         parser = new_command(name, summary)
@@ -428,7 +463,8 @@ def _runner(run: str, connect: Connect) -> Callable[[argparse.Namespace], int]:
         from . import admin
 
         admin.check(run, arguments)
-        with connect(arguments) as cluster:
+        with connect(arguments, getattr(arguments, "reads_pickle", False)) as cluster:
+            admin.complete_ids(cluster, arguments)
             return int(getattr(admin, run)(cluster, arguments))
 
     return call
@@ -450,16 +486,21 @@ def _add_events(parser: argparse.ArgumentParser) -> str:
 def _add_tasks(parser: argparse.ArgumentParser) -> str:
     states = ("pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired")
     parser.add_argument("--state", choices=states, help="only those")
+    _add_selection(parser, "only those")
     parser.add_argument(
         "--limit", type=whole(1, 99_999), default=100, metavar="N", help="at most (default 100)"
     )
     return "print_tasks"
 
 
-def _add_failed_filter(parser: argparse.ArgumentParser, many: str) -> None:
-    parser.add_argument("task_ids", nargs="*", metavar="ID", help="the tasks' ids, UUIDs")
+def _add_selection(parser: argparse.ArgumentParser, many: str) -> None:
     parser.add_argument("--name", help=f"{many} of this function, e.g. app.tasks.square or square")
     parser.add_argument("--key", help=f"{many} with this key")
+
+
+def _add_failed_filter(parser: argparse.ArgumentParser, many: str) -> None:
+    parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
+    _add_selection(parser, many)
     parser.add_argument("--node", metavar="NAME", help=f"{many} that this node ran last")
     parser.add_argument(
         "--since", metavar="WHEN", help=f"{many} that failed since: 15m, 12h, 3d, 2026-01-31T18:00"
@@ -485,13 +526,47 @@ def _add_retry(parser: argparse.ArgumentParser) -> str:
 
 
 def _add_cancel(parser: argparse.ArgumentParser) -> str:
-    parser.add_argument("task_ids", nargs="+", metavar="ID", help="the tasks' ids, UUIDs")
+    parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
+    _add_selection(parser, "all")
     parser.add_argument("--kill", action="store_true", help="also those that run")
     return "cancel"
 
 
+def _add_result(parser: argparse.ArgumentParser) -> str:
+    _add_output(parser)
+    parser.add_argument(
+        "--allow-pickle",
+        action="store_true",
+        dest="reads_pickle",
+        help="show a pickled result: that runs its code",
+    )
+    return "print_result"
+
+
+def _add_output(parser: argparse.ArgumentParser) -> str:
+    parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
+    parser.add_argument(
+        "--wait",
+        type=seconds,
+        default=0.0,
+        metavar="TIME",
+        help="for its end (default: not at all)",
+    )
+    return "print_output"
+
+
+def _add_pause(parser: argparse.ArgumentParser) -> str:
+    parser.add_argument("name", help="the function's full name, e.g. app.tasks.square")
+    return "pause"
+
+
+def _add_resume(parser: argparse.ArgumentParser) -> str:
+    _add_pause(parser)
+    return "resume"
+
+
 def _add_signal(parser: argparse.ArgumentParser) -> str:
-    parser.add_argument("task_ids", nargs=1, metavar="ID", help="the task's id, a UUID")
+    parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
     parser.add_argument("name", help="the name in the task's ctx.wait_for(name)")
     parser.add_argument("value", nargs="?", default="null", help="as JSON (default: null)")
     return "signal"
@@ -531,6 +606,11 @@ def _add_drain(parser: argparse.ArgumentParser) -> str:
         help="for its running tasks (default 30s)",
     )
     return "drain"
+
+
+def _add_undrain(parser: argparse.ArgumentParser) -> str:
+    parser.add_argument("node", help="its name, id or address")
+    return "undrain"
 
 
 def _add_handover(parser: argparse.ArgumentParser) -> str:

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
+import signal
 import sys
+import tempfile
+import threading
+import time
 import warnings
 from pathlib import Path
 
@@ -40,7 +45,8 @@ def run(arguments: argparse.Namespace) -> int:
     _core.share_arenas()
     manager = ServiceManager()
     try:
-        return _serve(arguments, waiter, manager)
+        with contextlib.ExitStack() as cleanup:
+            return _serve(arguments, _certificate(arguments, cleanup), waiter, manager)
     except HustingsError as error:
         if manager.is_present and _is_temporary(error):
             # Exit code 1: the unit does not restart a node after 2, which means bad input.
@@ -56,9 +62,12 @@ def _is_temporary(error: HustingsError) -> bool:
     return isinstance(error, (BindError, DataDirLockedError))
 
 
-def _serve(arguments: argparse.Namespace, waiter: SignalWaiter, manager: ServiceManager) -> int:
+def _serve(
+    arguments: argparse.Namespace, tls: str | None, waiter: SignalWaiter, manager: ServiceManager
+) -> int:
     config = _config(arguments.config, arguments.profile)
-    tls = _certificate(arguments)
+    if arguments.exit_when_idle is not None and _votes(arguments):
+        raise ConfigError("--exit-when-idle: only for workers (--join without --voter or --voters)")
     if arguments.name is None and tls is not None and certs.holds_certificate(tls):
         arguments.name = certs.read(tls).name  # others know it by no other name
     node = _node(arguments, config, tls)
@@ -79,6 +88,10 @@ def _serve(arguments: argparse.Namespace, waiter: SignalWaiter, manager: Service
     if resumed and arguments.join and arguments.voters is None:
         _warn_of_own_cluster(node, arguments)
     manager.ready(node)
+    if arguments.exit_when_idle is not None:
+        threading.Thread(
+            target=_stop_when_idle, args=(node, arguments.exit_when_idle), daemon=True
+        ).start()
     caught = waiter.wait()
     if caught == NODE_FAILED:
         raise node.failure or StorageError(f"node {node.name} ended by itself")
@@ -93,6 +106,15 @@ def _serve(arguments: argparse.Namespace, waiter: SignalWaiter, manager: Service
     whole = node.stop(arguments.grace)
     waiter.finish()
     return OK if whole else CUT_SHORT
+
+
+def _stop_when_idle(node: Node, limit_s: float) -> None:
+    """Stop the node in order, as SIGTERM does, once it has held no task for so long."""
+    with contextlib.suppress(HustingsError):  # it has stopped for another reason
+        while (left_s := limit_s - node._single.status()["idle_s"]) > 0:
+            time.sleep(left_s)
+        print(f"node {node.name} had no task for {limit_s:g} s", file=sys.stderr, flush=True)
+        os.kill(os.getpid(), signal.SIGTERM)
 
 
 def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None) -> Node:
@@ -151,15 +173,16 @@ def _looks(node: Node) -> str:
     return clients + metrics + page
 
 
-def _certificate(arguments: argparse.Namespace) -> str | None:
+def _certificate(arguments: argparse.Namespace, cleanup: contextlib.ExitStack) -> str | None:
     """The folder of this node's certificate, which a token may have to fill first."""
     folder = certs.check_folder(arguments.tls)
     token: str | None = arguments.token or os.environ.pop("HUSTINGS_TOKEN", None)
     if token is None:
         return folder
-    if folder is None:
+    if folder is None and (_votes(arguments) or arguments.data_dir):
         raise ConfigError("--token: say where the certificate goes (--tls FOLDER)")
-    if certs.holds_certificate(folder):
+    folder = folder or cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hustings-tls-"))
+    if not certs.needs_certificate(folder):
         return folder  # it came for this token at an earlier start
     if token.startswith("@"):
         token = read_text(token[1:], TOKEN_LIMIT_BYTES)
@@ -168,9 +191,12 @@ def _certificate(arguments: argparse.Namespace) -> str | None:
     return folder
 
 
+def _votes(arguments: argparse.Namespace) -> bool:
+    return bool(arguments.voter or arguments.voters is not None or not arguments.join)
+
+
 def _warn_of_memory(arguments: argparse.Namespace) -> None:
-    votes = arguments.voter or arguments.voters is not None or not arguments.join
-    if votes and arguments.data_dir is None:
+    if _votes(arguments) and arguments.data_dir is None:
         warnings.warn(
             "state is in memory only: tasks survive while a majority of the voters keeps running; "
             "give --data-dir DIR to keep them on disk",

@@ -102,7 +102,7 @@ class _Reader:
             name = subject or writer
             for what in (what for what, ends in NODE_FAULTS.items() if word in ends):
                 self._close((what, name, "", ()), at)
-            if word not in ("restarted", "resumed"):
+            if word not in ("restarted", "resumed", "moved"):
                 self._begin(Fault(word, name, at, None, value=value))
 
     def _part(self, partition: Fault) -> None:

@@ -35,7 +35,8 @@ class Explanation:
     ``"out_of_reach"`` (only nodes beyond the leader's reach could take it), ``"infeasible"`` (no
     member offers what it needs), ``"no_node"`` (none can take it), ``"no_quorum"``, ``"sending"``
     (not yet at the cluster), ``"store_full"`` (its result waits for room among the large values),
-    ``"sleeping"``, ``"waiting"`` (for a signal), ``"rejected"`` or ``"unknown"``."""
+    ``"sleeping"``, ``"waiting"`` (for a signal), ``"paused"`` (its function is), ``"rejected"`` or
+    ``"unknown"``."""
     sentence: str
     """The answer in words."""
     facts: Mapping[str, float | str] = field(default_factory=dict)

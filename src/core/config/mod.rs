@@ -427,7 +427,7 @@ impl Config {
 }
 
 /// Returns `"; did you mean 'x'?"` with the most similar name in `known`, or an empty string.
-pub(crate) fn did_you_mean<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
+pub fn did_you_mean<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
     let nearest = known.map(|name| (distance_of(word, name), name)).min();
     match nearest {
         Some((distance, name)) if distance <= 2.max(word.chars().count() / 3) => {

@@ -68,17 +68,16 @@ pub enum Refusal {
 }
 
 impl Group {
-    /// Plans to add `node` as a voter. It replaces a voter with the same address, because two processes cannot share
-    /// one, or with the same name, because a living node's name is never given to a second node. `None`: it is a voter
-    /// already.
+    /// Plans to add `node` as a voter. It replaces the voter with the same name, because a living node's name is never
+    /// given to a second node; or else the one with the same address, because two processes cannot share one. `None`:
+    /// it is a voter already.
     pub fn plan_seat(&self, node: NodeId, seat: &VoterInfo) -> Result<Option<Plan>, Refusal> {
         if self.voters.contains_key(&node) {
             return Ok(None);
         }
-        let successor = |(_, known): &(&NodeId, &VoterInfo)| {
-            known.address == seat.address || known.name == seat.name
-        };
-        let old = self.voters.iter().find(successor).map(|(old, _)| *old);
+        let by_name = self.voters.iter().find(|(_, known)| known.name == seat.name);
+        let by_address = || self.voters.iter().find(|(_, known)| known.address == seat.address);
+        let old = by_name.or_else(by_address).map(|(old, _)| *old);
         let mut voters: BTreeSet<NodeId> = self.voters.keys().copied().collect();
         if let Some(old) = old {
             voters.remove(&old);
@@ -199,6 +198,8 @@ mod tests {
         assert_eq!(voters(&VoterInfo { address: "h:2".into(), ..seat(9) }), ids(&[1, 3, 9]));
         // The new node has another address, because its old port was taken, but the same name.
         assert_eq!(voters(&VoterInfo { name: "n3".into(), ..seat(9) }), ids(&[1, 2, 9]));
+        // It has the earlier address of a voter that has moved.
+        assert_eq!(voters(&VoterInfo { name: "n3".into(), ..seat(2) }), ids(&[1, 2, 9]));
         assert_eq!(group.plan_seat(NodeId(2), &seat(2)), Ok(None));
     }
 

@@ -8,6 +8,7 @@
 //!   heartbeat replies ──▶ peer_scores ──▶ ranking ──▶ (rank, patience, handover)
 //! ```
 
+pub mod addresses;
 pub mod boundary;
 pub(crate) mod broadcast;
 pub(crate) mod campaign;

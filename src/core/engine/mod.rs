@@ -237,7 +237,12 @@ impl Engine {
             }
             Event::DrainStarted => {
                 worker.on_begun(&env.begun());
-                worker.drain();
+                worker.set_draining(true);
+                worker.advance(now, out);
+                self.next_status = now;
+            }
+            Event::DrainEnded => {
+                worker.set_draining(false);
                 worker.advance(now, out);
                 self.next_status = now;
             }

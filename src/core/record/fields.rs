@@ -41,6 +41,7 @@ impl Cause {
 
     // Faults of a node.
     pub const KILLED: Cause = Cause(Cow::Borrowed("killed"));
+    pub const MOVED: Cause = Cause(Cow::Borrowed("moved"));
     pub const RESTARTED: Cause = Cause(Cow::Borrowed("restarted"));
     pub const FROZEN: Cause = Cause(Cow::Borrowed("frozen"));
     pub const RESUMED: Cause = Cause(Cow::Borrowed("resumed"));

@@ -98,6 +98,8 @@ impl Scheduler {
             Change::Forgotten { functions } => {
                 self.idle.forgetting.retain(|function| !functions.contains(function));
             }
+            Change::Paused { name, paused: true } => self.on_paused(state, &name),
+            Change::Paused { name, paused: false } => self.on_resumed(state, &name),
             Change::Admitted { member } => {
                 self.regrouped = true;
                 self.on_admitted(now, member, out);

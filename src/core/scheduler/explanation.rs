@@ -227,6 +227,12 @@ impl Question<'_> {
                     ..Explanation::default()
                 }
             }
+            Some(Place::Paused) => {
+                let name = &live.spec.function.name;
+                let sentence =
+                    format!("its function is paused; end that with: hustings resume {name}");
+                Explanation { kind: "paused", sentence, ..Explanation::default() }
+            }
             Some(Place::Delayed(due)) => delayed(live, due.since(self.now).as_secs_f64()),
             Some(_) if self.leader.values.holds_back(&live.spec) => {
                 self.store_full("it does not start while results of its function wait", Vec::new())

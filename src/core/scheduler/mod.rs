@@ -1,6 +1,7 @@
 //! The scheduling decisions of the leader: which node runs which task, and who may steal. Rebuilt from the log after
 //! each election.
 
+mod backlog;
 pub mod calendar;
 mod cancellation;
 mod changes;
@@ -14,6 +15,7 @@ mod intake;
 mod leases;
 pub(crate) mod limited;
 pub(crate) mod load_failures;
+mod pauses;
 pub mod pending_steals;
 pub(crate) mod placement;
 mod placing;
@@ -48,6 +50,7 @@ use crate::scheduler::idle_workers::IdleWorkers;
 use crate::scheduler::leases::Leases;
 use crate::scheduler::limited::{Limited, Lot};
 use crate::scheduler::load_failures::LoadFailures;
+use crate::scheduler::pauses::Pauses;
 use crate::scheduler::pending_steals::PendingSteals;
 use crate::scheduler::pools::Pools;
 use crate::scheduler::queue::{PRIORITIES, Queue, Spot};
@@ -110,6 +113,7 @@ pub struct Scheduler {
     codes: BTreeMap<Kind, Arc<Code>>,
     queue: Queue,
     limited: Limited,
+    pauses: Pauses,
     places: BTreeMap<TaskId, Place>,
     delayed: BTreeSet<(MonotonicTime, TaskId)>,
     log_clock: LogClock,
@@ -150,6 +154,8 @@ enum Place {
     Delayed(MonotonicTime),
     /// In `limited`.
     Limited(Lot),
+    /// In `pauses`.
+    Paused,
     /// In a proposal for this node. `Some`: the place of its limit that it will take.
     Proposed(NodeId, Option<u32>),
 }
@@ -190,6 +196,7 @@ impl Scheduler {
             codes: BTreeMap::new(),
             queue: Queue::default(),
             limited: Limited::default(),
+            pauses: Pauses::default(),
             places: BTreeMap::new(),
             delayed: BTreeSet::new(),
             log_clock: LogClock::default(),
@@ -414,6 +421,7 @@ impl Scheduler {
         self.rebuilt_at = state.applied();
         self.next_load_record = now;
         self.schedules = Schedules::taken_over(state);
+        self.pauses = Pauses::of(state);
         for member in state.members().values() {
             self.seat(WorkerState::new(member.clone(), now));
             out.open_session(member.clone());

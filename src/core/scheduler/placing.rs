@@ -36,6 +36,10 @@ impl Scheduler {
     }
 
     pub(super) fn enqueue(&mut self, task: TaskId, live: &ActiveTask) {
+        if self.pauses.hold(&live.spec.function.name, task) {
+            self.places.insert(task, Place::Paused);
+            return;
+        }
         let charge = self.cost_of(&live.spec);
         // A task with large inputs goes before others of its priority, because its end makes room in the store.
         let rank =
@@ -78,6 +82,7 @@ impl Scheduler {
                 self.delayed.remove(&(due, task));
             }
             Some(Place::Limited(lot)) => self.limited.remove(lot),
+            Some(Place::Paused) => self.pauses.forget(task),
             Some(Place::Proposed(_, Some(lane))) => self.limited.give_back(lane),
             Some(Place::Proposed(_, None)) | None => {}
         }
@@ -117,7 +122,9 @@ impl Scheduler {
     ) -> Option<NodeId> {
         self.follow_nodes();
         let is_next = self.queue.is_hopeless() && self.limited.heads.is_hopeless();
-        let must_queue = spec.limit.is_some() || self.values.holds_back(spec);
+        let must_queue = spec.limit.is_some()
+            || self.values.holds_back(spec)
+            || self.pauses.has(&spec.function.name);
         if self.place_at.is_some() || !is_next || must_queue {
             return None;
         }

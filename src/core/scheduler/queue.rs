@@ -144,6 +144,11 @@ impl Queue {
         self.depths
     }
 
+    /// What the tasks of each line need, and their number.
+    pub(super) fn lines(&self) -> impl Iterator<Item = (&TaskCost, usize)> {
+        self.lines.values().map(|line| (&line.charge, line.tasks.len()))
+    }
+
     /// Arrival of the oldest task, by the clock of the log.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.lines.values().filter_map(|line| oldest_of(&line.tasks)).min()

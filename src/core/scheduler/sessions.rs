@@ -36,7 +36,8 @@ impl Scheduler {
             if known > given {
                 return Some(Error::incarnation_mismatch(newcomer.id, known, given));
             }
-            if !worker.lost && worker.member.address != newcomer.address {
+            // Without a session the address is only what the log remembers: the node may have moved since.
+            if worker.answers() && worker.member.address != newcomer.address {
                 return Some(Error::node_id_in_use(newcomer.id, &worker.member.address));
             }
         }
@@ -370,7 +371,7 @@ mod tests {
         config.set("limits.members", max).unwrap();
         let mut leader = Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 0);
         let mut worker = WorkerState::new(member(1, "a", "h:1"), MonotonicTime(0));
-        worker.lost = lost;
+        (worker.lost, worker.open) = (lost, !lost);
         leader.workers.insert(worker);
         let state = ClusterState::default();
         let refused = leader.refuse_newcomer(&state, newcomer).map(|e| e.to_string());

@@ -53,7 +53,7 @@ impl Survey {
         let fails = |worker: &WorkerState| {
             leader.load_failures.passes_over(&spec.function, worker.member.id)
         };
-        for worker in workers.values() {
+        for worker in workers.values().filter(|worker| worker.member.slots > 0) {
             let case = if !worker.runs(&charge.code) {
                 &mut seen.without
             } else if !is_met(&charge, &worker.member) {
@@ -84,6 +84,9 @@ impl Survey {
 
     /// Why no node can run the task now.
     pub(super) fn why_none(&self, out_of_reach: OutOfReach) -> String {
+        if self.members == 0 {
+            return "no node can take it: no member has a slot for tasks".to_owned();
+        }
         let mut parts = vec![
             format!("{} do not answer", self.silent),
             format!("{} take no more work", self.draining),
@@ -125,7 +128,7 @@ pub(super) fn unknown(leader: &Scheduler, spec: &TaskSpec) -> String {
         );
     }
     let mut alike: BTreeMap<&Arc<Registry>, Vec<&str>> = BTreeMap::new();
-    for worker in leader.workers.values() {
+    for worker in leader.workers.values().filter(|worker| worker.member.slots > 0) {
         if let Some(registry) = &worker.registry {
             alike.entry(registry).or_default().push(&worker.member.name);
         }

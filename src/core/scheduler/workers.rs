@@ -69,12 +69,12 @@ impl WorkerState {
 
     /// True if the node can run this code.
     pub fn runs(&self, code: &Code) -> bool {
-        self.registry.as_ref().is_none_or(|registry| registry.runs(code))
+        self.member.slots > 0 && self.registry.as_ref().is_none_or(|registry| registry.runs(code))
     }
 
     /// True if the node may get new work.
     pub(crate) fn eligible(&self) -> bool {
-        self.answers() && !self.status.draining
+        self.answers() && !self.status.draining && self.member.slots > 0
     }
 
     /// The work that the node may hold in advance.

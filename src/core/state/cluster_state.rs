@@ -59,6 +59,8 @@ pub struct ClusterState {
     pub(super) schedules: BTreeMap<String, Scheduled>,
     pub(super) schedule_changes: u64,
     pub(super) limited_keys: LimitedKeys,
+    /// Names of the functions whose tasks are not assigned.
+    pub(super) paused: BTreeSet<String>,
 }
 
 impl ClusterState {
@@ -196,13 +198,18 @@ impl ClusterState {
     }
 
     /// The function behind a name. Hash 0 means the function that nodes registered.
-    pub(crate) fn meaning(&self, name: &str) -> Option<FunctionHash> {
+    pub fn meaning(&self, name: &str) -> Option<FunctionHash> {
         self.newest.get(name).copied()
     }
 
     /// Known function names, sorted.
-    pub(crate) fn function_names(&self) -> impl Iterator<Item = &str> {
+    pub fn function_names(&self) -> impl Iterator<Item = &str> {
         self.newest.keys().map(String::as_str)
+    }
+
+    /// Names of the functions whose tasks are not assigned.
+    pub fn paused(&self) -> &BTreeSet<String> {
+        &self.paused
     }
 
     pub fn members(&self) -> &BTreeMap<NodeId, Member> {
@@ -305,6 +312,14 @@ impl ClusterState {
                 let blobs_bytes = if self.level() < values::LEVEL { 0 } else { rules.blobs_bytes };
                 self.rules = Some(Rules { failures, blobs_bytes, ..*rules });
             }
+            Command::PauseFunction { name, paused } => {
+                let is_news = if *paused {
+                    self.paused.insert(name.clone())
+                } else {
+                    self.paused.remove(name)
+                };
+                out.extend(is_news.then(|| Change::Paused { name: name.clone(), paused: *paused }));
+            }
             Command::Raise { level } => self.raise(*level),
             Command::Value(command) => self.apply_value(command, out),
             Command::Remove { node } => self.remove(*node, out),
@@ -344,6 +359,7 @@ impl ClusterState {
             let moves = live.holder.is_some() && !is_copy;
             live.token() == replaces
                 && member
+                && !self.paused.contains(&live.spec.function.name)
                 && !twin
                 && !taken
                 && (moves || self.limited_keys.start(live.spec.limit.as_ref(), self.clock_ms))

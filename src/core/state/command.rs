@@ -132,6 +132,11 @@ pub enum Command {
     },
     /// A schedule is due.
     FireSchedule(Fire),
+    /// Stops or resumes the assignment of a function's tasks.
+    PauseFunction {
+        name: String,
+        paused: bool,
+    },
     Value(ValueCommand),
 }
 
@@ -161,6 +166,7 @@ impl Command {
             Command::Value(command) => command.size(),
             Command::FireSchedule(Fire { name, .. })
             | Command::DropSchedule { name }
+            | Command::PauseFunction { name, .. }
             | Command::PauseSchedule { name, .. } => name.len() + 48,
             Command::Assign { .. }
             | Command::Release { .. }
@@ -295,7 +301,7 @@ impl Function {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Member {
     pub id: NodeId,
     /// Unique; shown to people.
@@ -304,7 +310,7 @@ pub struct Member {
     pub address: String,
     /// Address for clients if they have their own listener; empty: the same as `address`.
     pub client_address: String,
-    /// How many tasks the node runs at once.
+    /// How many tasks the node runs at once; 0: it gets none.
     pub slots: u32,
     pub position: Position,
     /// True for Raft voters and for nodes that want to become one.
@@ -321,6 +327,13 @@ pub struct Member {
     pub resources: BTreeMap<String, u64>,
     /// Known for nodes that may vote.
     pub capacity: Capacity,
+}
+
+impl Default for Member {
+    /// A node with one slot.
+    fn default() -> Self {
+        Member { slots: 1, ..Member::from_proto(Default::default()) }
+    }
 }
 
 impl Member {

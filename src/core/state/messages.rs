@@ -41,6 +41,7 @@ impl Batch {
             Command::DropSchedule { .. }
             | Command::PauseSchedule { .. }
             | Command::FireSchedule(_) => 2,
+            Command::PauseFunction { .. } => super::PAUSE_LEVEL,
             Command::Raise { level } => *level,
             Command::Adopt(rules) if rules.journal_bytes > 0 => journal::LEVEL,
             Command::Adopt(rules) if rules.blobs_bytes > 0 => values::LEVEL,
@@ -157,6 +158,9 @@ impl Command {
             Command::Register(function) => C::Register(function.to_proto()),
             Command::Admit(member) => C::Admit(member.to_proto()),
             Command::Adopt(rules) => C::Adopt(rules.to_proto()),
+            Command::PauseFunction { name, paused } => {
+                C::PauseFunction(pb::PauseFunction { name: name.clone(), paused: *paused })
+            }
             Command::Raise { level } => C::Raise(*level),
             Command::Remove { node } => C::Remove(pb::Remove { node: node.0, expelled: false }),
             Command::Expel { node } => C::Remove(pb::Remove { node: node.0, expelled: true }),
@@ -244,6 +248,9 @@ impl Command {
             }
             Some(C::Remove(pb::Remove { node, expelled: true })) => {
                 Command::Expel { node: NodeId(node) }
+            }
+            Some(C::PauseFunction(pb::PauseFunction { name, paused })) => {
+                Command::PauseFunction { name, paused }
             }
             Some(C::Raise(level)) => Command::Raise { level },
             Some(C::Offer(offer)) => Command::Offer(offer.names),

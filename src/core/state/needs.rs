@@ -61,12 +61,12 @@ impl Needs {
     pub fn check(&self) -> Result<(), String> {
         check_labels(&self.labels)?;
         check_resources(&self.resources)?;
-        check_slots(self.slots)
+        check_slots(self.slots, 1)
     }
 
     /// True if `node` could run the task when idle.
     pub(crate) fn is_met_by(&self, node: &Member) -> bool {
-        self.slots <= node.slots.max(1)
+        self.slots.max(1) <= node.slots
             && self.labels.iter().all(|(name, value)| node.labels.get(name) == Some(value))
             && self.resources.iter().all(|(name, amount)| offered(node, name) >= *amount)
     }
@@ -178,11 +178,11 @@ pub fn check_resources(resources: &BTreeMap<String, u64>) -> Result<(), String> 
     })
 }
 
-pub fn check_slots(slots: u32) -> Result<(), String> {
-    if (1..=MAX_SLOTS).contains(&slots) {
+pub fn check_slots(slots: u32, least: u32) -> Result<(), String> {
+    if (least..=MAX_SLOTS).contains(&slots) {
         return Ok(());
     }
-    Err(format!("slots: {slots} is out of bounds; it must lie in [1, {MAX_SLOTS}]"))
+    Err(format!("slots: {slots} is out of bounds; it must lie in [{least}, {MAX_SLOTS}]"))
 }
 
 pub fn check_word(field: &str, word: &str) -> Result<(), String> {
@@ -270,6 +270,7 @@ mod tests {
         for bad in [0, MAX_AMOUNT + 1] {
             assert!(check_resources(&map(&[("gpu", bad)])).unwrap_err().contains("gpu="));
         }
-        assert!(check_slots(0).is_err() && check_slots(4_097).is_err() && check_slots(1).is_ok());
+        assert!(check_slots(0, 1).is_err() && check_slots(4_097, 1).is_err());
+        assert!(check_slots(1, 1).is_ok() && check_slots(0, 0).is_ok());
     }
 }

@@ -135,6 +135,7 @@ impl ClusterState {
             forgotten_ms: self.retention.forgotten_ms(),
             schedule_changes: self.schedule_changes,
             value_floor: self.blobs.floor(),
+            paused: self.paused.iter().cloned().collect(),
         }
     }
 
@@ -153,6 +154,7 @@ impl ClusterState {
             counters: Counters::from_proto(&head.counters.unwrap_or_default()),
             expelled: head.expelled.into_iter().map(NodeId).collect(),
             schedule_changes: head.schedule_changes,
+            paused: head.paused.into_iter().collect(),
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);

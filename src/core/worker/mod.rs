@@ -70,7 +70,7 @@ impl Worker {
     /// the runners.
     pub(crate) fn new(me: Member, cooldown: Duration, stage: usize) -> Self {
         Worker {
-            me: Member { slots: me.slots.max(1), ..me },
+            me,
             cpu_available: 0.0,
             busy: 0,
             taken: Taken::default(),
@@ -133,7 +133,7 @@ impl Worker {
     }
 
     /// True if nothing is queued, running or unsettled.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.queued() == 0 && self.running.is_empty() && self.ended.is_empty()
     }
 
@@ -206,9 +206,9 @@ impl Worker {
         self.advance(now, out);
     }
 
-    /// Takes no more work from now on.
-    pub(crate) fn drain(&mut self) {
-        self.draining = true;
+    /// A node that drains takes no work.
+    pub(crate) fn set_draining(&mut self, draining: bool) {
+        self.draining = draining;
     }
 
     /// Does what is possible after a change: hands back, starts and stages attempts, and asks for work.
@@ -409,12 +409,14 @@ impl Worker {
     }
 
     fn free_slots(&self) -> u64 {
-        u64::from(self.me.slots).saturating_sub(self.busy)
+        // Leaders of earlier releases assign tasks to nodes without slots too.
+        u64::from(self.me.slots.max(1)).saturating_sub(self.busy)
     }
 
     fn ask_for_work(&mut self, now: MonotonicTime, out: &mut Outbox) {
         let free = self.free_slots();
-        if !self.connected || self.draining || free == 0 || self.queue.len() > 0 {
+        let takes_work = self.connected && !self.draining && self.me.slots > 0;
+        if !takes_work || free == 0 || self.queue.len() > 0 {
             self.ask_at = None;
             return;
         }

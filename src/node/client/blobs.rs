@@ -11,7 +11,7 @@ use crate::net::value_transport::{Put, TransferError};
 use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::{BlobRef, TaskId};
+use hustings_core::ids::{BlobRef, NodeId, TaskId};
 use hustings_core::state::command::{Outcome, Payload};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::{Denial, Purpose};
@@ -89,7 +89,7 @@ impl Client {
 
 impl Shared {
     pub(super) fn blob_peer<'a>(&'a self, address: &'a str) -> BlobPeer<'a> {
-        BlobPeer { dialler: self.peers.dialler(), address, cluster: &NO_CLUSTER }
+        BlobPeer { dialler: self.peers.dialler(), address, cluster: &NO_CLUSTER, node: NodeId(0) }
     }
 
     /// Uploads a value to a majority of the voters. Waits while other transfers take the room, and for `patience`

@@ -8,7 +8,9 @@ use super::refused::{
 use super::table::hash_of;
 use super::{Client, Grpc, Handle, Phase, wire};
 use crate::clock::Clock;
+use crate::net::access::ASK_A_VOTER;
 use crate::net::address;
+use crate::net::task_filter::TaskFilter;
 use crate::platform::lock;
 use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
@@ -90,6 +92,17 @@ impl Client {
         limit: u32,
         timeout: Duration,
     ) -> Result<proto::ListTasksResponse> {
+        self.find_tasks(state, &TaskFilter::default(), limit, timeout).await
+    }
+
+    /// The same, but `only` those that the filter selects.
+    pub async fn find_tasks(
+        &self,
+        state: Option<TaskState>,
+        only: &TaskFilter,
+        limit: u32,
+        timeout: Duration,
+    ) -> Result<proto::ListTasksResponse> {
         if limit == 0 || limit > MAX_LISTED {
             return Err(Error::config("limit", format!("{limit} is outside 1 to {MAX_LISTED}")));
         }
@@ -98,7 +111,7 @@ impl Client {
         let began = clock.now();
         // A task that ends between two pages is on both; the later entry counts.
         let mut tasks: BTreeMap<Bytes, (usize, proto::TaskInfo)> = BTreeMap::new();
-        let mut request = proto::ListTasksRequest { state, ..Default::default() };
+        let mut request = proto::ListTasksRequest { state, ..only.request() };
         loop {
             request.limit = limit - tasks.len() as u32;
             let left = timeout.saturating_sub(clock.now().since(began));
@@ -113,7 +126,11 @@ impl Client {
                 let live = matches!(last.state(), TaskState::Pending | TaskState::Assigned);
                 (request.after, request.after_finished) = (last.task_id.clone(), !live);
             }
-            for task in page.tasks {
+            let is_selected = |task: &proto::TaskInfo| {
+                TaskId::from_bytes(&task.task_id)
+                    .is_some_and(|id| only.selects(id, &task.function_name, &task.key))
+            };
+            for task in page.tasks.into_iter().filter(is_selected) {
                 let place = tasks.len();
                 let place = tasks.get(&task.task_id).map_or(place, |(place, _)| *place);
                 tasks.insert(task.task_id.clone(), (place, task));
@@ -281,6 +298,10 @@ impl Client {
         let most = grace + Duration::from_secs(10);
         match tokio::time::timeout(most, grpc.drain(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner().handed_back),
+            Ok(Err(status)) if status.code() == tonic::Code::DeadlineExceeded => {
+                let what = format!("the tasks that still run on {address}; it starts no others");
+                Err(Error::WaitTimeout { what, waited: grace })
+            }
             Ok(Err(status)) => Err(from_status("address", &address, &status)),
             Err(_) => {
                 Err(Error::WaitTimeout { what: format!("the drain of {address}"), waited: most })
@@ -288,13 +309,43 @@ impl Client {
         }
     }
 
+    /// Lets the node at `address` take work again after a drain.
+    pub async fn undrain(&self, address: &str, timeout: Duration) -> Result<()> {
+        let call = |mut grpc: Grpc| async move { grpc.undrain(proto::UndrainRequest {}).await };
+        self.ask_node(address, timeout, call).await.map(drop)
+    }
+
+    /// Stops or resumes the starts of a function's tasks.
+    pub async fn pause(&self, function: &str, paused: bool, timeout: Duration) -> Result<()> {
+        let call = |mut grpc: Grpc| {
+            let request =
+                proto::PauseFunctionRequest { function_name: function.to_owned(), paused };
+            async move { grpc.pause_function(request).await }
+        };
+        self.ask(timeout, "function", call).await.map(drop)
+    }
+
     /// Makes the node at `address` replace its runners. Returns how many it had.
     pub async fn restart_runners(&self, address: &str, timeout: Duration) -> Result<u32> {
+        let call = |mut grpc: Grpc| async move {
+            grpc.restart_runners(proto::RestartRunnersRequest {}).await
+        };
+        Ok(self.ask_node(address, timeout, call).await?.runners)
+    }
+
+    /// Asks the node at `address` once.
+    async fn ask_node<T, A>(
+        &self,
+        address: &str,
+        timeout: Duration,
+        call: impl FnOnce(Grpc) -> A,
+    ) -> Result<T>
+    where
+        A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
         let address = address::check(address)?;
-        let mut grpc = self.shared.peers.grpc(&address)?;
-        let request = proto::RestartRunnersRequest {};
-        match tokio::time::timeout(timeout, grpc.restart_runners(request)).await {
-            Ok(Ok(response)) => Ok(response.into_inner().runners),
+        match tokio::time::timeout(timeout, call(self.shared.peers.grpc(&address)?)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(from_status("address", &address, &status)),
             Err(_) => {
                 let what = format!("an answer of {address}");
@@ -463,7 +514,12 @@ impl Client {
             tokio::select! { biased;
                 answer = call(grpc) => match answer {
                     Ok(response) => Ok(response.into_inner()),
-                    Err(status) => Err(refused(&address, &status)),
+                    Err(status) => {
+                        if status.details() == ASK_A_VOTER {
+                            lock(&silent).push(address.clone());
+                        }
+                        Err(refused(&address, &status))
+                    }
                 },
                 problem = self.falls_silent(&address, look) => {
                     lock(&silent).push(address.clone());

@@ -6,7 +6,7 @@ use crate::client::messages::{
 };
 use crate::client::words::{author, node_text, number, role_text, state_text, task_text};
 use hustings_core::ids::ClusterId;
-use hustings_core::proto::StoreStatus;
+use hustings_core::proto::{StoreStatus, WaitingTasks};
 use hustings_core::record::Fields;
 use hustings_core::state::needs::THOUSANDTHS;
 use serde_json::{Map, Value, json};
@@ -122,6 +122,7 @@ fn member(status: &MemberStatus) -> Value {
         ("running", json!(status.running)),
         ("missing_copies", json!(status.missing_copies)),
         ("assignments", json!(status.assignments)),
+        ("certificate_expires_at", json!(Some(status.certificate_expires_s).filter(|s| *s > 0))),
         ("synthetic", json!(status.synthetic || status.load.is_some_and(|load| load.synthetic))),
         ("load", load(status.load.as_ref())),
     ];
@@ -204,6 +205,10 @@ fn store(StoreStatus { values, bytes, limit, lost }: StoreStatus) -> Value {
     json!({ "values": values, "bytes": bytes, "limit": limit, "lost": lost })
 }
 
+fn waiting(functions: &[WaitingTasks]) -> Value {
+    functions.iter().map(|one| (one.function_name.clone(), json!(one.tasks))).collect()
+}
+
 pub fn status(status: &StatusResponse) -> Value {
     json!({
         "me": status.me.as_ref().map(me),
@@ -235,6 +240,9 @@ pub fn status(status: &StatusResponse) -> Value {
         "steals": steals(status.steals.as_ref()),
         "limits": status.limits.iter().map(limit).collect::<Vec<_>>(),
         "limited_keys": status.limited_keys,
+        "missing_functions": waiting(&status.missing_functions),
+        "paused_functions": waiting(&status.paused_functions),
+        "idle_s": status.idle_ms as f64 / 1_000.0,
         "store": status.store.map(store),
         "ranking": status.ranking.iter().map(ranked).collect::<Vec<_>>(),
     })

@@ -62,7 +62,7 @@ use crate::net::dialling::Dialler;
 use crate::platform::lock;
 use crate::platform::watch::{Sender, channel};
 use crate::proto::{Record, StatusResponse};
-use crate::tls::{Role, Tls};
+use crate::tls::Tls;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{FunctionHash, SessionId, TaskId};
@@ -223,7 +223,7 @@ fn dialler(folder: Option<&Path>) -> Result<Dialler> {
     let Some(folder) = folder else { return Ok(Dialler::default()) };
     let tls = Tls::open(folder)?;
     let me = tls.current().me.clone();
-    if me.role == Role::Peer {
+    if me.role.is_node() {
         let problem = format!(
             "{} holds the certificate of node {:?}; a script needs one of: hustings certs client|admin",
             folder.display(),
@@ -231,7 +231,7 @@ fn dialler(folder: Option<&Path>) -> Result<Dialler> {
         );
         return Err(Error::Auth { problem });
     }
-    Ok(Dialler::new(Some(tls)))
+    Ok(Dialler::new(Some(tls)).to_member(None))
 }
 
 /// A connection to a cluster. All methods may be called from any thread.

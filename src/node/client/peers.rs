@@ -64,6 +64,7 @@ struct Known {
 
 impl Peers {
     pub(crate) fn new(seeds: Vec<String>, dialler: Dialler) -> Self {
+        dialler.routes().give(&seeds);
         Peers {
             seeds,
             dialler,
@@ -169,6 +170,15 @@ impl Peers {
         if !members.is_empty() {
             known.members = members;
         }
+        if !status.members.is_empty() {
+            // If two members claim an address, a voter has it.
+            let mut named: Vec<_> =
+                status.members.iter().filter_map(|m| m.member.as_ref()).collect();
+            named.sort_by_key(|member| member.voter);
+            let name =
+                |member: &proto::Member| (member.address.clone(), member.name.as_str().into());
+            self.dialler.routes().name(named.into_iter().map(name).collect());
+        }
         if !status.leader_address.is_empty() {
             known.leader = Some(status.leader_address.clone());
         }
@@ -221,7 +231,13 @@ impl Peers {
         match tokio::time::timeout(most, grpc.status(question)).await {
             Ok(Ok(response)) => {
                 let status = response.into_inner();
-                if self.is_strange(address, &status) {
+                let is_strange = self.is_strange(address, &status);
+                if (is_strange || is_misplaced(address, &status))
+                    && self.dialler.routes().mislead(address)
+                {
+                    lock(&self.channels).remove(address);
+                }
+                if is_strange {
                     return Err("it belongs to another cluster now".to_owned());
                 }
                 self.learn(&status);
@@ -369,6 +385,14 @@ impl Shared {
             None => Err(format!("{} nodes answer, none leads; {silent}", found.len())),
         }
     }
+}
+
+/// True if the node that answered at `address` has another one, and knows another member to have this one.
+fn is_misplaced(address: &str, status: &StatusResponse) -> bool {
+    let mut members = status.members.iter().filter_map(|m| m.member.as_ref());
+    status.me.as_ref().is_some_and(|me| {
+        me.address != address && members.any(|other| other.id != me.id && other.address == address)
+    })
 }
 
 fn endpoint(address: &str) -> Result<Endpoint> {

@@ -198,7 +198,10 @@ impl Feed {
         let statuses = async {
             loop {
                 match client.status(None, STATUS_TTL).await {
-                    Ok(status) => self.tell(json::status(&status)),
+                    Ok(mut status) => {
+                        super::trouble::hide_keys(&mut status, self.texts);
+                        self.tell(json::status(&status));
+                    }
                     Err(error) => self.tell(json!({ "error": error.to_string() })),
                 }
                 tokio::time::sleep(STATUS_EVERY).await;

@@ -11,6 +11,7 @@ use crate::clock::Clock;
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
+use hustings_core::proto::StatusResponse;
 use hustings_core::record::Fields;
 use hustings_core::state::output;
 use serde_json::{Value, json};
@@ -277,6 +278,10 @@ pub(crate) fn hide(why: &mut ExplainResponse, texts: Texts) {
     if texts == Texts::All {
         return;
     }
+    if why.kind == "limited" {
+        why.sentence = "it waits for its limit".to_owned();
+        return why.facts.retain(|fact| fact.name != "limit");
+    }
     let mark = match why.kind.as_str() {
         "finished" => ": ",
         // Why nodes could not load the function.
@@ -290,9 +295,18 @@ pub(crate) fn hide(why: &mut ExplainResponse, texts: Texts) {
 
 /// The detail of a record, without what exceptions said, and without keys.
 pub(crate) fn detail(row: &Record, texts: Texts) -> String {
-    match texts == Texts::All || row.kind != "task_failed" {
-        true => row.detail.clone(),
-        false => Fields::of(row).name,
+    match (texts, row.kind.as_str()) {
+        (Texts::Classes, "task_failed") => Fields::of(row).name,
+        (Texts::Classes, "limit_changed") => String::new(),
+        _ => row.detail.clone(),
+    }
+}
+
+/// Removes the keys of limits from a status, unless all texts are told.
+pub(crate) fn hide_keys(status: &mut StatusResponse, texts: Texts) {
+    let limits = status.limits.iter_mut().filter_map(|known| known.limit.as_mut());
+    for (number, limit) in (1..).zip(limits).filter(|_| texts != Texts::All) {
+        limit.key = format!("limit {number}");
     }
 }
 

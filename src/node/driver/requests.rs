@@ -35,6 +35,11 @@ pub enum Request {
     LogTime(Sender<u64>),
     /// The members as the leader last sent them.
     Members(Sender<Vec<Member>>),
+    /// Proposes to pause or resume a function. The state shows the result.
+    PauseFunction {
+        name: String,
+        paused: bool,
+    },
     Schedules(Sender<Vec<ScheduleRow>>),
     Status(Sender<LoopStatus>),
     Tasks(TaskQuery, Sender<pb::ListTasksResponse>),
@@ -79,6 +84,11 @@ impl TaskLoop {
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
             Request::Members(answer) => reply(answer, self.told_members.clone()),
+            Request::PauseFunction { name, paused } => {
+                if scheduler.leads() {
+                    self.engine.propose(Command::PauseFunction { name, paused });
+                }
+            }
             Request::Schedules(answer) => reply(answer, scheduler.schedule_rows(&host.state())),
             Request::Status(answer) => reply(answer, views::status(self)),
             Request::Tasks(query, answer) => reply(answer, views::tasks(self, query)),

@@ -19,6 +19,7 @@ use crate::platform::time_zones::TIME_ZONES;
 use crate::raft::Replica;
 use crate::registry::OwnFunctions;
 use crate::runner::executor::TaskExecutor;
+use crate::tls::Tls;
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
@@ -61,6 +62,7 @@ pub struct Host {
     pub values: Arc<Values>,
     /// Functions that this node registered, and whether it accepts pickled ones.
     pub functions: Arc<OwnFunctions>,
+    pub tls: Option<Arc<Tls>>,
 }
 
 impl Environment for Host {
@@ -85,6 +87,7 @@ impl Environment for Host {
         NodeStatus {
             runners: self.executor.runners() as u32,
             values: ValueStatus { waiting, ..self.values.local.status() },
+            certificate_expires_s: self.tls.as_ref().map_or(0, |tls| tls.current().expires_s),
             ..NodeStatus::default()
         }
     }
@@ -128,6 +131,8 @@ pub struct TaskLoop {
     /// The leader's stream to this node, and when it last had a message.
     pub(super) upstream: Option<Upstream>,
     pub(super) heard_leader: MonotonicTime,
+    /// When this node last held a task, or else when it started.
+    pub(super) last_busy: MonotonicTime,
     /// The members as the leader last sent them.
     pub(super) told_members: Vec<Member>,
     attempts: Attempts,
@@ -161,6 +166,7 @@ impl TaskLoop {
             links: Links::new(speaker, options.worker_transport, driver.clone()),
             upstream: None,
             heard_leader: host.clock.now(),
+            last_busy: host.clock.now(),
             told_members: Vec::new(),
             attempts: Attempts::new(&me.name, host.functions.clone(), host.executor.clone()),
             cancel_answers: BTreeMap::new(),
@@ -199,6 +205,9 @@ impl TaskLoop {
         self.engine.flush(now, &self.host);
         self.perform_effects();
         self.sessions.flush(&self.driver);
+        if !self.engine.worker().is_idle() {
+            self.last_busy = now;
+        }
         if let Some(upstream) = &mut self.upstream {
             upstream.flush_step(now, self.engine.worker().queued());
         }

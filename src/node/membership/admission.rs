@@ -22,6 +22,9 @@ pub const PROTOCOLS: RangeInclusive<u32> = 4..=4;
 /// Timeout of one call to a nearby node.
 pub const CALL: Duration = Duration::from_millis(1_000);
 
+/// How long a leader tries to reach a new worker at its address.
+pub(crate) const PROBE: Duration = Duration::from_secs(2);
+
 /// Why a call failed.
 pub enum Refused {
     /// Another attempt will not help.
@@ -42,6 +45,8 @@ pub(crate) struct Admission {
     pub leader_address: Option<String>,
     /// This node was removed from the cluster and must not ask again.
     pub(crate) removed: bool,
+    /// The leader cannot reach this node at its address.
+    pub(crate) unreachable: bool,
 }
 
 /// Refuses a caller that shares no protocol version with this node. The caller speaks the versions from `oldest` to
@@ -100,9 +105,12 @@ impl AdmissionCalls {
             score: me.score,
         };
         let mut client = PeerServiceClient::new(self.channel(address)?);
-        let answer = self.bounded(address, client.meet(request)).await?;
+        let answer = self.bounded(address, CALL, client.meet(request)).await?;
         let malformed =
             |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
+        if let Some(them) = &answer.me {
+            self.view.hear_address(NodeId(them.id), &them.address);
+        }
         let list = answer.list.into_iter().map(wire::member_in).collect::<Result<Vec<_>, _>>();
         Ok(Introduction {
             member: wire::member_in(answer.me.unwrap_or_default()).map_err(malformed)?,
@@ -120,19 +128,33 @@ impl AdmissionCalls {
         self.founding.lock().introduce(self.view.member(), cluster)
     }
 
-    /// Asks the node at `address` to let this node join.
-    pub(crate) async fn call_join(&self, address: &str) -> Result<Admission, Refused> {
+    /// Asks the node at `address` to let this node join. With `probe`, a leader first calls this node.
+    pub(crate) async fn call_join(&self, address: &str, probe: bool) -> Result<Admission, Refused> {
         let request = pb::JoinRequest {
             envelope: envelope::address(&self.view, NodeId(0)),
             me: Some(self.view.member().to_proto()),
             protocol: *PROTOCOLS.end(),
             oldest_protocol: *PROTOCOLS.start(),
+            probe,
         };
         let mut client = PeerServiceClient::new(self.channel(address)?)
             .max_encoding_message_size(self.message_bytes);
-        let answer = self.bounded(address, client.join(request)).await?;
+        let within = if probe { CALL + PROBE } else { CALL };
+        let answer = self.bounded(address, within, client.join(request)).await?;
+        self.view.hear_address(NodeId(answer.node), &answer.address);
         let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
-        Ok(Admission { admitted: answer.admitted, leader_address, removed: answer.removed })
+        let pb::JoinResponse { admitted, removed, unreachable, .. } = answer;
+        Ok(Admission { admitted, leader_address, removed, unreachable })
+    }
+
+    /// Asks the node at `address` for a new certificate.
+    pub(super) async fn call_renew(
+        &self,
+        address: &str,
+        request: pb::RenewRequest,
+    ) -> Result<String, Refused> {
+        let mut client = PeerServiceClient::new(self.channel(address)?);
+        Ok(self.bounded(address, CALL, client.renew(request)).await?.certificate)
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Refused> {
@@ -145,9 +167,10 @@ impl AdmissionCalls {
     async fn bounded<T>(
         &self,
         address: &str,
+        within: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Refused> {
-        let within = CALL + self.dialler.way(address);
+        let within = within + self.dialler.way(address);
         match tokio::time::timeout(within, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(refused(address, &status)),

@@ -2,7 +2,7 @@
 //! were replaced by a later start of the same node.
 
 use super::view::ClusterView;
-use crate::net::access::PeerIdentities;
+use crate::net::access::{self, PeerIdentities};
 use crate::net::incarnations::Incarnation;
 use crate::proto as pb;
 use bytes::Bytes;
@@ -61,7 +61,7 @@ impl EnvelopeCheck {
         let ours = self.view.cluster();
         match ClusterId::from_bytes(&envelope.cluster_id) {
             Some(theirs) if ours.is_none_or(|ours| ours == theirs) => {
-                self.check_speaker(envelope)?;
+                self.check_id(NodeId(envelope.from_node))?;
                 self.check_life(envelope)?;
                 if ours.is_none() {
                     self.view.belong(theirs);
@@ -85,17 +85,27 @@ impl EnvelopeCheck {
             Some(theirs) if ours.is_some_and(|ours| ours != theirs) => {
                 Err(self.wrong_cluster(Some(theirs)))
             }
+            _ if access::calling_worker().is_some() => {
+                self.check_id(NodeId(envelope.from_node))?;
+                self.check_life(envelope)
+            }
             _ => self.check_life(envelope),
         }
     }
 
+    /// Like [`EnvelopeCheck::check_anybody`], and returns the sender after checking that the id is its own.
+    pub(crate) fn check_sender(&self, envelope: Option<&pb::Envelope>) -> Result<NodeId, Status> {
+        self.check_anybody(envelope)?;
+        let node = NodeId(envelope.map_or(0, |envelope| envelope.from_node));
+        self.check_id(node).map(|()| node)
+    }
+
     /// With TLS, refuses a node that uses another node's id: the log or the first use binds each id to a certificate
     /// name.
-    fn check_speaker(&self, envelope: &pb::Envelope) -> Result<(), Status> {
-        let node = NodeId(envelope.from_node);
+    pub(crate) fn check_id(&self, node: NodeId) -> Result<(), Status> {
         let by_log = self.view.consensus.as_ref().and_then(|consensus| {
-            let state = consensus.state();
-            state.lock().members().get(&node).map(|member| member.name.clone())
+            let member = consensus.state().lock().members().get(&node).map(|m| m.name.clone());
+            member.or_else(|| Some(consensus.voters().get(&node)?.name.clone()))
         });
         self.identities.check(node, by_log.as_deref())
     }
@@ -106,7 +116,8 @@ impl EnvelopeCheck {
         let (node, me) = (NodeId(envelope.from_node), self.view.me.id);
         let speaks = Incarnation { incarnation: envelope.incarnation, number: envelope.life };
         let meant = Incarnation { incarnation: envelope.to_incarnation, number: envelope.to_life };
-        if self.view.life.is_outlived_by(meant) {
+        // The word of a worker stops no node.
+        if self.view.life.is_outlived_by(meant) && access::calling_worker().is_none() {
             let mine = self.view.life.incarnation;
             let error = Error::incarnation_mismatch(me, meant.incarnation, mine);
             let status = aborted(&error);

@@ -1,6 +1,7 @@
 //! Founds or joins a cluster, and asks again whenever this node is no member or lacks its voter's seat.
 
 use super::admission::AdmissionCalls;
+use super::envelope;
 use super::lifecycle::Lifecycle;
 use super::view::ClusterView;
 use crate::clock::Clock;
@@ -8,11 +9,13 @@ use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
 use crate::membership::admission::{Admission, Refused};
 use crate::membership::founding::{Founder, ROUND, SLOW_ROUND};
-use crate::net::raft_transport::Target;
+use crate::net::address::relayed_node;
+use crate::net::callbacks::Listening;
 use crate::raft::Consensus;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
 use hustings_core::error::Error;
+use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,6 +38,8 @@ const NEXT_LEADER: Duration = Duration::from_millis(100);
 
 const NO_CONTACT: &str =
     "it knows the address of no other node; to found a cluster, start it with --voters";
+const IF_NEW: &str = "; if the cluster is new, start each founder with --voters and the addresses of \
+     all founders in --join";
 
 /// How a node enters a cluster.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +61,7 @@ pub(crate) struct Joiner {
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) listening: Arc<Listening>,
 }
 
 impl Joiner {
@@ -65,6 +71,10 @@ impl Joiner {
         let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
         contacts.extend(entry.founders.iter().cloned());
         let given = contacts.clone();
+        if !self.view.member().voter {
+            // A worker may reach only these nodes, and the others through them.
+            self.admission.dialler.routes().give(&entry.join);
+        }
         let founded = self.view.consensus.clone().filter(|consensus| consensus.is_founded());
         if let Some(consensus) = founded {
             if !self.resume(&consensus, entry.founders, &mut contacts).await {
@@ -101,7 +111,6 @@ impl Joiner {
         }
         self.remember_starts(consensus);
         let voters = consensus.voters();
-        let given = contacts.clone();
         contacts.extend(voters.values().map(|voter| voter.address.clone()));
         let known = voters.iter().map(|(id, voter)| (*id, voter.address.clone()));
         let known = known.chain([(self.view.me.id, self.view.me.address.clone())]);
@@ -117,7 +126,10 @@ impl Joiner {
             }
         }
         consensus.rouse();
-        tokio::spawn(self.clone().find_moved(consensus.clone(), given));
+        for place in contacts.iter().filter(|place| **place != self.view.me.address) {
+            let is_logged = voters.values().any(|voter| voter.address == *place);
+            tokio::spawn(self.clone().tell_address(place.clone(), is_logged));
+        }
         true
     }
 
@@ -131,38 +143,25 @@ impl Joiner {
         }
     }
 
-    /// Returns an error if the process at `address` uses this node's id.
+    /// Returns an error if another process at `address` uses this node's id. The address may be another name for this
+    /// node's own, so only the incarnation tells.
     async fn rival(&self, address: &str) -> Option<Error> {
         match self.admission.call_meet(address).await {
-            Ok(them) if them.member.id == self.view.me.id => {
-                Some(Error::node_id_in_use(self.view.me.id, address))
-            }
             Err(Refused::ForGood(error @ Error::IncarnationMismatch { .. })) => Some(error),
             _ => None,
         }
     }
 
-    /// Helps voters find each other if all of them have new addresses: calls the addresses that the user gave.
-    async fn find_moved(self: Arc<Self>, consensus: Arc<Consensus>, places: BTreeSet<String>) {
+    /// Exchanges addresses with the node at `place` until there is a leader, since any voter may have moved. Refusals
+    /// count only at addresses that the user gave: anybody may be at one that `is_logged` for a voter.
+    async fn tell_address(self: Arc<Self>, place: String, is_logged: bool) {
         let mut wait = ROUND;
-        while !self.leader.is_connected() {
-            let voters = consensus.voters();
-            let known = |place: &&String| voters.values().any(|voter| voter.address == **place);
-            let strange =
-                places.iter().filter(|place| !known(place) && **place != self.view.me.address);
-            for place in strange {
-                let them = match self.admission.call_meet(place).await {
-                    Ok(them) => them.member,
-                    Err(Refused::ForGood(error) | Refused::Stranger(error)) => {
-                        self.note_refusal(error);
-                        continue;
-                    }
-                    Err(Refused::InUse(_) | Refused::ForNow(_)) => continue,
-                };
-                if let Some(voter) = voters.get(&them.id) {
-                    let target = Target { node: them.id, address: voter.address.clone() };
-                    self.view.peers.redirect(target, them.address);
+        while !self.leader.is_connected() && !self.lifecycle.removed.load(Ordering::Acquire) {
+            match self.admission.call_meet(&place).await {
+                Err(Refused::ForGood(error) | Refused::Stranger(error)) if !is_logged => {
+                    self.note_refusal(error);
                 }
+                _ => {}
             }
             tokio::time::sleep(wait).await;
             wait = (wait * 2).min(SLOW_ROUND);
@@ -224,13 +223,16 @@ impl Joiner {
         let mut introduced = false;
         let mut in_use_since = None;
         let mut refusals = Refusals::default();
+        // Whether a leader has reached this node since its last admission.
+        let mut was_reached = false;
         loop {
             if self.lifecycle.removed.load(Ordering::Acquire) {
                 return;
             }
+            self.listen_at_voters().await;
             let content = introduced && unseated < SEAT_ROUNDS;
             if content && self.leader.is_connected() {
-                wait = ROUND;
+                (wait, was_reached, refusals) = (ROUND, true, Refusals::default());
                 if self.view.lacks_seat() {
                     unseated += 1;
                     tokio::time::sleep(CONTENT).await;
@@ -253,15 +255,27 @@ impl Joiner {
                 self.view.set_trouble(NO_CONTACT.to_owned());
             }
             if let Some(address) = address {
-                match self.ask_to_join(&address, given, &mut contacts, &mut in_use_since).await {
+                let probe = !was_reached && !self.view.member().voter;
+                let asked =
+                    self.ask_to_join((&address, probe), given, &mut contacts, &mut in_use_since);
+                let asked = tokio::select! {
+                    biased;
+                    asked = asked => asked,
+                    () = self.new_leader() => {
+                        turn = 0;
+                        continue;
+                    }
+                };
+                match asked {
                     Asked::Removed => return self.accept_removal().await,
-                    Asked::Admitted => introduced = true,
+                    Asked::Admitted => (introduced, was_reached) = (true, false),
                     Asked::NotYet => refusals = Refusals::default(),
                     Asked::NoAnswer => {}
                     Asked::Refused(error) => {
                         refusals.since.get_or_insert(self.clock.now());
                         refusals.by.insert(address);
-                        if !introduced && refusals.are_final(self, &contacts) {
+                        // A node without a log has nothing to wait for if its cluster was founded anew.
+                        if !(introduced && self.has_log()) && refusals.are_final(self, &contacts) {
                             return self.lifecycle.fatal.set(error);
                         }
                     }
@@ -275,17 +289,26 @@ impl Joiner {
         }
     }
 
+    /// Returns when Raft tells this voter of a new leader, so that it need not wait at an address that a voter has left.
+    async fn new_leader(&self) {
+        if !self.has_log() || self.leader.leads() {
+            return std::future::pending().await;
+        }
+        let term = self.leader.hint().map_or(0, |leader| leader.term);
+        self.leader.wait_newer_leader(term, Duration::MAX).await;
+    }
+
     /// Asks at `address`, and then at the leader that the answer names. `given`: the contacts that the user gave.
     async fn ask_to_join(
         self: &Arc<Self>,
-        address: &str,
+        (address, probe): (&str, bool),
         given: &BTreeSet<String>,
         contacts: &mut BTreeSet<String>,
         in_use_since: &mut Option<MonotonicTime>,
     ) -> Asked {
-        let mut answer = self.admission.call_join(address).await;
+        let mut answer = self.admission.call_join(address, probe).await;
         let elsewhere = match &answer {
-            Ok(Admission { admitted: false, removed: false, leader_address }) => {
+            Ok(Admission { admitted: false, removed: false, leader_address, .. }) => {
                 leader_address.clone()
             }
             _ => None,
@@ -293,19 +316,27 @@ impl Joiner {
         let asked = elsewhere.as_deref().unwrap_or(address);
         if let Some(leader) = &elsewhere {
             contacts.insert(leader.clone());
-            answer = self.admission.call_join(leader).await;
+            answer = self.admission.call_join(leader, probe).await;
         }
         match answer {
             Ok(answer) if answer.removed => return Asked::Removed,
+            Ok(answer) if answer.unreachable => {
+                let address = &self.view.me.address;
+                tracing::info!(
+                    "the leader cannot reach this node at {address}; it connects to the voters instead"
+                );
+                self.view.is_relayed.store(true, Ordering::Release);
+                self.listen_at(asked);
+                return Asked::NotYet;
+            }
             Ok(answer) => {
                 *in_use_since = None;
                 if answer.admitted {
+                    self.listen_at(asked);
                     return Asked::Admitted;
                 }
-                self.view.set_trouble(format!(
-                "{address} knows no leader yet; if the cluster is new, start each founder with --voters and the \
-                 addresses of all founders in --join"
-            ));
+                let advice = if self.has_log() { "" } else { IF_NEW };
+                self.view.set_trouble(format!("{address} knows no leader yet{advice}"));
                 return Asked::NotYet;
             }
             // Another cluster uses an earlier address of a member now.
@@ -336,14 +367,35 @@ impl Joiner {
         }
         let leader = self.leader.other();
         match leader {
-            Some(leader) if turn.is_multiple_of(2) => Some(leader.address),
+            Some(leader) if turn.is_multiple_of(2) => {
+                Some(self.view.address_of(leader.node).unwrap_or(leader.address))
+            }
             _ => contacts.iter().nth(turn / 2 % contacts.len().max(1)).cloned(),
         }
     }
 
     async fn known_addresses(&self) -> Vec<String> {
         let members = self.driver.ask(Request::Members).await.unwrap_or_default();
-        members.into_iter().map(|member| member.address).collect()
+        let addresses = members.into_iter().map(|member| member.address);
+        addresses.filter(|address| relayed_node(address).is_none()).collect()
+    }
+
+    fn has_log(&self) -> bool {
+        self.view.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
+    }
+
+    /// A worker without an inbound port listens at every voter, so that the next leader reaches it at once.
+    async fn listen_at_voters(&self) {
+        if self.view.is_relayed.load(Ordering::Acquire) {
+            let members = self.driver.ask(Request::Members).await.unwrap_or_default();
+            members.iter().filter(|m| m.voter).for_each(|voter| self.listen_at(&voter.address));
+        }
+    }
+
+    fn listen_at(&self, voter: &str) {
+        if self.view.is_relayed.load(Ordering::Acquire) {
+            self.listening.listen_at(voter.to_owned(), envelope::address(&self.view, NodeId(0)));
+        }
     }
 
     /// Stores a permanent refusal for `wait_ready`. If another process uses this node's id, or the node is too old for
@@ -387,12 +439,11 @@ struct Refusals {
 
 impl Refusals {
     /// True if asking again is useless. At first it is not: a member with the same name or address may be dead without
-    /// the leader knowing yet. A former member gives up only if all contacts refuse it.
+    /// the leader knowing yet. A node with a log gives up only if all contacts refuse it.
     fn are_final(&self, joiner: &Joiner, contacts: &BTreeSet<String>) -> bool {
         let patience = joiner.config.limits.worker_lease * 2;
-        let was_member = joiner.view.consensus.as_ref().is_some_and(|c| c.is_founded());
         self.since.is_some_and(|since| joiner.clock.now().since(since) > patience)
-            && (!was_member || contacts.iter().all(|contact| self.by.contains(contact)))
+            && (!joiner.has_log() || contacts.iter().all(|contact| self.by.contains(contact)))
     }
 }
 

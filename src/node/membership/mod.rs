@@ -8,7 +8,7 @@ mod joining;
 mod lifecycle;
 pub(crate) mod relocation;
 pub(crate) mod removal;
-pub(crate) mod seating;
+pub(crate) mod renewal;
 mod view;
 
 pub use joining::Entry;

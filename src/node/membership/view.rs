@@ -1,5 +1,6 @@
 //! This node's view of the cluster and of its own membership.
 
+use crate::net::address::relayed;
 use crate::net::grpc_raft_transport::GrpcRaftTransport;
 use crate::net::incarnations::Incarnation;
 use crate::net::wire;
@@ -10,8 +11,9 @@ use crate::storage::Storage;
 use bytes::Bytes;
 use hustings_core::election::membership::MAX_VOTERS;
 use hustings_core::error::Error;
-use hustings_core::ids::ClusterId;
+use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::state::command::Member;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -29,6 +31,8 @@ pub struct ClusterView {
     pub cluster_id: Arc<OnceLock<Bytes>>,
     /// This node votes or asks to become a voter.
     seated: AtomicBool,
+    /// The leader cannot reach this worker at its own address.
+    pub(super) is_relayed: AtomicBool,
     /// The last error on the way to being ready, for messages.
     trouble: Mutex<String>,
     /// The error because of which this node can never be ready.
@@ -44,7 +48,7 @@ impl ClusterView {
     ) -> Arc<Self> {
         let life = Incarnation { incarnation: me.incarnation, number: random_u64().max(1) };
         peers.set_life(life);
-        let (cluster_id, seated, trouble, refusal) = Default::default();
+        let (cluster_id, seated, is_relayed, trouble, refusal) = Default::default();
         let view = ClusterView {
             me,
             life,
@@ -53,6 +57,7 @@ impl ClusterView {
             storage,
             cluster_id,
             seated,
+            is_relayed,
             trouble,
             refusal,
         };
@@ -65,7 +70,37 @@ impl ClusterView {
 
     /// This node as other members see it.
     pub fn member(&self) -> Member {
-        Member { voter: self.seated.load(Ordering::Acquire), ..self.me.clone() }
+        let me = Member { voter: self.seated.load(Ordering::Acquire), ..self.me.clone() };
+        match self.is_relayed.load(Ordering::Acquire) {
+            true => Member { address: relayed(me.id), client_address: String::new(), ..me },
+            false => me,
+        }
+    }
+
+    /// The voters in this node's log.
+    pub(crate) fn voters(&self) -> Arc<BTreeMap<NodeId, Voter>> {
+        self.consensus.as_ref().map(|consensus| consensus.voters()).unwrap_or_default()
+    }
+
+    /// The voter or member that has this name in this node's log.
+    pub(crate) fn holder_of(&self, name: &str) -> Option<NodeId> {
+        let voter = self.voters().iter().find(|(_, voter)| voter.name == name).map(|(id, _)| *id);
+        voter.or_else(|| {
+            let state = self.consensus.as_ref()?.state();
+            state.lock().members().values().find(|member| member.name == name).map(|m| m.id)
+        })
+    }
+
+    /// The present address of a voter, if this node is one too.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        self.consensus.as_ref()?.address_of(node)
+    }
+
+    /// Takes the address that a node gave for itself.
+    pub(crate) fn hear_address(&self, node: NodeId, address: &str) {
+        if let Some(consensus) = &self.consensus {
+            consensus.hear_address(node, address);
+        }
     }
 
     /// Sets whether this node asks to be a voter.

@@ -50,6 +50,16 @@ fn node(text: &mut Exposition, gathered: &Gathered) {
         ("seat", if gathered.votes { "voter" } else { "worker" }),
     ];
     text.family("node_info", Kind::Gauge, "Who this node is; always 1.").sample(&labels, 1.0);
+    let help = "When this node's certificate expires, in seconds since 1970; with TLS only.";
+    text.family("certificate_expiry_timestamp_seconds", Kind::Gauge, help);
+    if let Some(certificate) = &gathered.certificate {
+        text.sample(&[], certificate.expires_s as f64);
+    }
+    let help = "The time for which this node's certificate was issued; with TLS only.";
+    text.family("certificate_lifetime_seconds", Kind::Gauge, help);
+    if let Some(certificate) = &gathered.certificate {
+        text.sample(&[], certificate.me.terms.lifetime().as_secs_f64());
+    }
 }
 
 fn leadership(
@@ -182,6 +192,11 @@ fn leader_metrics(text: &mut Exposition, leader_metrics: Option<&LeaderMetrics>)
     text.family("queue_depth", Kind::Gauge, help);
     for (priority, depth) in leader_metrics.iter().flat_map(|seen| seen.depths.iter().enumerate()) {
         text.sample(&[("priority", &priority.to_string())], *depth as f64);
+    }
+    let help = "Tasks that wait for a node, by function and labels; told by the leader only.";
+    text.family("backlog", Kind::Gauge, help);
+    for ((function, labels), tasks) in leader_metrics.iter().flat_map(|seen| &seen.backlog) {
+        text.sample(&[("task", function), ("labels", labels)], *tasks as f64);
     }
     let help = "How long the oldest task without a node waits; told by the leader only.";
     text.family("queue_oldest_age_seconds", Kind::Gauge, help);

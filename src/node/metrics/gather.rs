@@ -10,6 +10,8 @@ use crate::log::lines::LOGBOOK;
 use crate::membership::ClusterView;
 use crate::platform::lock;
 use crate::spans::{SpanCounts, SpanQueue};
+use crate::tls::Tls;
+use crate::tls::material::Material;
 use hustings_core::error::Result;
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ pub(crate) struct Sources {
     pub history: Arc<History>,
     pub tally: SharedTally,
     pub spans: Option<Arc<SpanQueue>>,
+    pub tls: Option<Arc<Tls>>,
 }
 
 /// The values for one scrape.
@@ -38,6 +41,7 @@ pub(super) struct Gathered {
     pub(crate) log_dropped: u64,
     /// `None` if spans are not exported.
     pub spans: Option<SpanCounts>,
+    pub certificate: Option<Arc<Material>>,
     pub tally: TaskTally,
     pub seen: Figures,
 }
@@ -68,6 +72,7 @@ impl Sources {
             times: view.map(|(.., times)| times),
             log_dropped: LOGBOOK.dropped_in_all(),
             spans: self.spans.as_ref().map(|queue| queue.counts()),
+            certificate: self.tls.as_ref().map(|tls| tls.current()),
             tally: lock(&self.tally).clone(),
             seen,
         })

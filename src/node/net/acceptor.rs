@@ -1,18 +1,18 @@
 //! Accepts connections: limits their number, sets up TLS, and closes those that stay silent.
 
 use super::access::Caller;
-use super::socket::Socket;
+use super::socket::{Socket, Wire};
 use crate::tls::Identity;
 use crate::tls::verify::{End, explain};
+use futures::stream::{self, BoxStream, StreamExt};
 use rustls::ServerConfig;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Pause after a failed accept. Without free file descriptors the next accept fails too, and retrying at once would use
@@ -49,38 +49,59 @@ impl Acceptor {
         listener: TcpListener,
         secrecy: Option<TlsSource>,
     ) -> ReceiverStream<io::Result<Socket>> {
+        let incoming = stream::unfold(listener, |listener| async {
+            loop {
+                let Ok((tcp, from)) = listener.accept().await else {
+                    tokio::time::sleep(ACCEPT_AGAIN).await;
+                    continue;
+                };
+                let _ = tcp.set_nodelay(true);
+                return Some(((tcp, from.to_string()), listener));
+            }
+        });
+        self.admit(incoming.boxed(), secrecy)
+    }
+
+    /// The same for connections of any kind, each with a text that says where it comes from.
+    pub(crate) fn admit<S>(
+        self,
+        incoming: BoxStream<'static, (S, String)>,
+        secrecy: Option<TlsSource>,
+    ) -> ReceiverStream<io::Result<Socket>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        Wire: From<S> + From<TlsStream<S>>,
+    {
         let (sender, sockets) = mpsc::channel(WAITING);
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 () = sender.closed() => {}
-                () = self.accept(&listener, secrecy, &sender) => {}
+                () = self.accept(incoming, secrecy, &sender) => {}
             }
         });
         ReceiverStream::new(sockets)
     }
 
-    async fn accept(
+    async fn accept<S>(
         self,
-        listener: &TcpListener,
+        mut incoming: BoxStream<'static, (S, String)>,
         secrecy: Option<TlsSource>,
         sender: &mpsc::Sender<io::Result<Socket>>,
-    ) {
+    ) where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        Wire: From<S> + From<TlsStream<S>>,
+    {
         let places = Arc::new(Semaphore::new(self.connections));
         let shaking = Arc::new(Semaphore::new(self.handshakes));
-        loop {
-            let Ok((tcp, from)) = listener.accept().await else {
-                tokio::time::sleep(ACCEPT_AGAIN).await;
-                continue;
-            };
+        while let Some((stream, from)) = incoming.next().await {
             let Ok(place) = places.clone().try_acquire_owned() else {
                 let most = self.connections;
                 tracing::warn!(%from, most, "closed a connection: there are too many");
                 continue;
             };
-            let _ = tcp.set_nodelay(true);
             let Some(secrecy) = &secrecy else {
-                let socket = Socket::accepted(tcp.into(), Caller::Local, self.patience, place);
+                let socket = Socket::accepted(stream.into(), Caller::Local, self.patience, place);
                 if sender.send(Ok(socket)).await.is_err() {
                     return;
                 }
@@ -93,7 +114,7 @@ impl Acceptor {
             };
             let (config, sender) = (secrecy(), sender.clone());
             tokio::spawn(async move {
-                let shaken = self.shake_hands(tcp, from, config, place);
+                let shaken = self.shake_hands(stream, from, config, place);
                 if let Ok(Some(socket)) = tokio::time::timeout(self.patience, shaken).await {
                     drop(hand);
                     let _ = sender.send(Ok(socket)).await;
@@ -102,28 +123,36 @@ impl Acceptor {
         }
     }
 
-    async fn shake_hands(
+    async fn shake_hands<S>(
         self,
-        tcp: TcpStream,
-        from: SocketAddr,
+        stream: S,
+        from: String,
         config: Arc<ServerConfig>,
         place: OwnedSemaphorePermit,
-    ) -> Option<Socket> {
-        match TlsAcceptor::from(config).accept(tcp).into_fallible().await {
+    ) -> Option<Socket>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+        Wire: From<TlsStream<S>>,
+    {
+        match TlsAcceptor::from(config).accept(stream).into_fallible().await {
             Ok(stream) => {
                 let shown = stream.get_ref().1.peer_certificates();
-                let caller = shown.and_then(|chain| Identity::of(chain.first()?));
-                let caller = caller.map_or(Caller::Nobody, |them| Caller::Known(Arc::new(them)));
-                let stream = tokio_rustls::TlsStream::from(stream);
-                Some(Socket::accepted(stream.into(), caller, self.patience, place))
+                let them = shown.and_then(|chain| Identity::of(chain.first()?)).map(Arc::new);
+                let caller = them.clone().map_or(Caller::Nobody, Caller::Known);
+                let socket =
+                    Socket::accepted(TlsStream::from(stream).into(), caller, self.patience, place);
+                Some(match them {
+                    Some(them) => socket.with(&them),
+                    None => socket,
+                })
             }
-            Err((error, tcp)) => {
+            Err((error, stream)) => {
                 let told = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
                 match told {
                     Some(told) => {
                         let why = explain(told, End::Called);
                         tracing::warn!(%from, "refused a connection: {why}");
-                        linger(tcp).await;
+                        linger(stream).await;
                     }
                     // Port scans and health checks end like this.
                     None => tracing::debug!(%from, "a connection ended in its handshake: {error}"),
@@ -136,8 +165,9 @@ impl Acceptor {
 
 /// Reads the rest of the caller's data so that it receives the reason for the refusal. Closing a socket with unread
 /// data would reset the connection.
-async fn linger(mut tcp: TcpStream) {
-    let _ = tcp.shutdown().await;
-    let rest = async { tokio::io::copy(&mut tcp.take(LINGER_BYTES), &mut tokio::io::sink()).await };
+async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+    let _ = stream.shutdown().await;
+    let rest =
+        async { tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await };
     let _ = tokio::time::timeout(LINGER, rest).await;
 }

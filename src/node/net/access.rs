@@ -38,26 +38,28 @@ pub(crate) enum Grant {
 pub struct Row {
     /// The path of the call without the leading slash.
     pub rpc: &'static str,
-    /// Permissions by role: peer, client, admin.
-    pub(crate) grants: [Grant; 3],
+    /// Permissions in the order of [`Role::ALL`]: peer, worker, client, admin.
+    pub(crate) grants: [Grant; 4],
 }
 
 use Grant::{Always, Never, PassedOn};
 
-/// Calls between nodes.
-const PEER: [Grant; 3] = [Always, Never, Never];
+/// Calls of nodes that may vote.
+const PEER: [Grant; 4] = [Always, Never, Never, Never];
+/// Calls of all nodes.
+const NODE: [Grant; 4] = [Always, Always, Never, Never];
 /// Calls of scripts and admins. A node that does not lead forwards them.
-const SCRIPT: [Grant; 3] = [PassedOn, Always, Always];
+const SCRIPT: [Grant; 4] = [PassedOn, PassedOn, Always, Always];
 /// Calls of scripts and admins that a node never forwards.
-const SCRIPT_HERE: [Grant; 3] = [Never, Always, Always];
+const SCRIPT_HERE: [Grant; 4] = [Never, Never, Always, Always];
 /// Calls open to every role.
-const MEMBER: [Grant; 3] = [Always, Always, Always];
-/// Calls of admins. A node that does not lead forwards them.
-const OPERATOR: [Grant; 3] = [PassedOn, Never, Always];
+const MEMBER: [Grant; 4] = [Always, Always, Always, Always];
+/// Calls of admins. A voter that does not lead forwards them; the leader checks that it is a voter.
+const OPERATOR: [Grant; 4] = [PassedOn, Never, Never, Always];
 /// Calls of admins that a node never forwards.
-const OPERATOR_HERE: [Grant; 3] = [Never, Never, Always];
+const OPERATOR_HERE: [Grant; 4] = [Never, Never, Never, Always];
 
-const fn row(rpc: &'static str, grants: [Grant; 3]) -> Row {
+const fn row(rpc: &'static str, grants: [Grant; 4]) -> Row {
     Row { rpc, grants }
 }
 
@@ -71,9 +73,13 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.PeerService/Heartbeat", PEER),
     row("hustings.v1.PeerService/Tether", PEER),
     row("hustings.v1.PeerService/Meet", PEER),
-    row("hustings.v1.PeerService/Join", PEER),
+    row("hustings.v1.PeerService/Join", NODE),
+    row("hustings.v1.PeerService/Renew", NODE),
     row("hustings.v1.PeerService/AssignTask", PEER),
-    row("hustings.v1.PeerService/WorkRequest", PEER),
+    row("hustings.v1.PeerService/WorkRequest", NODE),
+    row("hustings.v1.RelayService/Tunnel", MEMBER),
+    row("hustings.v1.RelayService/Listen", NODE),
+    row("hustings.v1.RelayService/Accept", NODE),
     row("hustings.v1.BlobService/Put", MEMBER),
     row("hustings.v1.BlobService/Get", MEMBER),
     row("hustings.v1.BlobService/Share", MEMBER),
@@ -90,6 +96,8 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/Explain", SCRIPT),
     row("hustings.v1.ClientService/Watch", SCRIPT_HERE),
     row("hustings.v1.ClientService/Drain", OPERATOR_HERE),
+    row("hustings.v1.ClientService/Undrain", OPERATOR_HERE),
+    row("hustings.v1.ClientService/PauseFunction", OPERATOR),
     row("hustings.v1.ClientService/RestartRunners", OPERATOR_HERE),
     row("hustings.v1.ClientService/Handover", OPERATOR),
     row("hustings.v1.ClientService/RemoveMember", OPERATOR),
@@ -109,12 +117,16 @@ pub const TABLE: &[Row] = &[
 /// Metadata key of a forwarded call; its value is the node that forwarded it. Such a call is not forwarded again.
 pub const FORWARDED: &str = "hustings-forwarded";
 
+/// The details of the refusal of an admin's call that another node would serve.
+pub(crate) const ASK_A_VOTER: &[u8] = b"ask a voter";
+
 /// True if `role` may make this call. `passed_on` is true for a forwarded call.
 pub fn granted(role: Role, rpc: &str, passed_on: bool) -> bool {
     let column = match role {
         Role::Peer => 0,
-        Role::Client => 1,
-        Role::Admin => 2,
+        Role::Worker => 1,
+        Role::Client => 2,
+        Role::Admin => 3,
     };
     match TABLE.iter().find(|row| row.rpc == rpc).map(|row| row.grants[column]) {
         Some(Always) => true,
@@ -145,10 +157,13 @@ impl Entrance {
     /// service that it calls.
     fn check(&self, caller: &Caller, rpc: &str, passed_on: bool) -> Result<(), Status> {
         let (service, _) = rpc.split_once('/').unwrap_or((rpc, ""));
-        // Nodes and clients both check health and transfer large payloads.
-        let common = matches!(service, "grpc.health.v1.Health" | "hustings.v1.BlobService");
+        // Nodes and clients both check health, transfer large payloads and open tunnels.
+        let common = matches!(
+            service,
+            "grpc.health.v1.Health" | "hustings.v1.BlobService" | "hustings.v1.RelayService"
+        );
         let from_node = match caller {
-            Caller::Known(them) => them.role == Role::Peer,
+            Caller::Known(them) => them.role.is_node(),
             Caller::Local if common => return Ok(()),
             Caller::Local => service == "hustings.v1.PeerService" || passed_on,
             Caller::Nobody => return Ok(()), // Refused below, because there is no certificate.
@@ -162,8 +177,7 @@ impl Entrance {
             }
             _ => return Ok(()),
         };
-        tracing::warn!("refused a call: {problem}");
-        Err(Status::permission_denied(Error::Auth { problem }.to_string()))
+        Err(denied(problem))
     }
 }
 
@@ -184,7 +198,7 @@ fn check<B>(
         Caller::Known(them) => them,
     };
     // If a script could mark its call as forwarded, its node would not forward the call to the leader.
-    let pretends = passed_on && them.role != Role::Peer;
+    let pretends = passed_on && !them.role.is_node();
     if granted(them.role, rpc, passed_on) && !pretends {
         return Ok(());
     }
@@ -199,8 +213,7 @@ fn check<B>(
     let problem = format!(
         "{role} {name:?} may not call {rpc}; {who} (the role is in the certificate: hustings certs)"
     );
-    tracing::warn!("refused a call: {problem}");
-    Err(Status::permission_denied(Error::Auth { problem }.to_string()))
+    Err(denied(problem))
 }
 
 tokio::task_local! {
@@ -212,6 +225,20 @@ pub fn caller() -> Caller {
     CALLER.try_with(Clone::clone).unwrap_or(Caller::Local)
 }
 
+/// The caller of that request, if it has the certificate of a worker.
+pub(crate) fn calling_worker() -> Option<Arc<Identity>> {
+    match caller() {
+        Caller::Known(them) if them.role == Role::Worker => Some(them),
+        _ => None,
+    }
+}
+
+/// The refusal of a call that the caller's certificate does not allow.
+pub(crate) fn denied(problem: String) -> Status {
+    tracing::warn!("refused a call: {problem}");
+    Status::permission_denied(Error::Auth { problem }.to_string())
+}
+
 /// Refuses a node that gives another name than its certificate.
 pub(crate) fn check_name(name: &str) -> Result<(), Status> {
     match caller() {
@@ -221,11 +248,9 @@ pub(crate) fn check_name(name: &str) -> Result<(), Status> {
 }
 
 fn impostor(theirs: &str, name: &str) -> Status {
-    let problem = format!(
+    denied(format!(
         "the certificate of node {theirs:?} cannot speak for node {name:?}; start it under its name"
-    );
-    tracing::warn!("refused a call: {problem}");
-    Status::permission_denied(Error::Auth { problem }.to_string())
+    ))
 }
 
 /// Maximum number of nodes whose certificate names are remembered.
@@ -308,6 +333,7 @@ mod tests {
             include_str!("../../../proto/hustings/v1/peer.proto"),
             include_str!("../../../proto/hustings/v1/client.proto"),
             include_str!("../../../proto/hustings/v1/blob.proto"),
+            include_str!("../../../proto/hustings/v1/relay.proto"),
         ];
         let mut found = BTreeSet::new();
         for text in files {
@@ -346,8 +372,8 @@ mod tests {
         let nodes = Entrance::Nodes { clients: "here:2".into() };
         let clients = Entrance::Clients { nodes: "here:1".into() };
         let known = |role: Role| {
-            let name = "x".to_owned();
-            Caller::Known(Arc::new(Identity { cluster: Default::default(), role, name }))
+            let (name, (cluster, terms)) = ("x".to_owned(), Default::default());
+            Caller::Known(Arc::new(Identity { cluster, role, name, terms }))
         };
         let append = "hustings.v1.PeerService/Append";
         let submit = "hustings.v1.ClientService/Submit";
@@ -378,13 +404,44 @@ mod tests {
 
     #[test]
     fn no_call_of_an_operator_is_open_to_a_script() {
-        let operators =
-            ["Drain", "RestartRunners", "Handover", "RemoveMember", "MoveMember", "InjectFaults"];
+        let operators = [
+            "Drain",
+            "Undrain",
+            "PauseFunction",
+            "RestartRunners",
+            "Handover",
+            "RemoveMember",
+            "MoveMember",
+            "InjectFaults",
+        ];
         for call in operators {
             let rpc = format!("hustings.v1.ClientService/{call}");
             assert!(!granted(Role::Client, &rpc, false) && !granted(Role::Client, &rpc, true));
             assert!(!granted(Role::Peer, &rpc, false), "{call}");
+            assert!(!granted(Role::Worker, &rpc, false) && !granted(Role::Worker, &rpc, true));
             assert!(granted(Role::Admin, &rpc, false));
         }
+    }
+
+    #[test]
+    fn the_manual_has_the_same_table() {
+        let page = include_str!("../../../docs/security.md");
+        let rows = page.lines().skip_while(|line| !line.starts_with("| call |")).skip(2);
+        let mut told = BTreeSet::new();
+        for row in rows.take_while(|line| line.starts_with('|')) {
+            let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
+            let (service, calls) = cells[0].split_once(": ").unwrap();
+            told.extend(
+                calls.split(", ").map(|call| format!("{service}/{call} {:?}", &cells[1..])),
+            );
+        }
+        let word = |grant| match grant {
+            Never => "no",
+            PassedOn => "passed on",
+            Always => "yes",
+        };
+        let call = |row: &Row| row.rpc.rsplit('.').next().unwrap();
+        let table = TABLE.iter().map(|row| format!("{} {:?}", call(row), row.grants.map(word)));
+        assert_eq!(told, table.collect());
     }
 }

@@ -1,10 +1,24 @@
 //! Checks addresses (`host:port`) before anything connects to them.
 
 use hustings_core::error::{Error, Result};
+use hustings_core::ids::NodeId;
 use std::net::Ipv6Addr;
 
 /// Maximum number of addresses for one client.
 pub(crate) const MAX_ADDRESSES: usize = 1_000;
+
+/// The end of a relayed address. No name in `.invalid` resolves (RFC 6761), so earlier releases reach nobody there.
+const RELAYED: &str = ".relayed.invalid:1";
+
+/// The address of a worker that has no inbound port. Its own address may be that of another node, behind another NAT.
+pub(crate) fn relayed(node: NodeId) -> String {
+    format!("{node}{RELAYED}")
+}
+
+/// The worker that has this relayed address; `None` for an ordinary address.
+pub(crate) fn relayed_node(address: &str) -> Option<NodeId> {
+    u64::from_str_radix(address.strip_suffix(RELAYED)?, 16).ok().map(NodeId)
+}
 
 /// Checks `host:port` and returns it without surrounding whitespace.
 pub(crate) fn check(value: &str) -> Result<String> {

@@ -177,7 +177,11 @@ mod tests {
     }
 
     fn beats() -> Arc<Beats> {
-        Arc::new(Beats::new(Target { node: NodeId(2), address: "there:1".into() }))
+        Arc::new(Beats::new(Target {
+            node: NodeId(2),
+            name: "b".into(),
+            address: "there:1".into(),
+        }))
     }
 
     /// A heartbeat that its term identifies.

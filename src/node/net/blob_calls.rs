@@ -11,7 +11,7 @@ use crate::proto::share_request::Request;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use hustings_core::ids::{BlobRef, LogIndex};
+use hustings_core::ids::{BlobRef, LogIndex, NodeId};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -39,6 +39,8 @@ pub(crate) struct BlobPeer<'a> {
     pub dialler: &'a Dialler,
     pub address: &'a str,
     pub cluster: &'a Bytes,
+    /// The node that is meant; 0: any at the address.
+    pub node: NodeId,
 }
 
 impl BlobPeer<'_> {
@@ -51,6 +53,7 @@ impl BlobPeer<'_> {
         put: Put,
     ) -> Transfer<Receipt> {
         let head = blob_wire::head_out(self.cluster.clone(), blob, put);
+        let head = pb::PutHead { to_node: self.node.0, ..head };
         let region = Region::find_open(blob.id);
         let is_shared = region.is_some() && self.dialler.is_near(self.address);
         if content.is_none() || blob.size >= OFFERED || is_shared {
@@ -105,8 +108,8 @@ impl BlobPeer<'_> {
     /// Fetches the content of `blob` from the node, or from its memory if that is on this machine.
     pub(crate) async fn get(self, blob: BlobRef) -> Transfer<Bytes> {
         let (near, moved) = (self.dialler.is_near(self.address), AtomicU64::default());
-        let cluster_id = self.cluster.clone();
-        let request = pb::GetRequest { cluster_id, blob: Some(blob.to_proto()), near };
+        let (cluster_id, to_node) = (self.cluster.clone(), self.node.0);
+        let request = pb::GetRequest { cluster_id, blob: Some(blob.to_proto()), near, to_node };
         let get = async |connection: &mut BlobConnection| {
             if near
                 && let Some(answer) = connection.share(Request::Find(request.clone())).await
@@ -145,7 +148,11 @@ impl BlobPeer<'_> {
     }
 
     async fn is_complete(self, index: LogIndex) -> Transfer<bool> {
-        let request = pb::CheckCopiesRequest { cluster_id: self.cluster.clone(), index };
+        let request = pb::CheckCopiesRequest {
+            cluster_id: self.cluster.clone(),
+            index,
+            to_node: self.node.0,
+        };
         let call = async move |to: &mut BlobConnection| to.service.check_copies(request).await;
         Ok(self.transfer(QUESTION, &AtomicU64::default(), call).await?.into_inner().is_complete)
     }
@@ -216,7 +223,7 @@ impl GrpcValueTransport {
     fn call<T, F>(
         &self,
         peer: &Peer,
-        call: impl FnOnce(Dialler, String, Bytes) -> F + Send + 'static,
+        call: impl FnOnce(Dialler, Peer, Bytes) -> F + Send + 'static,
     ) -> BoxFuture<'static, Transfer<T>>
     where
         F: Future<Output = Transfer<T>> + Send,
@@ -226,7 +233,7 @@ impl GrpcValueTransport {
         async move {
             match cluster.get() {
                 Some(cluster) if injector.speak(peer.id).await => {
-                    call(dialler, peer.address, cluster.clone()).await
+                    call(dialler, peer, cluster.clone()).await
                 }
                 _ => Err(TransferError::Unavailable(format!("{} does not answer", peer.address))),
             }
@@ -243,22 +250,24 @@ impl ValueTransport for GrpcValueTransport {
         content: Option<Bytes>,
         put: Put,
     ) -> BoxFuture<'static, Transfer<Receipt>> {
-        self.call(to, move |dialler, address, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster }
+        self.call(to, move |dialler, Peer { id, address }, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
                 .put(blob, content, put)
                 .await
         })
     }
 
     fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>> {
-        self.call(from, move |dialler, address, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster }.get(blob).await
+        self.call(from, move |dialler, Peer { id, address }, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
+                .get(blob)
+                .await
         })
     }
 
     fn is_complete(&self, voter: &Peer, index: LogIndex) -> BoxFuture<'static, Option<bool>> {
-        let asked = self.call(voter, move |dialler, address, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster }
+        let asked = self.call(voter, move |dialler, Peer { id, address }, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
                 .is_complete(index)
                 .await
         });

@@ -7,37 +7,23 @@
 //! Each new connection measures the round trip to its address, since the kernel there answers at once. The timeouts for
 //! TLS and the first message depend on it.
 
-use super::socket::{Socket, Wire, distrusted};
+use super::callbacks::Callbacks;
+use super::connector::Connector;
+use super::routes::Routes;
 use super::spare_channels::SpareChannels;
-use crate::clock::{Clock, START};
-use crate::net::local_socket;
+use crate::platform::lock;
 use crate::tls::Tls;
-use crate::tls::verify::{End, explain};
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use crate::tls::verify::Expected;
 use hustings_core::round_trips::{Limit, RoundTrips};
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
-use tonic::codegen::{Service, StdError};
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 
 /// A connection is closed if its data stays unacknowledged for this long.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(2);
-/// Longest wait for any answer from an address.
-const REACHED: Duration = Duration::from_secs(3);
-/// If an address does not answer within this time, a second connection attempt starts in parallel. The kernel would
-/// wait a second before it sends again, which is too long after a partition ends.
-const CALLED_AGAIN: Duration = Duration::from_millis(200);
 /// Time between probes of an idle connection, and the timeout for the answer.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 const PROBE_TTL: Duration = Duration::from_secs(2);
@@ -47,18 +33,25 @@ pub(crate) const FRAME: u32 = 64 << 10;
 /// Opens all outgoing connections of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Dialler {
-    secrecy: Option<TlsSource>,
+    pub(super) secrecy: Option<TlsSource>,
     /// Round trips by `host:port`.
-    trips: Arc<Mutex<RoundTrips<String>>>,
+    pub(super) trips: Arc<Mutex<RoundTrips<String>>>,
     /// Connections for blobs that are idle now.
     pub(super) spare: Arc<SpareChannels>,
     /// Set in tasks: all connections go through the node that runs the task; see [`crate::services::runner_socket`].
-    door: Option<Arc<str>>,
+    pub(super) door: Option<Arc<str>>,
+    /// With TLS: the node that must answer. By default any that may vote.
+    pub(super) expected: Expected,
+    routes: Arc<Mutex<Routes>>,
+    /// True if no tunnel is to be used.
+    pub(super) is_direct: bool,
+    /// Workers without an inbound port that listen at this node.
+    pub(crate) callbacks: Arc<Callbacks>,
 }
 
 /// The source of the TLS configuration of a new connection.
 #[derive(Clone, Debug)]
-enum TlsSource {
+pub(super) enum TlsSource {
     /// Certificate files; changed files apply to new connections.
     Files(Arc<Tls>),
     /// A fixed configuration.
@@ -66,7 +59,7 @@ enum TlsSource {
 }
 
 impl TlsSource {
-    fn config(&self) -> Arc<ClientConfig> {
+    pub(super) fn config(&self) -> Arc<ClientConfig> {
         match self {
             TlsSource::Files(tls) => tls.current().client.clone(),
             TlsSource::Fixed(config) => config.clone(),
@@ -88,6 +81,31 @@ impl Dialler {
     /// For use inside a task. `door` is the name of the node's socket.
     pub(crate) fn of_task(door: &str) -> Self {
         Dialler { door: Some(door.into()), ..Dialler::default() }
+    }
+
+    /// For connections to the voter with this name.
+    pub(crate) fn to_voter(&self, name: &str) -> Self {
+        Dialler {
+            expected: Expected { name: Some(name.into()), may_be_worker: false },
+            ..self.clone()
+        }
+    }
+
+    /// For connections to the member with this name, or to any node.
+    pub(crate) fn to_member(&self, name: Option<&str>) -> Self {
+        Dialler {
+            expected: Expected { name: name.map(Into::into), may_be_worker: true },
+            ..self.clone()
+        }
+    }
+
+    /// For connections that use no tunnel.
+    pub(crate) fn directly(self) -> Self {
+        Dialler { is_direct: true, ..self }
+    }
+
+    pub(crate) fn routes(&self) -> MutexGuard<'_, Routes> {
+        lock(&self.routes)
     }
 
     /// The additional time that a call to `address` (`host:port`) needs because of its distance.
@@ -134,8 +152,7 @@ impl Dialler {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let (secrecy, trips, door) = (self.secrecy.clone(), self.trips.clone(), self.door.clone());
-        Connector { tcp, secrecy, trips, door }
+        Connector { tcp, dialler: self.clone() }
     }
 
     fn watchful(&self) -> Connector {
@@ -157,86 +174,4 @@ pub(crate) fn tune(endpoint: Endpoint, stream: u32) -> Endpoint {
         .http2_keep_alive_interval(PROBE_EVERY)
         .keep_alive_timeout(PROBE_TTL)
         .keep_alive_while_idle(true)
-}
-
-/// Opens the sockets of a channel.
-struct Connector {
-    tcp: HttpConnector,
-    secrecy: Option<TlsSource>,
-    trips: Arc<Mutex<RoundTrips<String>>>,
-    door: Option<Arc<str>>,
-}
-
-fn dial_node(door: &str) -> io::Result<Socket> {
-    let stream = local_socket::dial(door)?;
-    stream.set_nonblocking(true)?;
-    Ok(Socket::dialled(Wire::Local(UnixStream::from_std(stream)?)))
-}
-
-/// Connects to `uri` and measures the round trip.
-async fn reach(mut tcp: HttpConnector, uri: Uri) -> Result<(TcpStream, Duration), StdError> {
-    let clock = Clock::start();
-    let mut calls = FuturesUnordered::new();
-    while clock.now().since(START) < REACHED {
-        let (call, begun) = (tcp.call(uri.clone()), clock.now());
-        calls.push(async move { (call.await, begun) });
-        let answered = tokio::time::timeout(CALLED_AGAIN, calls.next());
-        if let Ok(Some((answered, begun))) = answered.await {
-            return Ok((answered?.into_inner(), clock.now().since(begun)));
-        }
-    }
-    Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {REACHED:?}")).into())
-}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Socket>;
-    type Error = StdError;
-    type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        self.tcp.poll_ready(context).map_err(Into::into)
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        if let Some(door) = self.door.clone() {
-            return async move { Ok(TokioIo::new(dial_node(&door)?)) }.boxed();
-        }
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let place = uri.authority().map_or_else(String::new, ToString::to_string);
-        let (reached, secrecy) = (reach(self.tcp.clone(), uri), self.secrecy.clone());
-        let trips = self.trips.clone();
-        async move {
-            let (tcp, trip) = reached.await?;
-            trips.lock().unwrap_or_else(PoisonError::into_inner).take(place, trip);
-            let Some(secrecy) = secrecy else {
-                return Ok(TokioIo::new(Socket::dialled(tcp.into())));
-            };
-            let most = Limit::FIRST_WORD.of(trip);
-            match tokio::time::timeout(most, shake_hands(tcp, host, secrecy)).await {
-                Ok(socket) => Ok(TokioIo::new(socket?)),
-                Err(_) => {
-                    let problem = format!("connected, but no word within {most:?}");
-                    Err(io::Error::new(io::ErrorKind::TimedOut, problem).into())
-                }
-            }
-        }
-        .boxed()
-    }
-}
-
-/// Sets up TLS and waits for the first message of the node.
-async fn shake_hands(tcp: TcpStream, host: String, secrecy: TlsSource) -> Result<Socket, StdError> {
-    let name = ServerName::try_from(host)?;
-    let connector = TlsConnector::from(secrecy.config());
-    let stream = connector.connect(name, tcp).await.map_err(|error| {
-        let told = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
-        match told {
-            Some(told) => distrusted(&explain(told, End::Caller)),
-            None => error,
-        }
-    })?;
-    let stream = tokio_rustls::TlsStream::from(stream);
-    let mut socket = Socket::dialled(stream.into());
-    socket.await_word().await?;
-    Ok(socket)
 }

@@ -33,9 +33,6 @@ const STREAM_WINDOW: u32 = 4 << 20;
 /// Maximum number of channels. Beyond it, the first one in the map is closed; it reopens when it is needed.
 const MAX_CHANNELS: usize = 256;
 
-/// Maximum number of address changes to follow for one node.
-const MAX_MOVES: usize = 64;
-
 /// Calls the `PeerService` of other nodes.
 pub struct GrpcRaftTransport {
     me: NodeId,
@@ -44,7 +41,6 @@ pub struct GrpcRaftTransport {
     cluster: OnceLock<ClusterId>,
     life: OnceLock<Incarnation>,
     lives: Mutex<Incarnations>,
-    moved: Mutex<BTreeMap<Target, String>>,
     channels: Mutex<BTreeMap<(Target, Lane), Channel>>,
     beats: Mutex<BTreeMap<Target, Arc<Beats>>>,
 }
@@ -59,7 +55,6 @@ impl GrpcRaftTransport {
             cluster: OnceLock::new(),
             life: OnceLock::new(),
             lives: Mutex::default(),
-            moved: Mutex::default(),
             channels: Mutex::default(),
             beats: Mutex::default(),
         }
@@ -78,29 +73,6 @@ impl GrpcRaftTransport {
     /// The known incarnations of other nodes.
     pub fn lives(&self) -> MutexGuard<'_, Incarnations> {
         self.lives.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends calls for `target`, the node with its address in the log, to the address `there` from now on.
-    pub(crate) fn redirect(&self, target: Target, there: String) {
-        let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
-        // The node may have returned to an earlier address. Remove that entry, or the addresses would form a cycle.
-        moved.remove(&Target { node: target.node, address: there.clone() });
-        if moved.len() < MAX_CHANNELS || moved.contains_key(&target) {
-            moved.insert(target, there);
-        }
-    }
-
-    /// The present address of `target`, which may have moved more than once.
-    fn place(&self, target: &Target) -> Target {
-        let moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut place = target.clone();
-        for _ in 0..MAX_MOVES {
-            match moved.get(&place) {
-                Some(there) => place.address.clone_from(there),
-                None => break,
-            }
-        }
-        place
     }
 
     /// Closes the connections to all nodes for which `kept` returns false.
@@ -130,7 +102,6 @@ impl GrpcRaftTransport {
     }
 
     fn client(&self, to: &Target, lane: Lane) -> Result<PeerServiceClient<Channel>, PeerError> {
-        let to = &self.place(to);
         let mut channels = self.lock();
         let key = (to.clone(), lane);
         let channel = match channels.get(&key) {
@@ -139,7 +110,7 @@ impl GrpcRaftTransport {
                 if channels.len() >= MAX_CHANNELS {
                     channels.pop_first();
                 }
-                let channel = self.connect(&to.address).map_err(|e| unreachable(to, &e))?;
+                let channel = self.connect(to).map_err(|e| unreachable(to, &e))?;
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -149,12 +120,12 @@ impl GrpcRaftTransport {
             .max_encoding_message_size(self.message_bytes))
     }
 
-    /// A channel to `address` that connects on first use.
-    fn connect(&self, address: &str) -> Result<Channel, String> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+    /// A channel that connects on first use.
+    fn connect(&self, to: &Target) -> Result<Channel, String> {
+        let endpoint = Endpoint::from_shared(format!("http://{}", to.address));
         let endpoint = endpoint.map_err(|e| e.to_string())?;
         let endpoint = dialling::tune(endpoint, STREAM_WINDOW);
-        Ok(self.dialler.between_nodes(&endpoint))
+        Ok(self.dialler.to_voter(&to.name).between_nodes(&endpoint))
     }
 
     /// Sends heartbeats over the peer's shared stream, even if openraft opens several streams.
@@ -383,7 +354,7 @@ impl RaftTransport for GrpcRaftTransport {
     }
 
     fn dial(&self, to: &Target, ttl: Duration) -> BoxFuture<'static, Dialled> {
-        let address = self.place(to).address;
+        let address = to.address.clone();
         async move {
             match tokio::time::timeout(ttl, tokio::net::TcpStream::connect(&address)).await {
                 Ok(Ok(_)) => Dialled::Accepted,

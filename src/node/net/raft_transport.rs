@@ -15,6 +15,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     pub node: NodeId,
+    /// The name that its certificate must have.
+    pub name: String,
     /// `host:port`.
     pub address: String,
 }

@@ -2,11 +2,13 @@
 //! connection errors.
 
 use super::access::Caller;
+use super::tunnel::Pipe;
 use crate::tls::verify::{End, explain};
+use crate::tls::{Identity, Role};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -41,6 +43,35 @@ pub enum Wire {
     Secret(Box<TlsStream<TcpStream>>),
     /// A Unix socket.
     Local(UnixStream),
+    /// A tunnel without TLS inside.
+    Tunnel(Pipe),
+    /// A tunnel with TLS inside.
+    SecretTunnel(Box<TlsStream<Pipe>>),
+}
+
+/// Evaluates `$call` with the stream of any kind of wire.
+macro_rules! on_wire {
+    ($wire:expr, $stream:ident => $call:expr) => {
+        match $wire {
+            Wire::Plain($stream) => $call,
+            Wire::Secret($stream) => $call,
+            Wire::Local($stream) => $call,
+            Wire::Tunnel($stream) => $call,
+            Wire::SecretTunnel($stream) => $call,
+        }
+    };
+}
+
+impl From<Pipe> for Wire {
+    fn from(pipe: Pipe) -> Self {
+        Wire::Tunnel(pipe)
+    }
+}
+
+impl From<TlsStream<Pipe>> for Wire {
+    fn from(stream: TlsStream<Pipe>) -> Self {
+        Wire::SecretTunnel(Box::new(stream))
+    }
 }
 
 impl From<TcpStream> for Wire {
@@ -62,6 +93,8 @@ pub struct Socket {
     first: Option<First>,
     /// Data that was read too early and is returned first.
     ahead: Vec<u8>,
+    /// When the connection is closed.
+    end: Option<Pin<Box<Sleep>>>,
     /// Counts this connection against the limit.
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -77,7 +110,7 @@ impl Socket {
     /// A connection that this node opened.
     pub fn dialled(wire: Wire) -> Self {
         let first = Some(First { end: End::Caller, bytes: 0, late: None });
-        Socket { wire, caller: Caller::Local, first, ahead: Vec::new(), _place: None }
+        Socket { wire, caller: Caller::Local, first, ahead: Vec::new(), end: None, _place: None }
     }
 
     /// A connection that this node accepted. The caller must send its first data within `patience`.
@@ -89,7 +122,15 @@ impl Socket {
     ) -> Self {
         let late = Some(Box::pin(tokio::time::sleep(patience)));
         let first = Some(First { end: End::Called, bytes: 0, late });
-        Socket { wire, caller, first, ahead: Vec::new(), _place: Some(place) }
+        Socket { wire, caller, first, ahead: Vec::new(), end: None, _place: Some(place) }
+    }
+
+    /// A connection with a worker ends when the certificate that it showed expires. Otherwise a worker whose token was
+    /// revoked could stay for ever.
+    pub(super) fn with(self, them: &Identity) -> Self {
+        let end =
+            (them.role == Role::Worker).then(|| Box::pin(tokio::time::sleep(them.terms.left())));
+        Socket { end, ..self }
     }
 
     /// Returns a first byte that was read already to the connection.
@@ -166,12 +207,11 @@ impl AsyncRead for Socket {
             self.ahead.drain(..now);
             return Poll::Ready(Ok(()));
         }
+        if self.end.as_mut().is_some_and(|end| end.as_mut().poll(context).is_ready()) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         let before = into.filled().len();
-        let polled = match &mut self.wire {
-            Wire::Plain(tcp) => Pin::new(tcp).poll_read(context, into),
-            Wire::Secret(tls) => Pin::new(tls).poll_read(context, into),
-            Wire::Local(local) => Pin::new(local).poll_read(context, into),
-        };
+        let polled = on_wire!(&mut self.wire, wire => Pin::new(wire).poll_read(context, into));
         if self.first.is_none() {
             return polled;
         }
@@ -196,11 +236,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.wire {
-            Wire::Plain(tcp) => Pin::new(tcp).poll_write(context, bytes),
-            Wire::Secret(tls) => Pin::new(tls).poll_write(context, bytes),
-            Wire::Local(local) => Pin::new(local).poll_write(context, bytes),
-        }
+        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -208,38 +244,19 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.wire {
-            Wire::Plain(tcp) => Pin::new(tcp).poll_write_vectored(context, pieces),
-            Wire::Secret(tls) => Pin::new(tls).poll_write_vectored(context, pieces),
-            Wire::Local(local) => Pin::new(local).poll_write_vectored(context, pieces),
-        }
+        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_write_vectored(context, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.wire {
-            Wire::Plain(tcp) => tcp.is_write_vectored(),
-            Wire::Secret(tls) => tls.is_write_vectored(),
-            Wire::Local(local) => local.is_write_vectored(),
-        }
+        on_wire!(&self.wire, wire => wire.is_write_vectored())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.wire {
-            Wire::Plain(tcp) => Pin::new(tcp).poll_flush(context),
-            Wire::Secret(tls) => Pin::new(tls).poll_flush(context),
-            Wire::Local(local) => Pin::new(local).poll_flush(context),
-        }
+        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_flush(context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.wire {
-            Wire::Plain(tcp) => Pin::new(tcp).poll_shutdown(context),
-            Wire::Secret(tls) => {
-                ready!(Pin::new(tls).poll_shutdown(context))?;
-                Poll::Ready(Ok(()))
-            }
-            Wire::Local(local) => Pin::new(local).poll_shutdown(context),
-        }
+        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_shutdown(context))
     }
 }
 

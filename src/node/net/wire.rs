@@ -193,7 +193,7 @@ pub(crate) fn member_in(member: pb::Member) -> Result<Member, Status> {
             return Err("member.id: it must not be 0".to_owned());
         }
         member.position.check()?;
-        needs::check_slots(member.slots)?;
+        needs::check_slots(member.slots, 0)?;
         needs::check_labels(&member.labels)?;
         needs::check_resources(&member.resources)
     };
@@ -232,6 +232,7 @@ pub(crate) fn status_out(status: &NodeStatus) -> pb::NodeStatus {
         running: task_ids_out(&status.running),
         paused: task_ids_out(&status.paused),
         draining: status.draining,
+        certificate_expires_s: status.certificate_expires_s,
         progress: status.progress.iter().map(progress_out).collect(),
         values: (status.values != ValueStatus::default()).then(|| status.values.to_proto()),
     }
@@ -246,6 +247,7 @@ pub(crate) fn status_in(status: pb::NodeStatus) -> Result<NodeStatus, Status> {
         running: task_ids(&status.running)?,
         paused: task_ids(&status.paused)?,
         draining: status.draining,
+        certificate_expires_s: status.certificate_expires_s,
         round_trip: Duration::ZERO,
         values: ValueStatus::from_proto(status.values.unwrap_or_default())
             .map_err(Status::invalid_argument)?,

@@ -99,7 +99,7 @@ impl GrpcWorkerTransport {
 impl WorkerTransport for GrpcWorkerTransport {
     fn open(&self, to: &Member, said: LeaderMessages) -> BoxFuture<'static, Result<Answers, End>> {
         let (injector, bytes) = (self.injector.clone(), self.message_bytes);
-        let dialler = self.dialler.clone();
+        let dialler = self.dialler.to_member(Some(&to.name));
         let (node, address) = (to.id, to.address.clone());
         async move {
             if injector.is_cut(node) {
@@ -170,7 +170,7 @@ async fn dial(dialler: &Dialler, address: &str) -> Result<Channel, End> {
     })
 }
 
-fn was_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+pub(crate) fn was_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(io) = error.downcast_ref::<std::io::Error>() {

@@ -181,7 +181,8 @@ impl Consensus {
     fn others(&self) -> Vec<Target> {
         let target = |(node, voter): (&NodeId, &super::Voter)| Target {
             node: *node,
-            address: voter.address.clone(),
+            name: voter.name.clone(),
+            address: self.address_of(*node).unwrap_or_else(|| voter.address.clone()),
         };
         self.voters().iter().filter(|(node, _)| **node != self.me).map(target).collect()
     }

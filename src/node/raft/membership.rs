@@ -112,8 +112,17 @@ impl Consensus {
         }
     }
 
-    /// Changes the address of voter `moved` in the configuration. Leader only; one change at a time.
-    pub(crate) async fn move_voter(&self, moved: Member) -> Result<()> {
+    /// Gives a node the seat that it asks for: a new one, or its own at a new address. Leader only; one change at a
+    /// time.
+    pub async fn seat_or_move(&self, member: Member) -> Result<()> {
+        match self.seat_address(member.id) {
+            None => self.seat(member).await.map(drop),
+            Some(address) if address != member.address => self.move_voter(member).await,
+            Some(_) => Ok(()),
+        }
+    }
+
+    async fn move_voter(&self, moved: Member) -> Result<()> {
         let _guard = self.begin_change().await?;
         let voter = Voter { address: moved.address, name: moved.name };
         let change = ChangeMembers::SetNodes(BTreeMap::from([(moved.id.0, voter)]));

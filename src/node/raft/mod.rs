@@ -33,6 +33,7 @@ use crate::storage::raft_types::{EncodedBatch, TypeConfig};
 use elector::InFlight;
 use hustings_core::config::Config;
 use hustings_core::election::Elector;
+use hustings_core::election::addresses::Addresses;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{FencingToken, LogIndex, NodeId, Term};
@@ -111,6 +112,7 @@ pub struct Consensus {
     views: watch::Sender<View>,
     /// Of the configuration that was asked for last.
     voter_set: Mutex<VoterSet>,
+    addresses: Arc<Mutex<Addresses>>,
     wake: Notify,
     news: Arc<Notify>,
     in_flight: InFlight,
@@ -172,7 +174,9 @@ impl Consensus {
         let elector = Elector::new(options.me, &options.config, random_u64());
         let elector = Arc::new(Mutex::new(elector));
         let (matched, is_mute) = (Arc::<Matched>::default(), Arc::<AtomicBool>::default());
+        let addresses = Arc::<Mutex<Addresses>>::default();
         let network = Network {
+            addresses: addresses.clone(),
             peers: options.peers.clone(),
             clock: options.clock.clone(),
             elector: elector.clone(),
@@ -204,6 +208,7 @@ impl Consensus {
             awake: AtomicBool::new(false),
             views,
             voter_set: Mutex::default(),
+            addresses,
             wake: Notify::new(),
             news,
             in_flight: InFlight::default(),

@@ -3,12 +3,14 @@
 use super::matched::Matched;
 use crate::clock::Clock;
 use crate::net::raft_transport::{Lane, RaftTransport, Target};
+use crate::platform::lock;
 use crate::storage::log_store::LogStore;
 use crate::storage::raft_messages::{FromProto, ToProto, append_answer, transfer_answer, vote_in};
 use crate::storage::raft_types::{Snapshot, TypeConfig, Vote, Voter};
 use crate::storage::snapshots::SnapshotData;
 use futures::{Stream, StreamExt, future, stream};
 use hustings_core::election::Elector;
+use hustings_core::election::addresses::Addresses;
 use hustings_core::ids::NodeId;
 use hustings_core::proto as pb;
 use openraft::base::{BoxFuture, BoxStream};
@@ -41,6 +43,7 @@ pub(crate) struct Network {
     /// Connections to the other members.
     pub peers: Arc<dyn RaftTransport>,
     pub clock: Clock,
+    pub addresses: Arc<Mutex<Addresses>>,
     /// Knows the round trips to the other voters.
     pub elector: Arc<Mutex<Elector>>,
     /// Notified when a voter has a new score to report.
@@ -54,7 +57,8 @@ pub(crate) struct Network {
 
 impl Network {
     fn link(&self, target: u64, node: &Voter, lane: Lane) -> Link {
-        let target = Target { node: NodeId(target), address: node.address.clone() };
+        let Voter { name, address } = node.clone();
+        let target = Target { node: NodeId(target), name, address };
         Link { network: self.clone(), target, lane, backoff: self.clock.stretch(BACKOFF) }
     }
 }
@@ -80,6 +84,14 @@ pub struct Link {
 }
 
 impl Link {
+    /// The member at its present address. openraft keeps a link when the address changes.
+    fn locate(&mut self) -> Target {
+        if let Some(address) = lock(&self.network.addresses).of(self.target.node) {
+            address.clone_into(&mut self.target.address);
+        }
+        self.target.clone()
+    }
+
     /// Repeats a heartbeat until it is answered. openraft sends the next heartbeat only after the answer to the last
     /// one, which is too rare for distant voters. Raft allows repeated messages.
     async fn repeat(
@@ -149,8 +161,8 @@ impl NetStreamAppend<TypeConfig> for Link {
                 Lane::Heartbeat => (self.repeat(requests.boxed()).await, 1),
                 Lane::Replication => (requests.boxed(), usize::MAX),
             };
-            let peers = &self.network.peers;
-            let answers = match peers.append(&self.target, self.lane, requests).await {
+            let (target, peers) = (self.locate(), &self.network.peers);
+            let answers = match peers.append(&target, self.lane, requests).await {
                 Ok(answers) => answers,
                 Err(error) => {
                     // openraft waits for the backoff only before it sends a request. If the stream never opened, no
@@ -178,8 +190,8 @@ impl NetVote<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Reply<VoteResponse<TypeConfig>> {
-        let peers = &self.network.peers;
-        let answer = peers.request_vote(&self.target, request.to_proto(), option.soft_ttl()).await;
+        let (target, peers) = (self.locate(), &self.network.peers);
+        let answer = peers.request_vote(&target, request.to_proto(), option.soft_ttl()).await;
         let response =
             VoteResponse::from_proto(answer.map_err(unreachable)?).map_err(unreachable)?;
         self.network.matched.on_vote(self.target.node, &response);
@@ -207,8 +219,8 @@ impl NetSnapshot<TypeConfig> for Link {
             checksum: snapshot.snapshot.checksum(),
         };
         let pieces = snapshot.snapshot.pieces();
-        let peers = &self.network.peers;
-        let call = peers.install_snapshot(&self.target, head, pieces, SNAPSHOT_TTL);
+        let (target, peers) = (self.locate(), &self.network.peers);
+        let call = peers.install_snapshot(&target, head, pieces, SNAPSHOT_TTL);
         let answer = tokio::select! {
             biased;
             closed = pin!(cancel) => return Err(closed.into()),
@@ -224,8 +236,8 @@ impl NetTransferLeader<TypeConfig> for Link {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Reply<TransferLeaderResponse<TypeConfig>> {
-        let (peers, transfer) = (&self.network.peers, request.to_proto());
-        let answer = peers.transfer_leader(&self.target, transfer, option.soft_ttl()).await;
+        let (target, peers, transfer) = (self.locate(), &self.network.peers, request.to_proto());
+        let answer = peers.transfer_leader(&target, transfer, option.soft_ttl()).await;
         Ok(transfer_answer(&request, answer.map_err(unreachable)?))
     }
 }

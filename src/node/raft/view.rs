@@ -2,7 +2,7 @@
 
 use super::{Consensus, Voter};
 use crate::net::succession::LeaderHint;
-use crate::platform::watch;
+use crate::platform::{lock, watch};
 use crate::storage::raft_types::{TypeConfig, position};
 use hustings_core::MonotonicTime;
 use hustings_core::election::lease::may_dispatch;
@@ -90,8 +90,9 @@ impl Consensus {
                 && !self.stopping.load(SeqCst),
             leader_address: raft
                 .leader
-                .and_then(|leader| voters.get(&leader))
-                .map_or_else(String::new, |voter| voter.address.clone()),
+                .filter(|leader| voters.contains_key(leader))
+                .and_then(|leader| self.address_of(leader))
+                .unwrap_or_default(),
             term: raft.term,
             role: raft.role,
             voted_for: self.voted_for(raft.term),
@@ -119,10 +120,29 @@ impl Consensus {
         self.voter_set().voters
     }
 
+    /// The present address of a member of the group. The log may still have an earlier one.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        lock(&self.addresses).of(node).map(str::to_owned)
+    }
+
+    /// The address of a voter as the log has it.
+    pub fn seat_address(&self, node: NodeId) -> Option<String> {
+        self.voters().get(&node).map(|voter| voter.address.clone())
+    }
+
+    /// Takes the address that a node gave for itself.
+    pub fn hear_address(&self, node: NodeId, address: &str) {
+        // The log's news comes first, or it would replace this later.
+        self.voter_set();
+        lock(&self.addresses).hear(node, address);
+    }
+
     fn voter_set(&self) -> VoterSet {
         let configuration = self.raft.server_metrics().value().membership_config.clone();
         let mut known = self.voter_set.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&known.configuration, &configuration) {
+            let group = configuration.nodes().map(|(id, voter)| (NodeId(*id), &*voter.address));
+            lock(&self.addresses).follow_log(group);
             *known = VoterSet::new(configuration);
         }
         known.clone()

@@ -60,8 +60,22 @@ impl Blobs {
         }
     }
 
-    fn check(&self, cluster: &[u8], blob: Option<&pb::Blob>) -> Result<BlobRef, Status> {
+    /// A voter that answered for another one, whose earlier address it has, would be counted twice.
+    fn check_node(&self, meant: u64) -> Result<(), Status> {
+        match meant == 0 || meant == self.view.me.id.0 {
+            true => Ok(()),
+            false => Err(Status::unavailable("to_node: another node has this address now")),
+        }
+    }
+
+    fn check(
+        &self,
+        cluster: &[u8],
+        meant: u64,
+        blob: Option<&pb::Blob>,
+    ) -> Result<BlobRef, Status> {
         self.check_cluster(cluster)?;
+        self.check_node(meant)?;
         blob_in(blob.ok_or_else(|| Status::invalid_argument("blob: missing"))?)
     }
 
@@ -86,7 +100,7 @@ impl Blobs {
 
     /// Takes a blob that is here already or in shared memory. `None`: the content must be sent.
     async fn take_offer(&self, head: &pb::PutHead) -> Result<Option<Receipt>, Status> {
-        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
+        let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
         let open = async { Ok(Region::open(&head.place, blob).map(|region| region.content())) };
         match self.store(head, blob, open).await {
             Err(TransferError::NeedsContent) => Ok(None),
@@ -103,7 +117,7 @@ impl Blobs {
                 }
             }
             pb::share_request::Request::Find(find) => {
-                let blob = self.check(&find.cluster_id, find.blob.as_ref())?;
+                let blob = self.check(&find.cluster_id, find.to_node, find.blob.as_ref())?;
                 let region = self.values.peek(blob).and_then(|_| Region::find_open(blob.id));
                 response.place = region.map(|region| region.place()).unwrap_or_default();
             }
@@ -127,7 +141,7 @@ impl BlobService for Blobs {
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap_or_default();
         let head = first.head.ok_or_else(|| Status::invalid_argument("head: missing"))?;
-        let blob = self.check(&head.cluster_id, head.blob.as_ref())?;
+        let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
         let Receipt { holders, is_listed } = if head.offer {
             self.take_offer(&head)
                 .await?
@@ -167,8 +181,10 @@ impl BlobService for Blobs {
         request: Request<pb::GetRequest>,
     ) -> Result<Response<Self::GetStream>, Status> {
         let request = request.into_inner();
-        let (blob, values) =
-            (self.check(&request.cluster_id, request.blob.as_ref())?, &self.values);
+        let (blob, values) = (
+            self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?,
+            &self.values,
+        );
         let is_read = values.peek(blob).is_none() && values.local.holds(blob);
         let room = if is_read { take(&self.room.giving, blob).await } else { None };
         let content = match request.cluster_id.is_empty() {
@@ -205,8 +221,9 @@ impl BlobService for Blobs {
             let leader = leader.filter(|_| request.get_ref().cluster_id.is_empty());
             let leader = leader.ok_or_else(|| Status::unavailable("this node knows no leader"))?;
             let (dialler, cluster) = (&self.dialler, &self.view.cluster_bytes());
-            let passed =
-                BlobPeer { dialler, address: &leader.address, cluster }.uncache(&blobs).await;
+            let passed = BlobPeer { dialler, address: &leader.address, cluster, node: leader.node }
+                .uncache(&blobs)
+                .await;
             passed.map_err(|_| Status::unavailable("the leader does not answer"))?;
         }
         Ok(Response::new(pb::UncacheResponse {}))
@@ -216,7 +233,8 @@ impl BlobService for Blobs {
         &self,
         request: Request<pb::CheckCopiesRequest>,
     ) -> Result<Response<pb::CheckCopiesResponse>, Status> {
-        let pb::CheckCopiesRequest { cluster_id, index } = request.into_inner();
+        let pb::CheckCopiesRequest { cluster_id, index, to_node } = request.into_inner();
+        self.check_node(to_node)?;
         self.check_cluster(&cluster_id)?;
         let is_complete = self.values.local.with(|copies, _| copies.is_complete(index));
         Ok(Response::new(pb::CheckCopiesResponse { is_complete }))

@@ -4,7 +4,7 @@ use super::client_streams::ClientStreams;
 use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
-use super::{failed, journal, leading, schedules, stream_service, unavailable};
+use super::{failed, journal, leading, pausing, schedules, stream_service, unavailable};
 use crate::blobs::Values;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::sessions::{OUTBOX, OUTCOMES_OUTBOX};
@@ -12,8 +12,9 @@ use crate::driver::views::TaskQuery;
 use crate::driver::{self, DriverHandle};
 use crate::log::history::History;
 use crate::membership::{relocation, removal};
-use crate::net::access::FORWARDED;
+use crate::net::access::{self, ASK_A_VOTER, Caller, FORWARDED};
 use crate::net::fault_injector::FaultInjector;
+use crate::net::task_filter::TaskFilter;
 use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
@@ -32,8 +33,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -88,6 +90,25 @@ impl Client {
         request: impl FnOnce(oneshot::Sender<T>) -> driver::Request,
     ) -> Result<T, Status> {
         self.driver.ask(request).await.map_err(unavailable)
+    }
+
+    /// Routes the call of an admin. With TLS only voters forward it: the key of a worker must not be enough for it.
+    async fn route_admin(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+        if let Caller::Known(them) = access::caller() {
+            let voters = self.consensus.as_ref().map(|c| c.voters()).unwrap_or_default();
+            if !voters.contains_key(&self.forwarder.me.id) {
+                let text = "this node does not vote, and passes on no call of an admin";
+                return Err(Status::with_details(Code::Unavailable, text, ASK_A_VOTER.into()));
+            }
+            if them.role.is_node() && !voters.values().any(|voter| voter.name == them.name) {
+                let problem = format!(
+                    "node {:?} does not vote, and may pass on no call of an admin",
+                    them.name
+                );
+                return Err(access::denied(problem));
+            }
+        }
+        self.forwarder.route(metadata).await
     }
 
     /// Confirms with a quorum that this node still leads, so that the following read is up to date.
@@ -207,11 +228,8 @@ impl ClientService for Client {
         let after = (!request.after.is_empty()).then(|| wire::task_id(&request.after));
         let after = after.transpose()?.map(|task| (task, request.after_finished));
         self.confirm().await?;
-        let listed = self
-            .ask(|answer| {
-                driver::Request::Tasks(TaskQuery { filter, wanted, after, limit }, answer)
-            })
-            .await?;
+        let query = TaskQuery { filter, wanted, after, limit, only: TaskFilter::of(&request) };
+        let listed = self.ask(|answer| driver::Request::Tasks(query, answer)).await?;
         self.answer(from, listed).await
     }
 
@@ -301,10 +319,38 @@ impl ClientService for Client {
         let grace = Duration::from_millis(request.into_inner().grace_ms.min(3_600_000));
         let handed_back = self.ask(driver::Request::Worker).await?.queued as u32;
         if !self.shutdown.drain(grace).await {
-            let text = format!("still running after {grace:?}; drain again, or stop the node");
+            let text = format!("tasks still run after {grace:?}; drain again, or stop the node");
             return Err(Status::deadline_exceeded(text));
         }
         Ok(Response::new(pb::DrainResponse { handed_back }))
+    }
+
+    async fn undrain(
+        &self,
+        _: Request<pb::UndrainRequest>,
+    ) -> Result<Response<pb::UndrainResponse>, Status> {
+        match self.shutdown.undrain() {
+            true => Ok(Response::new(pb::UndrainResponse {})),
+            false => {
+                Err(Status::failed_precondition("it is stopping or was removed; start it again"))
+            }
+        }
+    }
+
+    async fn pause_function(
+        &self,
+        request: Request<pb::PauseFunctionRequest>,
+    ) -> Result<Response<pb::PauseFunctionResponse>, Status> {
+        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
+            let call =
+                |mut leader: Leader, request| async move { leader.pause_function(request).await };
+            return self.forwarder.ask(way, request.into_inner(), call).await;
+        }
+        let from = forward::origin(request.metadata());
+        self.confirm().await?;
+        pausing::change(&leading(&self.consensus)?.state(), &self.driver, request.into_inner())
+            .await?;
+        self.answer(from, pb::PauseFunctionResponse {}).await
     }
 
     async fn restart_runners(
@@ -319,7 +365,7 @@ impl ClientService for Client {
         &self,
         request: Request<pb::HandoverRequest>,
     ) -> Result<Response<pb::HandoverResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.handover(request).await };
             return self.forwarder.ask(way, request.into_inner(), call).await;
         }
@@ -338,7 +384,7 @@ impl ClientService for Client {
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.remove_member(request).await };
             return self.forwarder.ask(way, request.into_inner(), call).await;
@@ -360,7 +406,7 @@ impl ClientService for Client {
         &self,
         request: Request<pb::MoveMemberRequest>,
     ) -> Result<Response<pb::MoveMemberResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
             let call =
                 |mut leader: Leader, request| async move { leader.move_member(request).await };
             return self.forwarder.ask(way, request.into_inner(), call).await;

@@ -2,12 +2,13 @@
 //! The listener serves only this call and limits the attempts per second.
 
 use crate::clock::Clock;
+use crate::membership::ClusterView;
 use crate::net::acceptor::{Acceptor, TlsSource};
 use crate::net::listen::bind;
 use crate::proto as pb;
 use crate::proto::enrolment_service_server::{EnrolmentService, EnrolmentServiceServer};
 use crate::tls::authority::Authority;
-use crate::tls::{Tls, files, tokens};
+use crate::tls::{Role, Tls, tokens};
 use hustings_core::MonotonicTime;
 use hustings_core::error::{Error, Result};
 use std::path::PathBuf;
@@ -28,10 +29,10 @@ const MESSAGE_BYTES: usize = 4 << 10;
 const HEADER_BYTES: u32 = 4 << 10;
 const CALL: Duration = Duration::from_secs(10);
 
-/// How a node gives certificates to new nodes that have a token.
+/// How a node gives certificates to other nodes.
 #[derive(Clone, Debug)]
 pub struct Enrolment {
-    /// `host:port` of the enrolment listener.
+    /// `host:port` of the enrolment listener; empty: the node only renews the certificates of members.
     pub listen: String,
     /// The folder of the certificate authority, with its key.
     pub authority: PathBuf,
@@ -46,39 +47,35 @@ impl From<(String, PathBuf)> for Enrolment {
 pub struct EnrolmentServer {
     listener: TcpListener,
     secrecy: TlsSource,
-    authority: Authority,
+    authority: Arc<Authority>,
 }
 
-/// Opens the enrolment listener if one is wanted.
-pub async fn open(
+/// Opens the authority and the enrolment listener, as far as they are wanted.
+pub(crate) async fn open(
     wanted: Option<Enrolment>,
     tls: &Option<Arc<Tls>>,
-) -> Result<Option<EnrolmentServer>> {
-    let Some(wanted) = wanted else { return Ok(None) };
+) -> Result<(Option<Arc<Authority>>, Option<EnrolmentServer>)> {
+    let Some(wanted) = wanted else { return Ok((None, None)) };
     let Some(tls) = tls.clone() else {
         let problem = "this node has no certificate itself; give it one (tls=DIR, --tls DIR)";
         return Err(Error::config("enrol", problem));
     };
-    let authority = Authority::open(&wanted.authority)?;
-    let cluster = tls.current().me.cluster.clone();
-    if cluster != authority.cluster() {
-        let what = format!(
-            "it is the authority of cluster {}, this node's certificate is of {cluster}",
-            authority.cluster()
-        );
-        return Err(files::problem(authority.folder(), what));
+    let authority = Arc::new(Authority::open_for(&wanted.authority, &tls.current().me.cluster)?);
+    if wanted.listen.is_empty() {
+        return Ok((Some(authority), None));
     }
-    let listener = bind(&wanted.listen, true, false, None).await?;
+    // Tokens name the address, so this one may be a wildcard.
+    let listener = bind(&wanted.listen, true, true, None).await?;
     let secrecy: TlsSource = Arc::new(move || tls.current().enrolling.clone());
-    Ok(Some(EnrolmentServer { listener, secrecy, authority }))
+    Ok((Some(authority.clone()), Some(EnrolmentServer { listener, secrecy, authority })))
 }
 
 impl EnrolmentServer {
-    pub async fn serve(self) {
+    pub(crate) async fn serve(self, view: Arc<ClusterView>) {
         let doorway =
             Acceptor { connections: CONNECTIONS, handshakes: CONNECTIONS, ..Acceptor::NODE };
         let incoming = doorway.open(self.listener, Some(self.secrecy));
-        let clerk = Enroller { authority: self.authority, tries: Tries::new() };
+        let clerk = Enroller { authority: self.authority, view, tries: Tries::new() };
         let service = EnrolmentServiceServer::new(clerk)
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(64 << 10);
@@ -94,7 +91,8 @@ impl EnrolmentServer {
 }
 
 struct Enroller {
-    authority: Authority,
+    authority: Arc<Authority>,
+    view: Arc<ClusterView>,
     tries: Tries,
 }
 
@@ -119,6 +117,15 @@ impl EnrolmentService for Enroller {
                 other => Status::internal(other.to_string()),
             }
         })?;
+        if subject.role == Role::Worker {
+            // Many workers start at once, and only guesses need a limit.
+            self.tries.give_back();
+            if self.view.holder_of(&subject.name).is_some() {
+                let text =
+                    format!("a member has the name {:?}; choose another --name", subject.name);
+                return Err(Status::already_exists(text));
+            }
+        }
         let issued = self.authority.issue_for(&subject, &request.public_key);
         let certificate = issued.map_err(|e| Status::invalid_argument(e.to_string()))?;
         tracing::info!(
@@ -145,6 +152,11 @@ impl Tries {
 
     fn take(&self) -> bool {
         self.take_at(self.clock.now())
+    }
+
+    fn give_back(&self) {
+        let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+        left.0 = (left.0 + 1).min(TRIES);
     }
 
     fn take_at(&self, now: MonotonicTime) -> bool {

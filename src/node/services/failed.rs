@@ -2,6 +2,7 @@
 
 use super::unavailable;
 use crate::driver::{DriverHandle, Input, Request};
+use crate::net::task_filter::is_named;
 use crate::net::wire;
 use crate::platform::random::random_u64;
 use crate::proto as pb;
@@ -46,10 +47,8 @@ impl Filter {
         let pb::FailedFilter { function_name, key, node, since_ms, until_ms, .. } = &self.told;
         let at_ms = clock.on_the_wall(failed.done.finished_ms);
         let name = &failed.spec.function.name;
-        let short =
-            || name.strip_suffix(function_name.as_str()).is_some_and(|front| front.ends_with('.'));
         (self.ids.is_empty() || self.ids.contains(&failed.spec.id))
-            && (function_name.is_empty() || name == function_name || short())
+            && (function_name.is_empty() || is_named(name, function_name))
             && (key.is_empty() || key_of(&failed.spec) == key)
             && (node.is_empty()
                 || failed.node_name == *node

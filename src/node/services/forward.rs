@@ -51,13 +51,31 @@ pub(crate) fn origin(metadata: &MetadataMap) -> NodeId {
     NodeId(text.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0))
 }
 
+/// The members as this node knows them.
+#[derive(Clone)]
+pub(crate) struct Members {
+    /// The replicated state; empty on non-voters.
+    pub state: Replica,
+    pub driver: DriverHandle,
+}
+
+impl Members {
+    /// The member that has this address, for nodes or for clients.
+    pub(crate) async fn at(&self, address: &str) -> Option<Member> {
+        let is_meant = |m: &&Member| m.address == address || m.address_for_clients() == address;
+        let known = self.state.lock().members().values().find(is_meant).cloned();
+        if known.is_some() {
+            return known;
+        }
+        self.driver.ask(driver::Request::Members).await.ok()?.iter().find(is_meant).cloned()
+    }
+}
+
 pub(crate) struct Forwarder {
     pub me: Member,
     /// Maximum size of a client's message.
     pub(crate) message_bytes: usize,
-    /// The replicated state; empty on non-voters.
-    pub state: Replica,
-    pub driver: DriverHandle,
+    pub members: Members,
     pub leader: Arc<LeaderTracker>,
     pub dialler: Dialler,
     pub(crate) injector: FaultInjector,
@@ -96,18 +114,11 @@ impl Forwarder {
         if address.is_empty() || address == self.me.address_for_clients() {
             return None;
         }
-        let is_meant = |member: &&Member| member.address_for_clients() == address;
-        let known = self.state.lock().members().values().find(is_meant).cloned();
-        let member = match known {
-            Some(member) => member,
-            None => {
-                let told = self.driver.ask(driver::Request::Members).await.ok()?;
-                told.iter().find(is_meant).cloned()?
-            }
-        };
+        let member = self.members.at(address).await.filter(|member| member.id != self.me.id)?;
         let endpoint = Endpoint::from_shared(format!("http://{}", member.address)).ok()?;
         let within = CONNECT + self.dialler.way(&member.address);
-        let channel = self.dialler.lazily(&endpoint.connect_timeout(within));
+        let dialler = self.dialler.to_member(Some(&member.name));
+        let channel = dialler.lazily(&endpoint.connect_timeout(within));
         Some(Way { node: member.id, term: 0, channel })
     }
 

@@ -1,4 +1,4 @@
-//! The gRPC services of a node: for clients, for other nodes, for large values, and for enrolment.
+//! The gRPC services of a node: for clients, for other nodes, for large values, for tunnels, and for enrolment.
 
 pub(crate) mod blob;
 pub mod client;
@@ -9,7 +9,9 @@ pub(crate) mod failed;
 pub(crate) mod fault_service;
 pub(crate) mod forward;
 pub mod journal;
+mod pausing;
 pub(crate) mod peer;
+pub(crate) mod relay;
 pub(crate) mod runner_socket;
 pub mod schedules;
 pub mod server;

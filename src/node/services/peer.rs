@@ -5,18 +5,20 @@ use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle, upstream};
 use crate::log::names;
 use crate::membership::ClusterView;
-use crate::membership::admission::{self, AdmissionCalls};
+use crate::membership::admission::{self, AdmissionCalls, PROBE};
 use crate::membership::envelope::EnvelopeCheck;
-use crate::membership::seating::seat_voter;
+use crate::membership::renewal;
+use crate::net::address::{relayed, relayed_node};
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::dialling::Dialler;
 use crate::net::fault_injector::{FaultInjector, HELD};
 use crate::net::raft_transport::Lane;
 use crate::net::worker_transport::GrpcLeaderTransport;
-use crate::net::{access, wire, wire_raft};
+use crate::net::{access, tunnel, wire, wire_raft};
 use crate::proto as pb;
 use crate::proto::peer_service_server::PeerService;
 use crate::raft::{Consensus, State};
+use crate::tls::authority::Authority;
 use futures::future::ready;
 use futures::{Stream, StreamExt};
 use hustings_core::config::Config;
@@ -41,7 +43,9 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub struct Peer {
     pub config: Arc<Config>,
     pub view: Arc<ClusterView>,
-    pub(crate) envelopes: EnvelopeCheck,
+    pub(crate) envelopes: Arc<EnvelopeCheck>,
+    /// Set if this node renews certificates.
+    pub authority: Option<Arc<Authority>>,
     pub admission: Arc<AdmissionCalls>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
@@ -247,6 +251,24 @@ impl PeerService for Peer {
         self.welcome(envelope, self.on_join(request)).await
     }
 
+    async fn renew(
+        &self,
+        request: Request<pb::RenewRequest>,
+    ) -> Result<Response<pb::RenewResponse>, Status> {
+        let (Some(authority), access::Caller::Known(them)) = (&self.authority, access::caller())
+        else {
+            return Err(Status::failed_precondition("this node has no authority (--ca)"));
+        };
+        // Otherwise the key of a node that was removed would never lose its use.
+        if self.view.holder_of(&them.name).is_none() {
+            return Err(Status::not_found(format!("{:?} is no member", them.name)));
+        }
+        let certificate = renewal::issue_again(authority, &them, &request.into_inner());
+        let certificate =
+            certificate.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(pb::RenewResponse { certificate }))
+    }
+
     type AssignTaskStream = Answers<pb::AssignTaskResponse>;
 
     async fn assign_task(
@@ -306,6 +328,7 @@ impl Peer {
         let member = wire::member_in(request.me.unwrap_or_default())?;
         access::check_name(&member.name)?;
         names::learn(member.id, &member.name);
+        self.hear_address(&member);
         let is_founded = self.view.cluster().is_some();
         let ours = self.admission.founding.lock().addresses().to_vec();
         let differ = !ours.is_empty() && ours != request.founders;
@@ -354,14 +377,20 @@ impl Peer {
         admission::check_protocol(request.protocol, request.oldest_protocol)?;
         let member = wire::member_in(request.me.unwrap_or_default())?;
         access::check_name(&member.name)?;
+        self.check_worker(&member)?;
+        self.hear_address(&member);
         let cluster = self.view.cluster();
         let mut response = pb::JoinResponse {
             cluster_id: cluster.map_or_else(Default::default, |id| wire::id_bytes(id.to_bytes())),
+            node: self.view.me.id.0,
+            address: self.view.me.address.clone(),
             ..Default::default()
         };
         if !self.leader.leads() {
             let leader = self.leader.other();
-            response.leader_address = leader.map(|leader| leader.address).unwrap_or_default();
+            let address =
+                leader.map(|leader| self.view.address_of(leader.node).unwrap_or(leader.address));
+            response.leader_address = address.unwrap_or_default();
             return Ok(response);
         }
         match self.check_newcomer(&member).await? {
@@ -372,13 +401,64 @@ impl Peer {
             }
             Some(refused) => return Err(unwelcome(&refused)),
         }
+        // An admission displaces the member with the same address, so the word of a worker is not enough.
+        if (request.probe || access::calling_worker().is_some()) && !self.reaches(&member).await {
+            response.unreachable = true;
+            return Ok(response);
+        }
         self.driver.handle(Event::JoinAsked { member: member.clone() });
         if member.voter {
-            seat_voter(&self.view, member.clone());
+            let (consensus, member) = (self.consensus()?.clone(), member.clone());
+            // After a failure, the node's next Join asks for the change again.
+            tokio::spawn(async move { consensus.seat_or_move(member).await });
         }
         self.await_admission(&member).await?;
         response.admitted = true;
         Ok(response)
+    }
+
+    /// Notes where a voter is now, if it speaks for itself.
+    fn hear_address(&self, member: &Member) {
+        let is_own = match access::caller() {
+            access::Caller::Known(_) => self.view.holder_of(&member.name) == Some(member.id),
+            access::Caller::Local | access::Caller::Nobody => true,
+        };
+        if is_own {
+            self.view.hear_address(member.id, &member.address);
+        }
+    }
+
+    /// Refuses what a certificate of the role `worker` does not allow.
+    fn check_worker(&self, member: &Member) -> Result<(), Status> {
+        if access::calling_worker().is_none() {
+            return Ok(());
+        }
+        self.envelopes.check_id(member.id)?;
+        let name = &member.name;
+        let is_voter = self.view.voters().values().any(|voter| voter.name == *name);
+        let problem = if member.voter || is_voter {
+            "may have neither the seat nor the name of a voter"
+        } else if !member.client_address.is_empty() {
+            "may have no listener for clients"
+        } else if relayed_node(&member.address).is_some() && member.address != relayed(member.id) {
+            "may not have the address of another worker"
+        } else {
+            return Ok(());
+        };
+        Err(Status::failed_precondition(format!(
+            "{name:?} has the certificate of a worker, and {problem}"
+        )))
+    }
+
+    /// True if the newcomer itself answers at its address, or needs none.
+    async fn reaches(&self, member: &Member) -> bool {
+        if relayed_node(&member.address).is_some() {
+            return true;
+        }
+        let dialler = self.dialler.to_member(Some(&member.name)).directly();
+        let head = pb::TunnelRequest { to_node: member.id.0, ..Default::default() };
+        let opened = tokio::time::timeout(PROBE, tunnel::open(&dialler, &member.address, head));
+        matches!(opened.await, Ok(Ok(_)))
     }
 
     /// Waits until the log has the newcomer. A node that was admitted does not ask again, so the next leader must know

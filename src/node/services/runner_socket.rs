@@ -51,7 +51,12 @@ impl RunnerSocket {
         let sockets = ReceiverStream::new(sockets);
         tokio::spawn(server::serve_all(services, sockets, Entrance::Common));
         let name = format!("tasks of {node}");
-        let me = Arc::new(Identity { cluster: String::new(), role: Role::Client, name });
+        let me = Arc::new(Identity {
+            cluster: String::new(),
+            role: Role::Client,
+            name,
+            terms: Default::default(),
+        });
         tokio::spawn(self.accept(me, pool, sender));
     }
 

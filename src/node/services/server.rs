@@ -3,18 +3,23 @@
 use super::blob::{Blobs, Room};
 use super::client::Client;
 use super::peer::Peer;
+use super::relay::Relay;
 use crate::net::acceptor::{Acceptor, TlsSource};
 use crate::net::access::{Entrance, GateLayer};
 use crate::net::dialling::FRAME;
 use crate::net::socket::Socket;
+use crate::net::tunnel::Pipe;
 use crate::proto::blob_service_server::BlobServiceServer;
 use crate::proto::client_service_server::ClientServiceServer;
 use crate::proto::peer_service_server::PeerServiceServer;
+use crate::proto::relay_service_server::RelayServiceServer;
 use crate::tls::Tls;
+use futures::{StreamExt, stream};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
@@ -37,6 +42,7 @@ const FAULTY_RESETS: usize = 1_024;
 pub struct Services {
     pub client: Arc<Client>,
     pub peer: Arc<Peer>,
+    pub relay: Arc<Relay>,
     pub blobs: Blobs,
 }
 
@@ -47,8 +53,23 @@ pub async fn serve(
     tls: Option<Arc<Tls>>,
     entrance: Entrance,
 ) {
-    let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource);
-    serve_all(services, Acceptor::NODE.open(listener, secrecy), entrance).await;
+    serve_all(services, Acceptor::NODE.open(listener, secrecy(tls)), entrance).await;
+}
+
+/// Serves the connections that come through tunnels. Most nodes get none, so the server starts with the first.
+pub(crate) async fn serve_tunnels(
+    services: Services,
+    mut pipes: mpsc::Receiver<Pipe>,
+    tls: Option<Arc<Tls>>,
+) {
+    let Some(first) = pipes.recv().await else { return };
+    let pipes = stream::iter([first]).chain(ReceiverStream::new(pipes));
+    let incoming = pipes.map(|pipe| (pipe, "a tunnel".to_owned())).boxed();
+    serve_all(services, Acceptor::NODE.admit(incoming, secrecy(tls)), Entrance::Common).await;
+}
+
+fn secrecy(tls: Option<Arc<Tls>>) -> Option<TlsSource> {
+    tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource)
 }
 
 /// Serves incoming connections until the future is dropped.
@@ -90,6 +111,7 @@ pub(crate) async fn serve_all(
         .add_optional_service(reflection().build_v1alpha().ok())
         .add_service(peer)
         .add_service(client)
+        .add_service(RelayServiceServer::from_arc(services.relay))
         .add_service(BlobServiceServer::new(Blobs { room: Room::default(), ..services.blobs }))
         .serve_with_incoming(incoming);
     // The server ends only with the node; it retries after accept errors.

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// The lock file; it contains the owner's process id.
 const LOCK: &str = "lock";
+/// The root of an ext4 volume has this folder.
+const LOST_AND_FOUND: &str = "lost+found";
 /// A killed process may keep its lock for a moment, so locking is tried again: the pause and the number of attempts.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 const LOCK_RETRIES: u32 = 40;
@@ -31,16 +33,12 @@ impl Folder {
 
     fn make(path: &Path) -> Result<()> {
         let fail = |problem: String| Error::Storage { path: path.display().to_string(), problem };
-        match DirBuilder::new().mode(0o700).create(path) {
+        match DirBuilder::new().recursive(true).mode(0o700).create(path) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 if !path.is_dir() {
                     return Err(fail("it is a file; give a folder as data_dir".into()));
                 }
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let problem = "the folder above it does not exist; make that one first".into();
-                return Err(fail(problem));
             }
             Err(error) => return Err(fail(format!("cannot make it: {error}"))),
         }
@@ -98,7 +96,7 @@ impl Disk for Folder {
         self.file(name).display().to_string()
     }
 
-    /// Creates the folder if only its last part is missing.
+    /// Creates the folder and those above it.
     fn prepare(&self) -> Result<()> {
         Folder::make(&self.path)
     }
@@ -109,8 +107,14 @@ impl Disk for Folder {
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let mut file = options.open(self.file(LOCK)).map_err(refuse)?;
         self.take_lock(&mut file)?;
-        // An existing folder may have been accessible to others.
-        fs::set_permissions(&self.path, Permissions::from_mode(0o700)).map_err(refuse)?;
+        // An existing folder may have been accessible to others. The root of a volume may belong to another user; the
+        // files are private in any case.
+        match fs::set_permissions(&self.path, Permissions::from_mode(0o700)) {
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => {
+                return Err(refuse(error));
+            }
+            _ => {}
+        }
         file.set_len(0).map_err(refuse)?;
         file.seek(SeekFrom::Start(0)).map_err(refuse)?;
         writeln!(file, "{}", std::process::id()).map_err(refuse)?;
@@ -123,7 +127,7 @@ impl Disk for Folder {
             let name = entry?.file_name();
             names.push(name.to_string_lossy().into_owned());
         }
-        names.retain(|name| name != LOCK);
+        names.retain(|name| name != LOCK && name != LOST_AND_FOUND);
         names.sort();
         Ok(names)
     }

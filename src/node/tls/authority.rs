@@ -3,6 +3,7 @@
 
 use super::files::{self, CA, CA_KEY, CERT, KEY};
 use super::identity::{self, Identity, Role};
+use super::terms::{self, CLOCK_SKEW, Terms};
 use crate::clock::Clock;
 use hustings_core::error::{Error, Result};
 use rand::TryRng;
@@ -20,8 +21,6 @@ use std::time::Duration;
 /// Validity of an authority in days.
 const AUTHORITY_DAYS: u64 = 3_650;
 const MAX_DAYS: u64 = 3_650;
-/// Certificates are valid from this much before now, for machines whose clocks are slow.
-const CLOCK_SKEW: Duration = Duration::from_secs(300);
 const DAY: Duration = Duration::from_secs(86_400);
 /// Maximum number of hosts in one certificate.
 const MAX_HOSTS: usize = 32;
@@ -42,10 +41,12 @@ pub struct Authority {
 pub struct Subject {
     pub role: Role,
     pub name: String,
-    /// A node's addresses: IP addresses or DNS names without a port.
+    /// A node's IP addresses or DNS names, without a port. Only earlier releases check them.
     pub hosts: Vec<String>,
     /// Validity. 0 is only useful in tests.
     pub lasts: Duration,
+    /// See [`Terms::token`].
+    pub token: Option<String>,
 }
 
 impl Subject {
@@ -56,11 +57,6 @@ impl Subject {
             let problem = format!("{days} is outside 1 to {MAX_DAYS}");
             return Err(Error::config("days", problem));
         }
-        if role == Role::Peer && hosts.is_empty() {
-            let problem =
-                "none given; name the addresses under which others reach the node, e.g. 10.0.0.1";
-            return Err(Error::config("hosts", problem));
-        }
         if hosts.len() > MAX_HOSTS {
             let problem =
                 format!("{} given, at most {MAX_HOSTS} stand in one certificate", hosts.len());
@@ -68,7 +64,13 @@ impl Subject {
         }
         hosts.iter().try_for_each(|host| host_name(host).map(drop))?;
         let (name, hosts) = (name.to_owned(), hosts.to_vec());
-        Ok(Subject { role, name, hosts, lasts: DAY * u32::try_from(days).unwrap_or(1) })
+        Ok(Subject {
+            role,
+            name,
+            hosts,
+            lasts: DAY * u32::try_from(days).unwrap_or(1),
+            token: None,
+        })
     }
 }
 
@@ -133,6 +135,19 @@ impl Authority {
         &self.folder
     }
 
+    /// Opens the authority in `folder`, which must be that of `cluster`.
+    pub(crate) fn open_for(folder: &Path, cluster: &str) -> Result<Authority> {
+        let authority = Authority::open(folder)?;
+        let its = authority.cluster();
+        if its != cluster {
+            let what = format!(
+                "it is the authority of cluster {its}, this node's certificate is of {cluster}"
+            );
+            return Err(files::problem(folder, what));
+        }
+        Ok(authority)
+    }
+
     /// The id of the authority's cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster
@@ -165,7 +180,7 @@ impl Authority {
 
     fn identity(&self, subject: &Subject) -> Identity {
         let (cluster, role, name) = (self.cluster.clone(), subject.role, subject.name.clone());
-        Identity { cluster, role, name }
+        Identity { cluster, role, name, terms: Terms::default() }
     }
 
     fn sign(&self, subject: &Subject, key: &impl PublicKeyData) -> Result<String> {
@@ -173,6 +188,9 @@ impl Authority {
         params.distinguished_name = common_name(&subject.name);
         let uri = self.identity(subject).uri();
         params.subject_alt_names.push(SanType::URI(ia5(&uri)?));
+        if let Some(token) = &subject.token {
+            params.subject_alt_names.push(SanType::URI(ia5(&format!("{}{token}", terms::TOKEN))?));
+        }
         for host in &subject.hosts {
             params.subject_alt_names.push(host_name(host)?);
         }
@@ -181,7 +199,7 @@ impl Authority {
         params.not_after = date_time_ymd(1970, 1, 1) + (wall + subject.lasts);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if subject.role == Role::Peer {
+        if subject.role.is_node() {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         params.use_authority_key_identifier_extension = true;

@@ -7,7 +7,6 @@ use super::verify::{Nodes, below_tls13};
 use super::{authority, files};
 use hustings_core::error::{Error, Result};
 use rcgen::{KeyPair, PublicKeyData};
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
@@ -90,10 +89,7 @@ impl ServerCertVerifier for ByFingerprint {
         let named = intermediates.iter().find(|ca| authority::fingerprint(ca) == self.0);
         let mut roots = RootCertStore::empty();
         roots.add(named.ok_or_else(unknown)?.clone().into_owned()).map_err(|_| unknown())?;
-        let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
-            .build()
-            .map_err(|_| unknown())?;
-        let nodes = Nodes { signed, cluster: None };
+        let nodes = Nodes { roots: Arc::new(roots), cluster: None };
         nodes.verify_server_cert(end_entity, &[], server_name, ocsp_response, now())
     }
 

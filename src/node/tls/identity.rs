@@ -1,5 +1,6 @@
 //! The identity in a certificate: cluster, role and name, as one URI among the alternative names.
 
+use super::terms::Terms;
 use rustls::pki_types::CertificateDer;
 use std::fmt;
 
@@ -12,6 +13,8 @@ pub(crate) const MAX_NAME: usize = 64;
 pub enum Role {
     /// A node: elections, the log, assignments.
     Peer,
+    /// A node that only runs tasks and never votes.
+    Worker,
     /// A script: tasks and their outcomes.
     Client,
     /// An operator: members, transfer of leadership, drain, and everything that a client may do.
@@ -19,12 +22,17 @@ pub enum Role {
 }
 
 impl Role {
-    pub const ALL: [Role; 3] = [Role::Peer, Role::Client, Role::Admin];
+    pub const ALL: [Role; 4] = [Role::Peer, Role::Worker, Role::Client, Role::Admin];
+
+    pub fn is_node(self) -> bool {
+        matches!(self, Role::Peer | Role::Worker)
+    }
 
     /// The name of the role in a certificate.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Peer => "peer",
+            Role::Worker => "worker",
             Role::Client => "client",
             Role::Admin => "admin",
         }
@@ -43,6 +51,8 @@ pub struct Identity {
     pub role: Role,
     /// A node's name in the cluster; for other roles, any text.
     pub name: String,
+    /// Those of the certificate that was shown.
+    pub terms: Terms,
 }
 
 impl Identity {
@@ -58,7 +68,7 @@ impl Identity {
         let whole = parts.next().is_none() && is_cluster(cluster) && check_name(name).is_ok();
         whole.then_some(())?;
         let (cluster, name) = (cluster.to_owned(), name.to_owned());
-        Some(Identity { cluster, role: Role::parse(role)?, name })
+        Some(Identity { cluster, role: Role::parse(role)?, name, terms: Terms::default() })
     }
 
     /// The identity in a certificate, if there is exactly one.
@@ -66,7 +76,8 @@ impl Identity {
         let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
         let mut found = parsed.valid_uri_names().filter_map(Identity::parse);
         let identity = found.next()?;
-        found.next().is_none().then_some(identity)
+        let terms = Terms::of(certificate)?;
+        found.next().is_none().then_some(Identity { terms, ..identity })
     }
 }
 
@@ -102,7 +113,8 @@ mod tests {
     #[test]
     fn an_identity_survives_its_uri() {
         for role in Role::ALL {
-            let identity = Identity { cluster: CLUSTER.into(), role, name: "node-1.a_b".into() };
+            let (name, terms) = ("node-1.a_b".into(), Terms::default());
+            let identity = Identity { cluster: CLUSTER.into(), role, name, terms };
             assert_eq!(Identity::parse(&identity.uri()), Some(identity));
         }
     }

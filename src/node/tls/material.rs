@@ -2,13 +2,15 @@
 //! certificates can be renewed without a restart. Open connections keep their configuration.
 
 use super::files::{self, CA, CERT, KEY, Stamp};
-use super::identity::{Identity, Role};
+use super::identity::Identity;
+use super::terms::Terms;
 use super::verify::{Callers, Nodes, date};
 use crate::clock::Clock;
 use hustings_core::error::{Error, Result};
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rcgen::{KeyPair, PublicKeyData};
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WantsServerCert, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, WantsVerifier};
@@ -36,6 +38,8 @@ pub struct Material {
     pub me: Identity,
     /// This process's certificate.
     pub shown: CertificateDer<'static>,
+    /// When it expires, or the authority's if that is earlier; in seconds since 1970.
+    pub expires_s: u64,
     /// For incoming connections.
     pub server: Arc<ServerConfig>,
     /// For outgoing connections.
@@ -69,7 +73,7 @@ impl Tls {
     pub(crate) fn open_for_node(folder: &Path, name: &str) -> Result<Arc<Tls>> {
         let tls = Tls::open(folder)?;
         let me = tls.current().me.clone();
-        if me.role != Role::Peer {
+        if !me.role.is_node() {
             let what =
                 format!("it is the certificate of {me}; a node needs one of: hustings certs node");
             return Err(files::problem(&folder.join(CERT), what));
@@ -85,21 +89,25 @@ impl Tls {
         Ok(tls)
     }
 
-    /// Refuses a host for which the certificate is not valid, since no caller would trust it.
-    pub(crate) fn check_host(&self, host: &str) -> Result<()> {
-        let shown = self.current().shown.clone();
-        let trusted = ServerName::try_from(host).is_ok_and(|name| {
-            webpki::EndEntityCert::try_from(&shown)
-                .is_ok_and(|parsed| parsed.verify_is_valid_for_subject_name(&name).is_ok())
-        });
-        trusted.then_some(()).ok_or_else(|| {
-            let at = self.folder.join(CERT);
-            let what = format!(
-                "it is not made for {host}, where this node is reached; make it with: \
-                 hustings certs node NAME {host}"
-            );
-            files::problem(&at, what)
-        })
+    /// The public key of this process, for a new certificate.
+    pub(crate) fn public_key(&self) -> Result<Vec<u8>> {
+        let at = self.folder.join(KEY);
+        let key = KeyPair::try_from(&files::read_key(&at, REMEDY)?);
+        Ok(key.map_err(|e| files::problem(&at, e))?.der_bytes().to_vec())
+    }
+
+    /// Stores a new certificate for the same key, and uses it at once. Only one file changes, so that a crash leaves a
+    /// usable folder. If the certificate cannot be used, the old one is put back.
+    pub(crate) fn replace(&self, certificate: &str) -> Result<()> {
+        let at = self.folder.join(CERT);
+        let before = files::read(&at, REMEDY)?;
+        files::write(&at, certificate.as_bytes())?;
+        if let Err(error) = load(&self.folder) {
+            files::write(&at, &before)?;
+            return Err(error);
+        }
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner).looked_us = 0;
+        Ok(())
     }
 
     /// The present configuration. If changed files are invalid, the old configuration stays and a warning is logged
@@ -116,7 +124,7 @@ impl Tls {
         if stamps != loaded.stamps {
             loaded.stamps = stamps;
             match load(&self.folder) {
-                Ok(material) if material.me == loaded.material.me => {
+                Ok(material) if material.me.uri() == loaded.material.me.uri() => {
                     tracing::info!(folder = %self.folder.display(), "the certificate was renewed");
                     loaded.material = Arc::new(material);
                 }
@@ -165,7 +173,9 @@ fn load(folder: &Path) -> Result<Material> {
     let callers = Arc::new(Callers { signed, cluster: me.cluster.clone() });
     let server = serving(|builder| builder.with_client_cert_verifier(callers), sent);
     let enrolling = serving(|builder| builder.with_no_client_auth(), sent_whole);
+    let authority_expires_s = authorities.iter().filter_map(Terms::of).map(|t| t.expires_s).max();
     Ok(Material {
+        expires_s: me.terms.expires_s.min(authority_expires_s.unwrap_or(u64::MAX)),
         me,
         shown,
         server: Arc::new(server.map_err(|e| unusable(&e))?),
@@ -272,10 +282,7 @@ fn client_config(
     sent: Arc<SingleCertAndKey>,
     me: &Identity,
 ) -> std::result::Result<ClientConfig, rustls::Error> {
-    let signed = WebPkiServerVerifier::builder_with_provider(roots, provider())
-        .build()
-        .map_err(|e| rustls::Error::General(e.to_string()))?;
-    let nodes = Arc::new(Nodes { signed, cluster: Some(me.cluster.clone()) });
+    let nodes = Arc::new(Nodes { roots, cluster: Some(me.cluster.clone()) });
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()

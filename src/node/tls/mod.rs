@@ -4,7 +4,7 @@
 //! ```text
 //!   authority ──issues──▶ ca.pem cert.pem key.pem ──material──▶ a TLS 1.3 configuration for each end
 //!       ▲                                                  verify: the same authority, cluster and role
-//!   tokens: for one node, once, valid for 15 minutes
+//!   tokens: for one node, once; or for any number of workers, until they are revoked
 //! ```
 
 pub mod authority;
@@ -12,6 +12,7 @@ pub mod enrolment;
 pub mod files;
 pub(crate) mod identity;
 pub(crate) mod material;
+pub mod terms;
 pub mod tokens;
 pub(crate) mod verify;
 

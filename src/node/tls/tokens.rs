@@ -1,10 +1,12 @@
-//! Join tokens. With each token, one node can get one certificate, once, within 15 minutes. Only a hash is stored. The
-//! token contains the authority's fingerprint, so that the new node knows which cluster to trust.
+//! Join tokens. With a node's token, one node gets one certificate, once. With a workers' token, any number of workers
+//! get short-lived certificates, and renew them until the token is revoked. Only a hash is stored. The token contains
+//! the authority's fingerprint, so that the new node knows which cluster to trust.
 
 use super::authority::{Authority, Subject, hex, unhex};
 use super::files;
 use super::identity::Role;
-use crate::clock::Clock;
+use super::terms::now_s;
+use crate::platform::random::random_u64;
 use hustings_core::error::{Error, Result};
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -14,7 +16,7 @@ use std::time::Duration;
 use std::{fmt, fs};
 use subtle::ConstantTimeEq;
 
-/// How long a token is valid.
+/// How long the token of a node is valid, unless it is made for another time.
 pub const LIFE: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of unused tokens.
 const MAX_WAITING: usize = 256;
@@ -25,8 +27,8 @@ const PREFIX: &str = "hustings-join";
 const ID: usize = 8;
 const SECRET: usize = 32;
 /// The error for every invalid token, so that guessing reveals nothing.
-pub const REFUSED: &str = "the token is wrong, was used, or has expired (each works once, for \
-     15 minutes); make another with: hustings certs token";
+pub const REFUSED: &str = "the token is wrong, was used or revoked, or has expired; make another \
+     with: hustings certs token";
 
 /// A token. Its `Debug` output hides the secret.
 #[derive(Clone)]
@@ -74,7 +76,7 @@ impl Token {
     }
 }
 
-/// Creates a token for the node that `subject` describes.
+/// Creates a token that admits for the time `life`: the node that `subject` describes, or any number of workers.
 pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Result<Token> {
     let folder = authority.folder().join(FOLDER);
     files::make_folder(&folder)?;
@@ -86,13 +88,18 @@ pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Resul
     let (mut id, mut secret) = ([0; ID], [0; SECRET]);
     let drawn = SysRng.try_fill_bytes(&mut id).and_then(|()| SysRng.try_fill_bytes(&mut secret));
     drawn.map_err(|e| files::problem(&folder, e))?;
-    let expires = (Duration::from_micros(Clock::wall_us()) + life).as_secs();
+    let expires = now_s().saturating_add(life.as_secs());
     let days = subject.lasts.as_secs() / 86_400;
     let mut record = format!(
         "hash {}\nexpires {expires}\nname {}\ndays {days}\n",
         hex(&hash(&secret)),
         subject.name
     );
+    if subject.role == Role::Worker {
+        // Earlier releases would give a node's certificate for this token. They refuse a record without a name.
+        record = record.replace(&format!("\nname {}\n", subject.name), "\n");
+        record.push_str(&format!("workers {}\n", subject.lasts.as_secs()));
+    }
     for host in &subject.hosts {
         record.push_str(&format!("host {host}\n"));
     }
@@ -100,8 +107,8 @@ pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Resul
     Ok(Token { id, secret, fingerprint: authority.fingerprint() })
 }
 
-/// Uses up a token. The error is the same for every invalid token. A valid token for another node than `name` is not
-/// used up. An empty `name` allows any node.
+/// Checks a token, and uses it up if it is that of a node. The error is the same for every invalid token. A valid token
+/// for another node than `name` is not used up. An empty `name` means the token's, or a new one for a worker.
 pub(crate) fn redeem(
     authority: &Authority,
     id: &[u8],
@@ -117,8 +124,13 @@ pub(crate) fn redeem(
     // Compare even if the token does not exist, so that the time of the answer reveals nothing.
     let stored = record.as_ref().map_or([0; 32], |record| record.hash);
     let same: bool = hash(secret).ct_eq(&stored).into();
-    let now_s = Duration::from_micros(Clock::wall_us()).as_secs();
-    let record = record.filter(|record| same && now_s < record.expires_s).ok_or_else(refused)?;
+    let record = record.filter(|record| same && now_s() < record.expires_s).ok_or_else(refused)?;
+    if let Some(lasts) = record.workers {
+        let new = format!("worker-{:08x}", random_u64() as u32);
+        let subject =
+            Subject::new(Role::Worker, if name.is_empty() { &new } else { name }, &[], 1)?;
+        return Ok(Subject { lasts, token: Some(hex(id)), ..subject });
+    }
     if !name.is_empty() && name != record.name {
         let problem = format!(
             "the token is for the node {:?}, not for {name:?}; it can still be used: start the node under that name",
@@ -130,6 +142,37 @@ pub(crate) fn redeem(
     fs::rename(&at, used(&at)).map_err(|_| refused())?;
     let _ = fs::remove_file(used(&at));
     Subject::new(Role::Peer, &record.name, &record.hosts, record.days.max(1))
+}
+
+/// The stored token of workers with this id, in hexadecimal digits.
+fn of_workers(authority: &Authority, id: &str) -> Option<(PathBuf, Record)> {
+    let at = authority.folder().join(FOLDER).join(hex(&unhex(id).filter(|id| id.len() == ID)?));
+    let record = Record::parse(&files::read(&at, "").ok()?)?;
+    record.workers.is_some().then_some((at, record))
+}
+
+/// True if this token of workers was made here and is not revoked.
+pub(crate) fn renews(authority: &Authority, id: &str) -> bool {
+    of_workers(authority, id).is_some()
+}
+
+/// Ends admission and renewal with this token of workers.
+pub fn revoke(authority: &Authority, id: &str) -> Result<()> {
+    let Some((at, _)) = of_workers(authority, id) else {
+        let problem = "this authority has no such token of workers; see: hustings certs tokens";
+        return Err(Error::config("token", problem));
+    };
+    fs::remove_file(&at).map_err(|e| files::problem(&at, e))
+}
+
+/// The ids of the tokens of workers, each with the end of its admission in seconds since 1970.
+pub fn list(authority: &Authority) -> Vec<(String, u64)> {
+    let entries = fs::read_dir(authority.folder().join(FOLDER)).into_iter().flatten().flatten();
+    let ids = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut listed: Vec<_> =
+        ids.filter_map(|id| of_workers(authority, &id).map(|(_, r)| (id, r.expires_s))).collect();
+    listed.sort();
+    listed
 }
 
 fn used(at: &Path) -> PathBuf {
@@ -147,6 +190,8 @@ struct Record {
     name: String,
     days: u64,
     hosts: Vec<String>,
+    /// For a token of workers: the lifetime of their certificates.
+    workers: Option<Duration>,
 }
 
 impl Record {
@@ -156,11 +201,13 @@ impl Record {
         let one =
             |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
         let hosts = fields.by_ref().filter(|(key, _)| *key == "host");
+        let workers = one("workers").and_then(|s| s.parse().ok()).map(Duration::from_secs);
         Some(Record {
+            workers,
             hosts: hosts.map(|(_, host)| host.to_owned()).collect(),
             hash: unhex(one("hash")?)?.try_into().ok()?,
             expires_s: one("expires")?.parse().ok()?,
-            name: one("name")?.to_owned(),
+            name: one("name").or(workers.map(|_| ""))?.to_owned(),
             days: one("days")?.parse().ok()?,
         })
     }
@@ -171,15 +218,16 @@ pub(crate) fn is_stored(bytes: &[u8]) -> bool {
     Record::parse(bytes).is_some()
 }
 
-/// Removes expired tokens and returns the number of the others.
+/// Removes expired tokens of nodes. Returns the number of tokens that still admit.
 fn forget_old(folder: &Path) -> Result<usize> {
-    let now_s = Duration::from_micros(Clock::wall_us()).as_secs();
     let mut left = 0;
     let entries = fs::read_dir(folder).map_err(|e| files::problem(folder, e))?;
     for path in entries.flatten().map(|entry| entry.path()) {
         let record = files::read(&path, "").ok().and_then(|bytes| Record::parse(&bytes));
         match record {
-            Some(record) if record.expires_s > now_s => left += 1,
+            Some(record) if record.expires_s > now_s() => left += 1,
+            // Workers that were admitted still renew with it.
+            Some(record) if record.workers.is_some() => {}
             _ => drop(fs::remove_file(&path)),
         }
     }

@@ -1,14 +1,17 @@
 //! Certificate checks for both ends of a connection: the cluster's authority must have signed the certificate, and the
-//! cluster must be the same. A caller also checks that it reached a node whose certificate contains the address.
+//! cluster must be the same. A caller also checks that it reached a node, and the one that it expects. Addresses do not
+//! count: they change, and tunnels hide them.
 
 use super::identity::{Identity, Role};
-use rustls::client::WebPkiServerVerifier;
+use super::material::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
-    PeerMisbehaved, SignatureScheme,
+    PeerMisbehaved, RootCertStore, SignatureScheme,
 };
 use std::sync::Arc;
 
@@ -69,10 +72,32 @@ pub(super) fn below_tls13() -> Error {
     Error::PeerMisbehaved(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)
 }
 
+/// The node that a caller means to reach.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Expected {
+    /// `None`: any name.
+    pub name: Option<Arc<str>>,
+    /// True if the certificate of a worker will do.
+    pub may_be_worker: bool,
+}
+
+impl Expected {
+    /// The error says who was reached instead.
+    pub(crate) fn check(&self, them: &Identity) -> Result<(), String> {
+        let is_named = self.name.as_ref().is_none_or(|name| **name == them.name);
+        if is_named && (self.may_be_worker || them.role == Role::Peer) {
+            return Ok(());
+        }
+        let meant =
+            self.name.as_ref().map_or("a voter".to_owned(), |name| format!("node {name:?}"));
+        Err(format!("{} {:?} answers there, not {meant}", them.role.as_str(), them.name))
+    }
+}
+
 /// Checks the certificate of the called node. Without a cluster, accepts any cluster of the authority.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    pub(super) signed: Arc<WebPkiServerVerifier>,
+    pub(super) roots: Arc<RootCertStore>,
     pub(super) cluster: Option<String>,
 }
 
@@ -81,20 +106,22 @@ impl ServerCertVerifier for Nodes {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _: &ServerName<'_>,
+        _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.signed.verify_server_cert(
-            end_entity,
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let algorithms = provider().signature_verification_algorithms.all;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
             intermediates,
-            server_name,
-            ocsp_response,
             now,
+            algorithms,
         )?;
         let ours = |them: &Identity| self.cluster.as_ref().is_none_or(|c| *c == them.cluster);
         match Identity::of(end_entity) {
-            Some(them) if them.role == Role::Peer && ours(&them) => Ok(verified),
+            Some(them) if them.role.is_node() && ours(&them) => Ok(ServerCertVerified::assertion()),
             _ => Err(refuse()),
         }
     }
@@ -114,11 +141,12 @@ impl ServerCertVerifier for Nodes {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls13_signature(message, certificate, signature)
+        let algorithms = provider().signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -150,10 +178,6 @@ pub(crate) fn explain(error: &Error, end: End) -> String {
             CertificateError::NotValidYetContext { not_before, .. } => {
                 format!("{them} is not valid before {}; compare the clocks", date(*not_before))
             }
-            CertificateError::NotValidForNameContext { expected, .. } => format!(
-                "{them} is not made for {}; make it with: hustings certs node NAME {0}",
-                expected.to_str()
-            ),
             CertificateError::ApplicationVerificationFailure => {
                 let role = if end == End::Caller { ", or not of a node" } else { "" };
                 format!("{them} is of another cluster{role}")

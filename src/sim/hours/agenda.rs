@@ -29,7 +29,7 @@ pub(crate) enum Input {
     AttemptEnded((TaskId, FencingToken), Report),
     /// The attempt of a workflow goes on.
     Replay(Replay),
-    /// An attempt or a client asks the leader to change a journal.
+    /// An attempt or a client asks the leader to change a journal, or an operator to pause a function.
     Write(Command),
     Wake,
     /// Ask to join, unless there is a stream.

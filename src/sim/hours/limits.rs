@@ -1,5 +1,5 @@
 //! No more attempts of a key are live, and no more start within a second, than its limit allows. The limit of a task is
-//! what its client said, not what the log says.
+//! what its client said, not what the log says. While a function is paused, none of its tasks starts.
 
 use crate::invariants::LogEntry;
 use hustings_core::ids::TaskId;
@@ -20,6 +20,8 @@ struct Key {
 #[derive(Default)]
 pub(crate) struct Limits {
     log_ms: u64,
+    /// The only function is paused.
+    is_paused: bool,
     expected: BTreeMap<TaskId, Arc<Limit>>,
     keys: BTreeMap<Arc<str>, Key>,
 }
@@ -36,6 +38,10 @@ impl Limits {
         let mut flaws = Vec::new();
         for change in entry.changes {
             match change {
+                Change::Paused { paused, .. } => self.is_paused = *paused,
+                Change::Assigned { spec, .. } if self.is_paused => {
+                    flaws.push(format!("{} is assigned while its function is paused", spec.id));
+                }
                 // A stolen task takes its place along.
                 Change::Assigned { from: Some(_), cause: AssignCause::Stolen, .. } => {}
                 Change::Assigned { spec, .. } => flaws.extend(self.start(spec.id)),

@@ -74,7 +74,8 @@ pub enum Broken {
     Lost,
     /// Two nodes have different states after the same entry.
     Differing,
-    /// More attempts of a key were live, or started within a second, than its limit allows.
+    /// More attempts of a key were live, or started within a second, than its limit allows; or a task of a
+    /// paused function was assigned.
     OverLimit,
     /// Something that a journal had recorded was done again, or a sleep ended early.
     AgainstJournal,

@@ -35,6 +35,7 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::InputsIgnored, Broken::BeforeInputs),
         (Bug::FailedInputIgnored, Broken::BeforeInputs),
         (Bug::LimitIgnored, Broken::OverLimit),
+        (Bug::ResumeForgotten, Broken::Lost),
         (Bug::ChildNotJournaled, Broken::AgainstJournal),
         (Bug::SleepShortened, Broken::AgainstJournal),
         (Bug::EarlySignalLost, Broken::Lost),

@@ -6,7 +6,8 @@ use super::{Broken, EPOCH_MS, HoursSim, workflows};
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
-use hustings_core::state::command::{Function, FunctionSource, TaskSpec};
+use hustings_core::state::PAUSE_LEVEL;
+use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
 use hustings_core::task::{Input as Awaited, Limit};
 use hustings_node::clock::START;
@@ -21,6 +22,8 @@ const RESEND: Duration = Duration::from_secs(10);
 const OPERATE: Duration = Duration::from_secs(60);
 /// How long a leader must have been there before nothing may be overdue.
 const STEADY: Duration = Duration::from_secs(90);
+/// One in so many looks of the operator pauses the function.
+const PAUSES_ONE_IN: usize = 60;
 /// Mean time of a task that no schedule made.
 const SHORT: Duration = Duration::from_secs(3);
 
@@ -108,6 +111,18 @@ impl HoursSim {
         let number = u128::from(self.workload.numbered);
         let random = u128::from(self.rng.draw() >> 2);
         TaskId((ms << 80) | (7 << 76) | (number << 64) | (2 << 62) | random)
+    }
+
+    /// Now and then the operator pauses the function until the next look.
+    fn pause_or_resume(&mut self, leader: usize) {
+        let state = self.cluster.state();
+        let (is_possible, is_paused) = (state.level() >= PAUSE_LEVEL, !state.paused().is_empty());
+        if is_paused || (is_possible && !self.workload.closed && self.once_in(PAUSES_ONE_IN)) {
+            let command =
+                Command::PauseFunction { name: function().name.clone(), paused: !is_paused };
+            let latency = self.latency();
+            self.tell(leader, latency, Input::Write(command));
+        }
     }
 
     /// A new task that waits for `inputs`.
@@ -260,6 +275,7 @@ impl HoursSim {
         {
             self.find_run(flaw);
         }
+        self.pause_or_resume(leader);
         let mut changes = Vec::new();
         for wanted in SCHEDULES {
             let name = wanted.0;

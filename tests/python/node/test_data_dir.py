@@ -88,9 +88,8 @@ def test_what_is_no_data_directory_has_an_error_of_its_own(tmp_path: Path) -> No
     for wrong in (3, "", b"x"):
         with pytest.raises(hs.ConfigError, match="data_dir="):
             solo(wrong)  # type: ignore[arg-type]
-    missing = refused(tmp_path / "no" / "data", hs.StorageError, "folder above it does not exist")
-    assert isinstance(missing, OSError)
     (tmp_path / "file").touch()
+    assert isinstance(refused(tmp_path / "file" / "data", hs.StorageError, "file"), OSError)
     refused(tmp_path / "file", hs.StorageError, "it is a file")
     refused(tmp_path, hs.StorageError, "file.*no data directory")
     node = solo(tmp_path / "data")

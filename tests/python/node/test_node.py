@@ -99,7 +99,7 @@ def test_stop_is_final_and_can_be_repeated(alone: hs.Node) -> None:
         ({"listen": "0.0.0.0:7400"}, hs.InsecureBindError),
         ({"listen": "127.0.0.1"}, hs.InvalidAddressError),
         ({"listen": "127.0.0.1:70000"}, hs.InvalidAddressError),
-        ({"slots": 0}, hs.ConfigError),
+        ({"slots": -1}, hs.ConfigError),
         ({"position": (0.0, float("inf"))}, hs.ConfigError),
         ({"voters": 3, "join": ["127.0.0.1:1"]}, hs.InvalidPeersError),
         ({"voters": 0, "join": []}, hs.ConfigError),

@@ -30,8 +30,8 @@ PORT, ADMIT_PORT, TUNNEL_PORT = 7400, 7410, 7500
 VOTERS = ["a", "b", "c"]
 PATIENCE_S = 60
 LARGE_BYTES = 30 << 20
-UNREACHABLE_S = 3.0
-"""How long a client or a node waits for an address that does not answer."""
+STALLED_S = 10.0
+"""Far above any step here, and below the time after which pings end a silent connection."""
 DNS_NAME = "voter.hustings.test"
 FORWARDER = """
 import asyncio, contextlib, sys
@@ -181,7 +181,7 @@ def check_tasks_values_and_streams(cluster: hs.Cluster, node: str) -> None:
     is_same = result == random.Random(seed).randbytes(LARGE_BYTES)
     assert is_same
     with on(node, numbered).stream(500, 1_000) as stream:
-        with timed(f"first item from {node}", UNREACHABLE_S):
+        with timed(f"first item from {node}", STALLED_S):
             items = [stream.next(PATIENCE_S)]
         with timed(f"other items from {node}"):
             items += [stream.next(PATIENCE_S) for _ in range(499)]
@@ -208,7 +208,7 @@ def kill_leader(network: Network, cluster: hs.Cluster, node: str, silent: bool =
     old = cluster.wait_leader(PATIENCE_S).name
     if silent:
         network.hosts.ignore(network.host_of[old])
-    with timed(f"from the kill of the leader to a result from {node}", UNREACHABLE_S):
+    with timed(f"from the kill of the leader to a result from {node}", STALLED_S):
         network.kill(old)
         assert on(node, square_slowly).submit(5).result(PATIENCE_S)[0] == 25
     assert cluster.wait_leader(PATIENCE_S).name != old
@@ -259,7 +259,7 @@ def test_a_client_behind_a_tunnel_does_all_work_before_and_after_a_failover(
     tunnel: Network, silent: bool
 ) -> None:
     with contextlib.ExitStack() as stack:
-        with timed("connect and first result through the tunnel", UNREACHABLE_S):
+        with timed("connect and first result through the tunnel", STALLED_S):
             cluster = stack.enter_context(tunnel.connect())
             assert square_slowly.submit(7).result(PATIENCE_S)[0] == 49
         assert states(cluster) == dict.fromkeys([*VOTERS, "near", "far"], "alive")

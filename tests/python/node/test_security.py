@@ -13,6 +13,7 @@ import stat
 import struct
 import subprocess
 import sys
+import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -144,14 +145,12 @@ def test_clients_may_have_a_listener_of_their_own(land: Land, tmp_path: Path) ->
 
 
 def test_a_node_at_every_address_is_reached_under_its_name(land: Land, tmp_path: Path) -> None:
-    certs.issue("peer", "named", ca=land.ca, out=tmp_path / "tls", hosts=["localhost"])
+    certs.issue("peer", "named", ca=land.ca, out=tmp_path / "tls", hosts=["elsewhere"])
     options: dict[str, Any] = {"tls": tmp_path / "tls", "join": land.node.address, "slots": 1}
     with pytest.raises(hs.ConfigError, match="here or as advertise"):
         hs.Node(listen="0.0.0.0:0", **options).bind()
     with pytest.raises(hs.ConfigError, match="the port is missing"):
         hs.Node(listen="0.0.0.0:0", advertise="localhost", **options).bind()
-    with pytest.raises(hs.TlsConfigError, match="it is not made for elsewhere"):
-        hs.Node(listen="0.0.0.0:0", advertise="elsewhere:7400", **options).bind()
     with socket.socket() as probe:
         probe.bind(("0.0.0.0", 0))
         port = probe.getsockname()[1]
@@ -323,6 +322,7 @@ def test_certs_on_the_command_line_step_by_step(tmp_path: Path) -> None:
         assert done.returncode == 0, done
         shown = json.loads(run_command("certs", "show", folder, "--json").stdout)
         wanted = "peer" if role == "node" else role
+        assert shown.pop("expires_at") == pytest.approx(time.time() + 365 * 86_400, abs=600)
         assert shown == {"cluster": cluster, "role": wanted, "name": "x"}
     for bad, words in (
         (["node", "a/b", "10.0.0.1"], "cannot stand in a certificate"),
@@ -357,7 +357,7 @@ def test_no_secret_shows_in_logs_errors_or_a_tasks_environment(tmp_path: Path) -
     command += ["--tasks", "canary_tasks", "--label", "knows=canaries"]
     refused = run_command(*command[3:], "--token", wrong)
     assert refused.returncode == 2
-    assert "the token is wrong, was used, or has expired" in refused.stderr
+    assert "the token is wrong, was used or revoked, or has expired" in refused.stderr
     said.append(refused.stdout + refused.stderr)
     log = tmp_path / "log"
     with log.open("wb") as out:

@@ -298,6 +298,20 @@ impl ClientService for Service {
         Ok(Response::new(DrainResponse { handed_back: 3 }))
     }
 
+    async fn undrain(
+        &self,
+        _: Request<UndrainRequest>,
+    ) -> Result<Response<UndrainResponse>, Status> {
+        Err(Status::unimplemented("undrain"))
+    }
+
+    async fn pause_function(
+        &self,
+        _: Request<PauseFunctionRequest>,
+    ) -> Result<Response<PauseFunctionResponse>, Status> {
+        Err(Status::unimplemented("pause_function"))
+    }
+
     async fn remove_member(
         &self,
         _: Request<RemoveMemberRequest>,

@@ -108,22 +108,18 @@ async fn each_caller_that_is_not_let_in_hears_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_trusted_at_the_addresses_of_its_certificate_and_only_as_a_node() {
+async fn a_node_is_trusted_at_any_address_but_only_as_the_node_of_its_certificate() {
     let place = Place::new("hosts");
     let ca = authority(&place);
     let folder = place.at("far");
     let hosts = vec!["10.9.9.9".to_owned(), "far.example".to_owned()];
     let lasts = Duration::from_secs(3_600);
-    let subject = Subject { role: Role::Peer, name: "far".into(), hosts, lasts };
+    let subject = Subject { role: Role::Peer, name: "far".into(), hosts, lasts, token: None };
     ca.issue(&subject, &folder).unwrap();
-    let error = Node::bind(secret(&folder, "far")).await.map(drop).unwrap_err().to_string();
-    assert!(error.contains("it is not made for 127.0.0.1, where this node is reached"), "{error}");
-    let node = alone(&issue(&ca, &place, Role::Peer, "near"), "near").await;
+    let node = alone(&folder, "far").await;
     let script = issue(&ca, &place, Role::Client, "c");
     let elsewhere = node.address().replace("127.0.0.1", "localhost");
-    let text = refusal(connect(&elsewhere, Some(script)).await);
-    let said = "is not made for localhost; make it with: hustings certs node";
-    assert!(text.contains(said), "{text}");
+    connect(&elsewhere, Some(script)).await.unwrap();
     node.abort();
 
     let everywhere = NodeOptions { listen: "0.0.0.0:0".into(), ..secret(&folder, "far") };
@@ -137,10 +133,6 @@ async fn a_node_is_trusted_at_the_addresses_of_its_certificate_and_only_as_a_nod
     let node = Node::bind(named).await.unwrap();
     assert_eq!(node.address(), "far.example:7400");
     node.abort();
-    let unnamed =
-        NodeOptions { advertise: Some("else.example:1".into()), ..secret(&folder, "far") };
-    let error = Node::bind(unnamed).await.map(drop).unwrap_err().to_string();
-    assert!(error.contains("it is not made for else.example"), "{error}");
 
     let admin = issue(&ca, &place, Role::Admin, "x");
     let error = Node::bind(secret(&admin, "x")).await.map(drop).unwrap_err().to_string();

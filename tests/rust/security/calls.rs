@@ -50,13 +50,16 @@ async fn every_role_may_call_what_the_table_grants_and_nothing_else() {
     let node = alone(&issue(&ca, &place, Role::Peer, "a"), "a").await;
     let mut wrong = Vec::new();
     for role in Role::ALL {
-        let folder = issue(&ca, &place, role, &format!("as-{}", role.as_str()));
+        // A peer may pass on the calls of admins only if it votes.
+        let name =
+            if role == Role::Peer { "a".to_owned() } else { format!("as-{}", role.as_str()) };
+        let folder = issue(&ca, &place, role, &name);
         let channel = channel(&folder, node.address());
         for row in TABLE {
             for passed_on in [false, true] {
                 let answer = call(&channel, row.rpc, passed_on).await;
                 // Only nodes may forward calls.
-                let pretends = passed_on && role != Role::Peer;
+                let pretends = passed_on && !role.is_node();
                 let expected = granted(role, row.rpc, passed_on) && !pretends;
                 if refused(&answer) == expected {
                     wrong.push(format!("{role:?} {} {passed_on}: {answer:?}", row.rpc));

@@ -7,6 +7,7 @@ mod calls;
 mod entrances;
 mod joining;
 mod renewal;
+mod workers;
 
 use crate::cluster::{PATIENCE, options};
 use hustings_node::tls::Role;
@@ -55,7 +56,7 @@ pub fn issue_for(
     lasts: Duration,
 ) -> PathBuf {
     let hosts = if role == Role::Peer { vec!["127.0.0.1".to_owned()] } else { Vec::new() };
-    let subject = Subject { role, name: name.to_owned(), hosts, lasts };
+    let subject = Subject { role, name: name.to_owned(), hosts, lasts, token: None };
     ca.issue(&subject, folder).unwrap();
     folder.to_owned()
 }

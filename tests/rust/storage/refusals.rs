@@ -61,10 +61,6 @@ async fn a_folder_is_private_and_has_one_owner() {
 #[test]
 fn a_place_that_cannot_be_a_data_directory_is_refused_untouched() {
     let scratch = Scratch::new();
-    check(
-        &Storage::open(scratch.disk("missing/data")).unwrap_err(),
-        &["missing/data", "the folder above it does not exist"],
-    );
     std::fs::write(scratch.path("file"), "x").unwrap();
     check(&Storage::open(scratch.disk("file")).unwrap_err(), &["file", "it is a file"]);
     std::fs::create_dir(scratch.path("home")).unwrap();

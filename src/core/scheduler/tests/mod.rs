@@ -6,6 +6,7 @@ mod copies;
 mod identity;
 mod limits;
 mod needs;
+mod pauses;
 mod registries;
 mod steals;
 mod stories;

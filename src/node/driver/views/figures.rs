@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 
 /// Schedules that are told apart.
 const SCHEDULES: usize = 200;
+/// Groups of waiting tasks that are told apart.
+const BACKLOGS: usize = 200;
 
 /// The values from the task loop.
 pub struct Figures {
@@ -46,6 +48,8 @@ pub(crate) struct LeaderMetrics {
     /// Number of tasks that wait for others.
     pub blocked: usize,
     pub store: StoreStatus,
+    /// Waiting tasks by function and labels: the [`BACKLOGS`] largest groups, and the rest under an empty name.
+    pub(crate) backlog: Vec<((String, String), usize)>,
     /// The first [`SCHEDULES`] by name.
     pub schedules: Vec<ScheduleRow>,
 }
@@ -80,7 +84,13 @@ fn leader_metrics(task_loop: &TaskLoop) -> LeaderMetrics {
     let running = state.limited_keys().running();
     let mut schedules = leader.schedule_rows(&state);
     schedules.truncate(SCHEDULES);
+    let mut backlog: Vec<_> = leader.backlog().into_iter().collect();
+    backlog.sort_by_key(|(_, tasks)| std::cmp::Reverse(*tasks));
+    // Always present, so that a sum over the metric is 0 and not absent when nothing waits.
+    let rest = backlog.drain(backlog.len().min(BACKLOGS)..).map(|(_, tasks)| tasks).sum();
+    backlog.push((Default::default(), rest));
     LeaderMetrics {
+        backlog,
         known: leader.workers().keys().collect(),
         alive,
         gone,

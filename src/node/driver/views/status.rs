@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Limits in one status: those with most unfinished tasks.
 const MAX_LIMITS: usize = 20;
+/// Missing functions in one status.
+const MAX_FUNCTIONS: usize = 100;
 /// How long a non-voter considers a silent leader as alive.
 const LEAD_BELIEVED: Duration = Duration::from_millis(2_500);
 
@@ -74,6 +76,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             missing_copies: worker.status.values.missing,
             synthetic: worker.status.load.synthetic,
             assignments: worker.assignments,
+            certificate_expires_s: worker.status.certificate_expires_s,
         },
         // Only the leader receives the status of all nodes; the others show what the log contains.
         None => pb::MemberStatus {
@@ -82,6 +85,9 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             ..Default::default()
         },
     });
+    let scheduler = task_loop.engine.scheduler();
+    let missing = scheduler.missing_functions().into_iter();
+    let paused = state.paused().iter().map(|name| (name.clone(), scheduler.paused_tasks(name)));
     LoopStatus {
         response: pb::StatusResponse {
             score,
@@ -96,6 +102,9 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
                 .then(|| steals(task_loop.engine.scheduler().steals())),
             limits: state.limited_keys().busiest(MAX_LIMITS).into_iter().map(limit_out).collect(),
             limited_keys: state.limited_keys().len() as u64,
+            missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
+            paused_functions: paused.map(waiting_out).collect(),
+            idle_ms: task_loop.host.clock.now().since(task_loop.last_busy).as_millis() as u64,
             store: state.rules().map(|_| store_status(&state)),
             ..Default::default()
         },
@@ -107,6 +116,10 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
 pub(crate) fn store_status(state: &ClusterState) -> pb::StoreStatus {
     let (table, limit) = (state.blobs(), state.rules().map_or(0, |rules| rules.blobs_bytes));
     pb::StoreStatus { values: table.len() as u64, bytes: table.bytes(), limit, lost: table.lost() }
+}
+
+fn waiting_out((function_name, tasks): (String, usize)) -> pb::WaitingTasks {
+    pb::WaitingTasks { function_name, tasks: tasks as u64 }
 }
 
 fn limit_out(known: &LimitedKey) -> pb::LimitStatus {

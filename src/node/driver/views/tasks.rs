@@ -1,6 +1,7 @@
 //! Lists the tasks in the log, with what only the leader knows about them.
 
 use crate::driver::task_loop::TaskLoop;
+use crate::net::task_filter::TaskFilter;
 use crate::net::wire;
 use hustings_core::ids::TaskId;
 use hustings_core::proto as pb;
@@ -8,7 +9,7 @@ use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explanation::suspension;
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
-use hustings_core::state::command::Outcome;
+use hustings_core::state::command::{Outcome, TaskSpec};
 use hustings_core::state::retention::Done;
 
 pub struct TaskQuery {
@@ -19,10 +20,12 @@ pub struct TaskQuery {
     /// The list starts after this task. The flag says whether it was finished.
     pub after: Option<(TaskId, bool)>,
     pub limit: usize,
+    /// Applies unless tasks are `wanted` by id.
+    pub only: TaskFilter,
 }
 
 pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResponse {
-    let TaskQuery { filter, wanted, after, limit } = query;
+    let TaskQuery { filter, wanted, after, limit, only } = query;
     let state = task_loop.host.state.lock();
     let (live, done) = (state.live(), state.retention().done());
     let leader = task_loop.engine.scheduler();
@@ -37,9 +40,18 @@ pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResp
             Some((task, false)) => (next(task), TaskId(0)),
             Some((task, true)) => (TaskId(u128::MAX), next(task)),
         };
-        let live =
-            live.range(live_from..).map(|(_, live)| live_out(&state, (leader, log_ms), live));
-        let done = done.range(done_from..).map(|(_, done)| done_out(&state, leader, done));
+        let live = live
+            .range(live_from..)
+            .filter(|(_, live)| {
+                only.selects(live.spec.id, &live.spec.function.name, key_of(&live.spec))
+            })
+            .map(|(_, live)| live_out(&state, (leader, log_ms), live));
+        let done = done
+            .range(done_from..)
+            .filter(|(_, done)| {
+                only.selects(done.finished.task, &done.function, done_key(&state, done))
+            })
+            .map(|(_, done)| done_out(&state, leader, done));
         live.chain(done).filter(chosen).take(limit).collect()
     } else {
         let find = |id: &TaskId| {
@@ -50,6 +62,15 @@ pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResp
         wanted.iter().filter_map(find).filter(chosen).take(limit).collect()
     };
     pb::ListTasksResponse { tasks, total }
+}
+
+fn key_of(spec: &TaskSpec) -> &str {
+    spec.dedup_key.as_ref().map_or("", |dedup_key| &dedup_key.key)
+}
+
+/// Of finished tasks, only the failed ones keep their key.
+fn done_key<'s>(state: &'s ClusterState, done: &Done) -> &'s str {
+    state.failures().get(done.finished.task).map_or("", |failed| key_of(&failed.spec))
 }
 
 fn live_out(
@@ -72,12 +93,7 @@ fn live_out(
         node: live.holder.map_or(0, |holder| holder.node.0),
         attempt: live.attempt,
         token: live.token().0,
-        key: live
-            .spec
-            .dedup_key
-            .as_ref()
-            .map(|dedup_key| dedup_key.key.clone())
-            .unwrap_or_default(),
+        key: key_of(&live.spec).to_owned(),
         node_address: holder
             .map_or_else(String::new, |member| member.address_for_clients().to_owned()),
         running: live.holder.and_then(begun).is_some(),
@@ -91,8 +107,6 @@ fn live_out(
 
 fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskInfo {
     let node = state.members().get(&done.finished.node);
-    let failed = state.failures().get(done.finished.task);
-    let key = failed.and_then(|failed| Some(failed.spec.dedup_key.as_ref()?.key.clone()));
     pb::TaskInfo {
         task_id: wire::id_bytes(done.finished.task.to_bytes()),
         function_name: done.function.to_string(),
@@ -106,7 +120,7 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         node: done.finished.node.0,
         attempt: done.finished.attempts,
         token: done.token.0,
-        key: key.unwrap_or_default(),
+        key: done_key(state, done).to_owned(),
         node_address: String::new(),
         running: false,
         node_name: node.map(|member| member.name.clone()).unwrap_or_default(),

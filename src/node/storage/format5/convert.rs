@@ -417,6 +417,7 @@ fn aged(tasks: impl IntoIterator<Item = (u64, old::TaskId)>) -> impl Iterator<It
 pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::SnapshotRecord> {
     let old::ClusterState { retention, blobs, newest, .. } = state;
     let head = pb::StateHead {
+        paused: Vec::new(),
         level: 1,
         applied: state.applied,
         clock_ms: state.clock_ms,

@@ -1,0 +1,75 @@
+"""Finds tasks by function, key or the end of their id, and cancels many at once."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import uuid
+from collections.abc import Sequence
+
+from .. import _core
+from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
+
+MAX_LISTED = 100_000
+"""Tasks in one list, and in one cancellation."""
+_SUFFIX = re.compile(r"[0-9a-f]{4,31}")
+_SHOWN = 5
+
+
+def suffix_of(value: object) -> str | None:
+    """Return the digits of text that is the end of a task's id, 4 or more, but not a whole id."""
+    digits = value.lower().replace("-", "") if isinstance(value, str) else ""
+    return digits if _SUFFIX.fullmatch(digits) else None
+
+
+def complete_id(client: _core.Client, suffix: str, timeout: float = 10.0) -> str:
+    """Return the id of the one task that the cluster holds with this suffix."""
+    rows = client.tasks(None, _SHOWN, timeout, ("", "", suffix))
+    # Failed tasks are kept for longer than their outcomes.
+    rows += client.failed({}, MAX_LISTED, False, timeout)[0]
+    ids = (str(row["task_id"]) for row in rows)
+    found = sorted({task for task in ids if task.replace("-", "").endswith(suffix)})
+    if not found:
+        raise TaskNotFoundError(f"no task that the cluster holds has an id that ends in {suffix}")
+    if len(found) > 1:
+        shown = ", ".join(found[:_SHOWN])
+        raise InvalidTaskIdError(f"task_id: several end in {suffix}; give more digits: {shown}")
+    return found[0]
+
+
+def check_filter(name: str | None, key: str | None) -> tuple[str, str, str]:
+    """Return the filter for ``Client.tasks``. An empty text would select all tasks."""
+    for field, value in (("name", name), ("key", key)):
+        if value is not None and not isinstance(value, str):
+            raise TypeError(f"{field}={value!r}: give text")
+        if value == "":
+            raise ConfigError(f"{field}='': give a {field}, or leave it out")
+    return name or "", key or "", ""
+
+
+def cancel_ids(
+    client: _core.Client, ids: Sequence[bytes], kill: bool, timeout: float
+) -> set[bytes]:
+    """Cancel tasks, and return the ids of those that were cancelled."""
+    cancelled: set[bytes] = set()
+    for start in range(0, len(ids), MAX_LISTED):
+        with contextlib.suppress(TaskNotFoundError):
+            cancelled.update(client.cancel(list(ids[start : start + MAX_LISTED]), kill, timeout))
+    return cancelled
+
+
+def cancel_selected(
+    client: _core.Client, only: tuple[str, str, str], kill: bool, timeout: float
+) -> dict[str, bool]:
+    """Cancel the unfinished tasks that a filter selects; return for each whether it was."""
+    done: dict[str, bool] = {}
+    # A task may return from its node between two lists, so the waiting ones are listed twice.
+    for state in ("pending", "assigned", "pending"):
+        while True:
+            rows = client.tasks(state, MAX_LISTED, timeout, only)
+            ids = [uuid.UUID(row["task_id"]) for row in rows]
+            cancelled = cancel_ids(client, [task.bytes for task in ids], kill, timeout)
+            done.update((str(task), task.bytes in cancelled) for task in ids)
+            if len(rows) < MAX_LISTED or not cancelled:
+                break
+    return done

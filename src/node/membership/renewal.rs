@@ -1,0 +1,118 @@
+//! Keeps a node's certificate valid: renews it after half of its time at a voter that has the authority, and warns if
+//! that does not happen.
+
+use super::admission::{AdmissionCalls, Refused};
+use super::lifecycle::Lifecycle;
+use crate::driver::{DriverHandle, Request};
+use crate::net::address;
+use crate::proto as pb;
+use crate::tls::authority::{Authority, Subject};
+use crate::tls::terms::now_s;
+use crate::tls::verify::date;
+use crate::tls::{Identity, Role, Tls, tokens};
+use hustings_core::error::{Error, Result};
+use rustls::pki_types::UnixTime;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A certificate that nobody has renewed so far is warned about from this time before its end.
+const WARNING: Duration = Duration::from_secs(30 * 86_400);
+/// Time between two warnings in seconds.
+const WARN_AGAIN_S: u64 = 86_400;
+/// The certificate is checked this many times in its remaining time, with pauses between these two.
+const CHECKS: u32 = 20;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// Issues a certificate like that of `them`, for as long.
+pub(crate) fn issue_again(
+    authority: &Authority,
+    them: &Identity,
+    request: &pb::RenewRequest,
+) -> Result<String> {
+    let Identity { role, name, terms, .. } = them;
+    let refuse = |problem: &str| Err(Error::Auth { problem: problem.to_owned() });
+    if terms.left().is_zero() {
+        return refuse("the certificate has expired");
+    }
+    if terms.token.as_ref().is_some_and(|token| !tokens::renews(authority, token)) {
+        return refuse("its join token was revoked");
+    }
+    let subject = Subject::new(*role, name, &request.hosts, 1)?;
+    let subject = Subject { lasts: terms.lifetime(), token: terms.token.clone(), ..subject };
+    authority.issue_for(&subject, &request.public_key)
+}
+
+pub(crate) struct Renewal {
+    pub tls: Arc<Tls>,
+    /// Set if this node has the authority itself.
+    pub authority: Option<Arc<Authority>>,
+    pub admission: Arc<AdmissionCalls>,
+    pub driver: DriverHandle,
+    pub lifecycle: Arc<Lifecycle>,
+}
+
+impl Renewal {
+    /// Runs as long as the node. A worker ends with its certificate, so that its supervisor starts it with a token.
+    pub(crate) async fn run(self) {
+        let is_worker = self.tls.current().me.role == Role::Worker;
+        let (mut is_renewed, mut warned_s, mut why) = (is_worker, 0, String::new());
+        loop {
+            let terms = self.tls.current().me.terms.clone();
+            if terms.left() < terms.lifetime() / 2 && !terms.left().is_zero() {
+                match self.renew().await {
+                    Ok(()) => (is_renewed, warned_s, why) = (true, 0, String::new()),
+                    Err(problem) => why = format!("; it was not renewed: {problem}"),
+                }
+            }
+            let material = self.tls.current();
+            let left = Duration::from_secs(material.expires_s.saturating_sub(now_s()));
+            let end = date(UnixTime::since_unix_epoch(Duration::from_secs(material.expires_s)));
+            if is_worker && left.is_zero() {
+                let problem = format!("the certificate of this worker expired on {end}{why}");
+                return self.lifecycle.fatal.set(Error::Auth { problem });
+            }
+            let warning = if is_renewed { WARNING.min(terms.lifetime() / 3) } else { WARNING };
+            if left < warning && now_s() >= warned_s + WARN_AGAIN_S {
+                warned_s = now_s();
+                tracing::warn!(
+                    "the certificate of this node expires on {end}{why}; see: hustings certs"
+                );
+            }
+            tokio::time::sleep((left / CHECKS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+        }
+    }
+
+    async fn renew(&self) -> Result<(), String> {
+        let me = &self.admission.view.me;
+        let hosts = [&*me.address, me.address_for_clients()].map(|a| address::host(a).to_owned());
+        let public_key = self.tls.public_key().map_err(|error| error.to_string())?.into();
+        let request = pb::RenewRequest { public_key, hosts: hosts.into() };
+        let certificate = match &self.authority {
+            Some(authority) => {
+                issue_again(authority, &self.tls.current().me, &request).map_err(|e| e.to_string())
+            }
+            None => self.ask_voters(&request).await,
+        };
+        self.tls.replace(&certificate?).map_err(|error| error.to_string())
+    }
+
+    async fn ask_voters(&self, request: &pb::RenewRequest) -> Result<String, String> {
+        let view = &self.admission.view;
+        let mut voters: Vec<String> =
+            view.voters().keys().filter_map(|id| view.address_of(*id)).collect();
+        if voters.is_empty() {
+            let members = self.driver.ask(Request::Members).await.unwrap_or_default();
+            voters.extend(members.into_iter().filter(|m| m.voter).map(|voter| voter.address));
+        }
+        let mut problem = "no voter has the authority (--ca)".to_owned();
+        for voter in voters {
+            match self.admission.call_renew(&voter, request.clone()).await {
+                Ok(certificate) => return Ok(certificate),
+                Err(Refused::ForNow(trouble)) => problem = trouble,
+                Err(Refused::ForGood(_) | Refused::Stranger(_) | Refused::InUse(_)) => {}
+            }
+        }
+        Err(problem)
+    }
+}

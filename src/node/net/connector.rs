@@ -1,0 +1,228 @@
+//! Opens one socket to an address: directly if that works, otherwise through a tunnel.
+
+use super::address::{self, relayed_node};
+use super::dialling::Dialler;
+use super::routes::Route;
+use super::socket::{Socket, Wire, distrusted};
+use super::tunnel::{self, Pipe};
+use crate::clock::{Clock, START};
+use crate::net::{describe, local_socket};
+use crate::platform::lock;
+use crate::proto as pb;
+use crate::tls::Identity;
+use crate::tls::verify::{End, Expected, explain};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use hustings_core::round_trips::Limit;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::{TlsConnector, TlsStream};
+use tonic::Code;
+use tonic::codegen::{Service, StdError};
+use tonic::transport::Uri;
+
+/// Longest wait for any answer from an address.
+const REACHED: Duration = Duration::from_secs(3);
+/// If an address does not answer within this time, a second connection attempt starts in parallel. The kernel would
+/// wait a second before it sends again, which is too long after a partition ends. The same holds for the next relay.
+const CALLED_AGAIN: Duration = Duration::from_millis(200);
+/// If an address that was never reached does not answer within this time, a tunnel is opened in parallel.
+const HEAD_START: Duration = Duration::from_millis(20);
+/// Longest time to open a tunnel.
+const TUNNEL: Duration = Duration::from_secs(10);
+/// Round trips that it takes to open a tunnel, for an estimate of one.
+const TRIPS_TO_OPEN: u32 = 4;
+
+/// Opens the sockets of a channel.
+#[derive(Clone)]
+pub(super) struct Connector {
+    pub tcp: HttpConnector,
+    pub dialler: Dialler,
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Socket>;
+    type Error = StdError;
+    type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        self.tcp.poll_ready(context).map_err(Into::into)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let this = self.clone();
+        async move { this.connect(uri).await.map(TokioIo::new) }.boxed()
+    }
+}
+
+impl Connector {
+    async fn connect(&self, uri: Uri) -> Result<Socket, StdError> {
+        if let Some(door) = &self.dialler.door {
+            return Ok(dial_node(door)?);
+        }
+        let place = &uri.authority().map_or_else(String::new, ToString::to_string);
+        if relayed_node(place).is_some() {
+            return self.by_tunnel(place).await;
+        }
+        let route = self.dialler.routes().of(place);
+        let reached = reach(self.tcp.clone(), uri);
+        match route {
+            _ if self.dialler.is_direct => self.directly(place, reached.await).await,
+            Route::Direct => self.directly(place, reached.await).await,
+            Route::Misleading => match self.by_tunnel(place).await {
+                Ok(socket) => Ok(socket),
+                // No member may have the address any more.
+                Err(_) => self.directly(place, reached.await).await,
+            },
+            Route::Unknown => {
+                let tunnelled = async {
+                    tokio::time::sleep(HEAD_START).await;
+                    self.by_tunnel(place).await
+                };
+                let reached = tokio::select! {
+                    biased;
+                    reached = reached => reached,
+                    Ok(socket) = tunnelled => return Ok(socket),
+                };
+                match self.directly(place, reached).await {
+                    Ok(socket) => Ok(socket),
+                    Err(error) => self.by_tunnel(place).await.map_err(|_| error),
+                }
+            }
+        }
+    }
+
+    async fn directly(
+        &self,
+        place: &str,
+        reached: Result<(TcpStream, Duration), StdError>,
+    ) -> Result<Socket, StdError> {
+        let socket = self.secure(place, reached?).await?;
+        self.dialler.routes().reach(place);
+        Ok(socket)
+    }
+
+    async fn by_tunnel(&self, place: &str) -> Result<Socket, StdError> {
+        let clock = Clock::start();
+        let called_back = match relayed_node(place) {
+            Some(node) => self.dialler.callbacks.connect(node).await,
+            None => None,
+        };
+        let pipe = match called_back {
+            Some(pipe) => pipe,
+            None => tokio::time::timeout(TUNNEL, self.ask_relays(place)).await??,
+        };
+        self.secure(place, (pipe, clock.now().since(START) / TRIPS_TO_OPEN)).await
+    }
+
+    /// Asks one relay after the other, without waiting long for any.
+    async fn ask_relays(&self, place: &str) -> io::Result<Pipe> {
+        let dialler = &self.dialler.to_member(None).directly();
+        let mut relays = dialler.routes().relays().into_iter();
+        let mut calls = FuturesUnordered::new();
+        let mut problem = "no node relays to it".to_owned();
+        loop {
+            calls.extend(relays.next().map(|relay| async move {
+                let head = pb::TunnelRequest { address: place.to_owned(), ..Default::default() };
+                (tunnel::open(dialler, &relay, head).await, relay)
+            }));
+            match tokio::time::timeout(CALLED_AGAIN, calls.next()).await {
+                Ok(Some((Ok(pipe), relay))) => {
+                    dialler.routes().prefer(&relay);
+                    return Ok(pipe);
+                }
+                Ok(Some((Err(status), relay))) => {
+                    problem = format!("through {relay}: {}", describe(&status));
+                    if status.code() == Code::FailedPrecondition {
+                        break;
+                    }
+                }
+                Ok(None) => break,
+                Err(_) => {}
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::NotConnected, problem))
+    }
+
+    /// Notes the round trip of a new connection, and sets up TLS if it is used.
+    async fn secure<S>(
+        &self,
+        place: &str,
+        (stream, trip): (S, Duration),
+    ) -> Result<Socket, StdError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+        Wire: From<S> + From<TlsStream<S>>,
+    {
+        lock(&self.dialler.trips).take(place.to_owned(), trip);
+        let Some(secrecy) = &self.dialler.secrecy else {
+            return Ok(Socket::dialled(stream.into()));
+        };
+        let Expected { name, may_be_worker } = self.dialler.expected.clone();
+        let name = name.or_else(|| self.dialler.routes().name_at(place));
+        let (connector, expected) = (secrecy.config().into(), Expected { name, may_be_worker });
+        let most = Limit::FIRST_WORD.of(trip);
+        let shaken = shake_hands(stream, address::host(place), connector, expected);
+        tokio::time::timeout(most, shaken).await.unwrap_or_else(|_| {
+            let problem = format!("connected, but no word within {most:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, problem).into())
+        })
+    }
+}
+
+fn dial_node(door: &str) -> io::Result<Socket> {
+    let stream = local_socket::dial(door)?;
+    stream.set_nonblocking(true)?;
+    Ok(Socket::dialled(Wire::Local(UnixStream::from_std(stream)?)))
+}
+
+/// Connects to `uri` and measures the round trip.
+async fn reach(mut tcp: HttpConnector, uri: Uri) -> Result<(TcpStream, Duration), StdError> {
+    let clock = Clock::start();
+    let mut calls = FuturesUnordered::new();
+    while clock.now().since(START) < REACHED {
+        let (call, begun) = (tcp.call(uri.clone()), clock.now());
+        calls.push(async move { (call.await, begun) });
+        let answered = tokio::time::timeout(CALLED_AGAIN, calls.next());
+        if let Ok(Some((answered, begun))) = answered.await {
+            return Ok((answered?.into_inner(), clock.now().since(begun)));
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {REACHED:?}")).into())
+}
+
+/// Sets up TLS and waits for the first message of the node. `host` is only for proxies that route by it.
+async fn shake_hands<S>(
+    stream: S,
+    host: &str,
+    connector: TlsConnector,
+    expected: Expected,
+) -> Result<Socket, StdError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    Wire: From<TlsStream<S>>,
+{
+    let name = ServerName::try_from(host.to_owned())?;
+    let stream = connector.connect(name, stream).await.map_err(|error| {
+        let told = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
+        match told {
+            Some(told) => distrusted(&explain(told, End::Caller)),
+            None => error,
+        }
+    })?;
+    let shown = stream.get_ref().1.peer_certificates();
+    let them = shown.and_then(|chain| Identity::of(chain.first()?));
+    let them = them.ok_or_else(|| distrusted("the node's certificate has no name"))?;
+    // For the caller, the node that it means does not listen there.
+    expected.check(&them).map_err(|why| io::Error::new(io::ErrorKind::ConnectionRefused, why))?;
+    let mut socket = Socket::dialled(TlsStream::from(stream).into()).with(&them);
+    socket.await_word().await?;
+    Ok(socket)
+}

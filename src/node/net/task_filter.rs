@@ -1,0 +1,54 @@
+//! Selects tasks by function, key and id. The leader does so, and the client again, since earlier releases do not.
+
+use crate::proto as pb;
+use hustings_core::ids::TaskId;
+
+/// Empty fields select all tasks.
+#[derive(Clone, Debug, Default)]
+pub struct TaskFilter {
+    pub function: String,
+    pub key: String,
+    /// The last hexadecimal digits of the id, in lower case.
+    pub id_suffix: String,
+}
+
+impl TaskFilter {
+    pub(crate) fn of(request: &pb::ListTasksRequest) -> Self {
+        let (function, key) = (request.function_name.clone(), request.key.clone());
+        TaskFilter { function, key, id_suffix: request.id_suffix.clone() }
+    }
+
+    pub(crate) fn request(&self) -> pb::ListTasksRequest {
+        let TaskFilter { function: function_name, key, id_suffix } = self.clone();
+        pb::ListTasksRequest { function_name, key, id_suffix, ..Default::default() }
+    }
+
+    pub(crate) fn selects(&self, task: TaskId, function: &str, key: &str) -> bool {
+        let digits = (0..u128::BITS).step_by(4).map(|shift| (task.0 >> shift) as u32 & 0xf);
+        let wanted = self.id_suffix.chars().rev().map(|digit| digit.to_digit(16));
+        (self.function.is_empty() || is_named(function, &self.function))
+            && (self.key.is_empty() || self.key == key)
+            && digits.take(self.id_suffix.len()).map(Some).eq(wanted)
+    }
+}
+
+/// True if `given` is the function's name, with or without its modules.
+pub(crate) fn is_named(function: &str, given: &str) -> bool {
+    function.strip_suffix(given).is_some_and(|front| front.is_empty() || front.ends_with('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_fields_that_are_set_must_fit() {
+        let selects = |function: &str, key: &str, id_suffix: &str| {
+            let (function, key, id_suffix) = (function.into(), key.into(), id_suffix.into());
+            TaskFilter { function, key, id_suffix }.selects(TaskId(0xabc), "app.mail", "k")
+        };
+        assert!(selects("", "", "") && selects("mail", "k", "0abc") && selects("", "", "c"));
+        assert!(!selects("ail", "", "") && !selects("mail", "K", "") && !selects("", "", "ab"));
+        assert!(!selects("", "", "x") && !selects("", "", &format!("{:033x}", 0xabc)));
+    }
+}

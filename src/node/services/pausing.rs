@@ -1,0 +1,51 @@
+//! Pauses and resumes a function, on the leader.
+
+use crate::driver::{DriverHandle, Request};
+use crate::proto as pb;
+use crate::raft::{Replica, State};
+use hustings_core::config::did_you_mean;
+use hustings_core::state::PAUSE_LEVEL;
+use std::time::Duration;
+use tonic::Status;
+
+/// Longest wait until the change is committed.
+const WRITTEN: Duration = Duration::from_secs(5);
+/// Maximum number of paused functions.
+const MAX_PAUSED: usize = 1_000;
+
+/// Returns once the change is committed.
+pub(super) async fn change(
+    state: &Replica,
+    driver: &DriverHandle,
+    request: pb::PauseFunctionRequest,
+) -> Result<(), Status> {
+    let pb::PauseFunctionRequest { function_name: name, paused } = request;
+    check(&state.lock(), &name, paused).map_err(Status::failed_precondition)?;
+    driver
+        .tell(crate::driver::Input::Request(Request::PauseFunction { name: name.clone(), paused }));
+    match state.wait(WRITTEN, |state: &State| state.paused().contains(&name) == paused).await {
+        true => Ok(()),
+        false => Err(Status::unavailable("no majority has stored the change yet")),
+    }
+}
+
+fn check(state: &State, name: &str, paused: bool) -> Result<(), String> {
+    let level = state.level();
+    if level < PAUSE_LEVEL {
+        return Err(format!(
+            "pausing needs feature level {PAUSE_LEVEL}, the cluster is at {level}; upgrade all nodes"
+        ));
+    }
+    if state.paused().contains(name) {
+        return Ok(());
+    }
+    let has_tasks = || state.live().values().any(|live| live.spec.function.name == name);
+    if state.meaning(name).is_none() && !has_tasks() {
+        let hint = did_you_mean(name, state.function_names());
+        return Err(format!("the cluster knows no function {name:?}{hint}"));
+    }
+    match paused && state.paused().len() >= MAX_PAUSED {
+        true => Err(format!("{MAX_PAUSED} functions are paused, the limit")),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,88 @@
+//! Nodes that return at other addresses, and how voters tell each other.
+
+use crate::bugs::Bug;
+use crate::network::{Sent, Wire};
+use crate::nodes::member;
+use crate::script::Director;
+use crate::world::World;
+use hustings_core::record::{Cause, Record};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval at which a voter that has moved calls the others.
+const ROUND: Duration = Duration::from_millis(100);
+/// A node starts at its name behind this prefix.
+const PREFIX: &str = "sim:";
+
+/// The addresses of the nodes that have moved.
+#[derive(Debug, Default)]
+pub(crate) struct Moves(pub BTreeMap<Arc<str>, String>);
+
+impl Moves {
+    pub(crate) fn address_of(&self, name: &str) -> String {
+        self.0.get(name).cloned().unwrap_or_else(|| format!("{PREFIX}{name}"))
+    }
+
+    /// The name of the node at `address`; empty if there is none.
+    pub(crate) fn name_at(&self, address: &str) -> Arc<str> {
+        let moved =
+            self.0.iter().find(|(_, there)| *there == address).map(|(name, _)| name.clone());
+        let first = address.strip_prefix(PREFIX).filter(|name| !self.0.contains_key(*name));
+        moved.unwrap_or_else(|| first.unwrap_or_default().into())
+    }
+}
+
+impl Director {
+    /// Ends a node and gives it another address: that of another dead node, which gets this one's, or else a new one.
+    pub(super) async fn move_node(&self, name: &Arc<str>) {
+        self.nodes.kill(name).await;
+        let world = self.world();
+        let is_dead =
+            |other: &Arc<str>| world.soul(other).is_some_and(|(_, life, _)| life.has_ended());
+        let other = world.names().into_iter().find(|other| other != name && is_dead(other));
+        let new = format!("moved:{}", world.number());
+        let new = other.as_ref().map_or(new, |other| world.address_of(other));
+        let old = world.address_of(name);
+        world
+            .moves()
+            .0
+            .extend(other.map(|other| (other, old)).into_iter().chain([(name.clone(), new)]));
+        if let Some((id, ..)) = world.soul(name) {
+            world.record_fault(id, id, Record::fault(Cause::MOVED), 0.0);
+        }
+    }
+}
+
+/// What a voter does by `Meet` and `Join` while it has no leader, or its seat has another address: it exchanges
+/// addresses with the voters at the addresses that its operator gave, and asks the leader to move its seat.
+pub(super) async fn announce(world: Arc<World>, name: Arc<str>) {
+    let Some(post) = world.post(&name) else { return };
+    let (me, wire) =
+        (member(&world, post.id, &name), Wire::new(world.clone(), post.id, post.life.clone()));
+    while post.life.awake().await && world.bug != Some(Bug::AddressNotLearned) {
+        let view = post.consensus.view();
+        let is_lost = view.leader.is_none() || (view.leader == Some(me.id) && !view.ready);
+        if is_lost || post.consensus.seat_address(me.id).is_some_and(|seat| seat != me.address) {
+            for (other_name, other) in world.living() {
+                let (wire, post, me) = (wire.clone(), post.clone(), me.clone());
+                let there = world.address_of(&other_name);
+                tokio::spawn(async move {
+                    if !matches!(wire.carry(&other.life, me.id, other.id).await, Sent::Arrived) {
+                        return;
+                    }
+                    other.consensus.hear_address(me.id, &me.address);
+                    if matches!(wire.carry(&other.life, other.id, me.id).await, Sent::Arrived) {
+                        post.consensus.hear_address(other.id, &there);
+                    }
+                    if other.consensus.view().ready && other.consensus.seat_address(me.id).is_some()
+                    {
+                        // If the request is refused or lost, it is repeated in the next round.
+                        let _ = other.consensus.seat_or_move(me).await;
+                    }
+                });
+            }
+        }
+        world.clock.sleep(ROUND).await;
+    }
+}
