@@ -349,6 +349,32 @@ def test_viewers_are_bounded_and_their_places_are_free_again(node: hs.Node) -> N
     eventually(free)
 
 
+@pytest.mark.parametrize("shown", [False, True])
+@pytest.mark.filterwarnings("ignore::hustings.HustingsWarning")
+def test_a_page_that_hides_keys_hides_those_of_limits(shown: bool, tmp_path: Path) -> None:
+    key, gate = "customer-4711", tmp_path / "gate"
+    page: dict[str, Any] = {"http": "0.0.0.0:0", "http_open": True, "http_failures": shown}
+    node = hs.Node("open", slots=2, config=hs.Config.ci(), tasks=["sample_tasks"], **page)
+    node.start()
+    try:
+        with hs.Cluster.connect(str(node.address)) as cluster:
+            limits = [hs.Limit(key, concurrent=1, per_second=rate) for rate in (50, 60)]
+            submit = [cluster.options(limit=limit).submit for limit in limits]
+            _, waiting = [call("sample_tasks.pass_gate", str(gate)) for call in submit]
+            eventually(lambda: waiting.why().kind == "limited")
+            eventually(lambda: "limit_changed" in json.dumps(first_message(node)["rows"]))
+            message = first_message(node)
+            why = ask(node.http_address, f"/why?task={waiting.task_id}")[2]
+            gate.touch()
+        assert len(message["status"]["limits"]) == 1
+        assert "waits for its limit" in why
+        texts = [json.dumps(message["status"]), json.dumps(message["rows"]), why]
+        assert [key in text for text in texts] == [shown] * 3
+    finally:
+        gate.touch()
+        node.stop(5)
+
+
 def open_stream(address: str | None) -> http.client.HTTPResponse:
     """A viewer; its connection lasts as long as the answer does."""
     assert address is not None

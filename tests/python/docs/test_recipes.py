@@ -36,7 +36,9 @@ def test_every_recipe_is_known_short_and_on_its_page() -> None:
 
 
 @pytest.mark.timeout(200)
-@pytest.mark.parametrize("name", SAYS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(n, marks=[pytest.mark.slow] * (n == "grid_search")) for n in SAYS]
+)
 def test_a_recipe_does_what_it_says(name: str, tmp_path: Path) -> None:
     for module in NEEDED.get(name, ()):
         pytest.importorskip(module, reason=f"{module} is not installed")

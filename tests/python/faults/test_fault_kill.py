@@ -63,6 +63,7 @@ def test_row_21_all_nodes_are_restarted_one_after_the_other(judged: Judge, mode:
     assert result["sigterm_exit_codes"] == {"0": 4}
 
 
+@pytest.mark.slow
 def test_row_35_a_node_is_stopped_at_every_point(judged: Judge, record_property: Any) -> None:
     kinds = ("terminate", "terminate twice", "terminate at an election", "terminate at the start")
     result = judged(plan("disk", *kinds, strikes=8))

@@ -86,11 +86,12 @@ def test_a_failure_is_the_tasks_own(cluster: hs.Cluster) -> None:
     ("tests", "least"),
     [
         (["dask_suite.py"], 10),
-        pytest.param(["--pyargs", "dask.bag.tests.test_bag"], 150, marks=pytest.mark.slow),
-        pytest.param(["--pyargs", "dask.array.tests.test_reductions"], 45, marks=pytest.mark.slow),
+        (["--pyargs", "dask.bag.tests.test_bag"], 150),
+        (["--pyargs", "dask.array.tests.test_reductions"], 45),
     ],
     ids=["get", "bags", "reductions"],
 )
+@pytest.mark.slow
 def test_dasks_own_tests_pass(
     tests: list[str], least: int, tmp_path: Path, record_property: Any
 ) -> None:

@@ -31,7 +31,11 @@ def restart(node: NodeProcess, *options: str) -> None:
 
 
 @pytest.mark.timeout(240)
-@pytest.mark.parametrize("leader_first", [True, False], ids=["leader first", "leader last"])
+@pytest.mark.parametrize(
+    "leader_first",
+    [True, pytest.param(False, marks=pytest.mark.slow)],
+    ids=["leader first", "leader last"],
+)
 def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_first: bool) -> None:
     (tmp_path / "old.toml").write_text(OLD)
     old = ("--config", str(tmp_path / "old.toml"))

@@ -44,6 +44,7 @@ def hosts() -> Iterator[Hosts]:
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rtt_ms", RTTS_MS)
 def test_voters_that_are_far_apart_keep_their_leader_and_replace_a_dead_one(
     rtt_ms: float, tmp_path: Path

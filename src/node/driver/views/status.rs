@@ -86,6 +86,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
         },
     });
     let scheduler = task_loop.engine.scheduler();
+    let idle = task_loop.host.clock.now().since(task_loop.last_busy);
     let missing = scheduler.missing_functions().into_iter();
     let paused = state.paused().iter().map(|name| (name.clone(), scheduler.paused_tasks(name)));
     LoopStatus {
@@ -104,7 +105,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             limited_keys: state.limited_keys().len() as u64,
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
-            idle_ms: task_loop.host.clock.now().since(task_loop.last_busy).as_millis() as u64,
+            idle_ms: if task_loop.engine.worker().is_idle() { idle.as_millis() as u64 } else { 0 },
             store: state.rules().map(|_| store_status(&state)),
             ..Default::default()
         },
