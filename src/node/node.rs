@@ -94,8 +94,9 @@ impl Node {
         }
         let votes = !entry.founders.is_empty() || entry.join.is_empty() || entry.voter;
         if self.parts.view.consensus.is_none() && votes {
-            let problem = "this node was made a worker (may_vote=False, or the certificate of a worker), it cannot vote".to_owned();
-            return Err(Error::InvalidPeers { problem });
+            let problem = "this node was made a worker (may_vote=False, or the certificate of a \
+                           worker), it cannot vote";
+            return Err(Error::InvalidPeers { problem: problem.to_owned() });
         }
         self.parts.view.set_voting(votes);
         self.spawn(self.parts.joiner.clone().enter(entry))

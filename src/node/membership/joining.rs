@@ -289,7 +289,7 @@ impl Joiner {
         }
     }
 
-    /// Returns when Raft tells this voter of a new leader, so that it need not wait at an address that a voter has left.
+    /// Returns when Raft tells this voter of a new leader, so that it does not wait at an address that was left.
     async fn new_leader(&self) {
         if !self.has_log() || self.leader.leads() {
             return std::future::pending().await;

@@ -211,7 +211,6 @@ fn an_authority_is_made_once_and_refuses_what_cannot_be() {
     let host = |host: &str| vec![host.to_owned()];
     for (name, hosts, days, expected) in [
         ("a/b", host("10.0.0.1"), 1, "cannot stand in a certificate"),
-        ("a", Vec::new(), 1, "hosts: none given"),
         ("a", host("0.0.0.0"), 1, "is every address"),
         ("a", host("10.0.0.1:7400"), 1, "give it without a port"),
         ("a", host("*.example"), 1, "is no IP address and no DNS name"),

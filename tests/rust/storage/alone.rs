@@ -50,7 +50,7 @@ async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_cannot_come_
     );
     assert!(force(kept, before.cluster).is_err(), "what has happened does not happen again");
 
-    let node = run(kept, "n1", Entry::default()).await.unwrap();
+    let node = run(kept, cluster.nodes[(led + 1) % 3].name(), Entry::default()).await.unwrap();
     let mut cluster = Cluster { nodes: vec![node.clone()] };
     accepted_everywhere(&cluster, 20).await;
     accept(&cluster.client().await, 5).await;

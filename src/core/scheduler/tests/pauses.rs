@@ -4,6 +4,9 @@ use super::*;
 use crate::state::command::AssignCause;
 use crate::task::{LEVEL, Limit};
 
+/// The function of all tasks that [`Bench::submit`] sends.
+const NAME: &str = "f";
+
 fn bench(slots: u32) -> Bench {
     let mut bench = Bench::new(0);
     bench.join_as(LEADER, Member { slots, level: LEVEL, ..Member::default() });
@@ -11,7 +14,7 @@ fn bench(slots: u32) -> Bench {
 }
 
 fn pause(paused: bool) -> Command {
-    Command::PauseFunction { name: spec(0).function.name, paused }
+    Command::PauseFunction { name: NAME.into(), paused }
 }
 
 #[test]
@@ -30,7 +33,7 @@ fn a_paused_function_starts_nothing_under_any_leader_and_all_after_it_is_resumed
             [1, 2, 3].map(|task| (bench.holder(task), bench.why(task).0)),
             [(None, "paused"); 3]
         );
-        assert_eq!(bench.leader().paused_tasks(&spec(0).function.name), 3);
+        assert_eq!(bench.leader().paused_tasks(NAME), 3);
         assert!(bench.leader().backlog().is_empty(), "more nodes would not help");
         bench.elect(NOON_MS);
     }
@@ -56,7 +59,7 @@ fn a_node_without_slots_gets_no_task_and_the_backlog_says_what_waits() {
     let mut bench = bench(0);
     bench.submit(spec(1));
     bench.submit(spec(2));
-    let name = spec(0).function.name;
+    let name = NAME.to_owned();
     assert_eq!(
         bench.why(1),
         ("no_node", "no node can take it: no member has a slot for tasks".to_owned())
