@@ -287,7 +287,10 @@ class Cluster(BaseCluster):
         """
         refuse_import()
         named = os.environ.get("HUSTINGS_CONNECT", "")
+        if not all(isinstance(address, str) for address in addresses):
+            raise TypeError('connect: give each address as text, e.g. connect(*["host:7400"])')
         addresses = addresses or tuple(named.replace(",", " ").split())
+        addresses = tuple(one for address in addresses for one in address.split(","))
         if not addresses:
             raise ConfigError(
                 'connect: give at least one address, e.g. "127.0.0.1:7400", or set HUSTINGS_CONNECT'
@@ -423,10 +426,10 @@ class Cluster(BaseCluster):
         key: str | None = None,
     ) -> list[dict[str, Any]]:
         """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
-        ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error`` and ``waits_for``.
-        ``state="quarantined"`` lists those whose nodes or runners died too often. ``name``
-        selects those of a function (``app.mail`` or ``mail``), ``key`` those with that key; of
-        finished tasks, only failed ones keep their key.
+        ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error``, ``waits_for`` and
+        ``is_cleanup``. ``state="quarantined"`` lists those whose nodes or runners died too often.
+        ``name`` selects those of a function (``app.mail`` or ``mail``), ``key`` those with that
+        key; of finished tasks, only failed ones keep their key.
 
         At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
 
@@ -453,7 +456,8 @@ class Cluster(BaseCluster):
         timeout: Duration = 30.0,
     ) -> list[str]:
         """Cancel the unfinished tasks that :meth:`tasks` lists for ``name`` and ``key``, and return
-        the ids of those that were cancelled. Running tasks go on, unless ``kill`` is set.
+        the ids of those that were cancelled. Running tasks go on, unless ``kill`` is set. The
+        cleanups of cancelled tasks always do.
 
         Raises:
             ConfigError: Neither ``name`` nor ``key`` is given.

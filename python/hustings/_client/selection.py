@@ -61,13 +61,14 @@ def cancel_ids(
 def cancel_selected(
     client: _core.Client, only: tuple[str, str, str], kill: bool, timeout: float
 ) -> dict[str, bool]:
-    """Cancel the unfinished tasks that a filter selects; return for each whether it was."""
+    """Cancel the unfinished tasks that a filter selects; return for each whether it was.
+    Cleanups are left to run: they have the function and the key of the task that was cancelled."""
     done: dict[str, bool] = {}
     # A task may return from its node between two lists, so the waiting ones are listed twice.
     for state in ("pending", "assigned", "pending"):
         while True:
             rows = client.tasks(state, MAX_LISTED, timeout, only)
-            ids = [uuid.UUID(row["task_id"]) for row in rows]
+            ids = [uuid.UUID(row["task_id"]) for row in rows if not row["is_cleanup"]]
             cancelled = cancel_ids(client, [task.bytes for task in ids], kill, timeout)
             done.update((str(task), task.bytes in cancelled) for task in ids)
             if len(rows) < MAX_LISTED or not cancelled:

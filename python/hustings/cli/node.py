@@ -17,6 +17,7 @@ from pathlib import Path
 from .. import _core, certs, loads
 from ..config import Config, read_toml
 from ..errors import (
+    AuthError,
     BindError,
     ConfigError,
     DataDirLockedError,
@@ -33,6 +34,7 @@ from ..text_file import read_text
 from .service import ServiceManager
 
 OK = 0
+JOIN_CHECK_S = 0.5
 TOKEN_LIMIT_BYTES = 4_096
 """Of a file with a join token."""
 NODE_FAILED = 0
@@ -94,6 +96,9 @@ def _serve(
         ).start()
     caught = waiter.wait()
     if caught == NODE_FAILED:
+        if isinstance(node.failure, AuthError):
+            # Exit code 1, so that a supervisor starts it again: its token may still be good.
+            raise HustingsError(str(node.failure)) from node.failure
         raise node.failure or StorageError(f"node {node.name} ended by itself")
     waiter.on_next(lambda: _hurry(node, waiter))
     manager.stopping()
@@ -108,8 +113,18 @@ def _serve(
     return OK if whole else CUT_SHORT
 
 
+def _has_joined(node: Node) -> bool:
+    with contextlib.suppress(HustingsError):
+        node.wait_ready(JOIN_CHECK_S)
+        return True
+    return False
+
+
 def _stop_when_idle(node: Node, limit_s: float) -> None:
-    """Stop the node in order, as SIGTERM does, once it has held no task for so long."""
+    """Stop the node in order, as SIGTERM does, once it was a member without a task for so long."""
+    while not _has_joined(node):
+        time.sleep(JOIN_CHECK_S)
+    time.sleep(limit_s)
     with contextlib.suppress(HustingsError):  # it has stopped for another reason
         while (left_s := limit_s - node._single.status()["idle_s"]) > 0:
             time.sleep(left_s)
@@ -180,7 +195,10 @@ def _certificate(arguments: argparse.Namespace, cleanup: contextlib.ExitStack) -
     if token is None:
         return folder
     if folder is None and (_votes(arguments) or arguments.data_dir):
-        raise ConfigError("--token: say where the certificate goes (--tls FOLDER)")
+        raise ConfigError(
+            "--token: say where the certificate goes (--tls FOLDER); a node that votes needs a "
+            "token of its own, not that of workers"
+        )
     folder = folder or cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hustings-tls-"))
     if not certs.needs_certificate(folder):
         return folder  # it came for this token at an earlier start

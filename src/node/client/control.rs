@@ -299,7 +299,7 @@ impl Client {
         match tokio::time::timeout(most, grpc.drain(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner().handed_back),
             Ok(Err(status)) if status.code() == tonic::Code::DeadlineExceeded => {
-                let what = format!("the tasks that still run on {address}; it starts no others");
+                let what = "the tasks that still run on that node; it starts no others".to_owned();
                 Err(Error::WaitTimeout { what, waited: grace })
             }
             Ok(Err(status)) => Err(from_status("address", &address, &status)),

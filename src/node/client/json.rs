@@ -54,6 +54,7 @@ pub fn task(task: &TaskInfo) -> Value {
         "finished_at": (task.finished_ms > 0).then_some(task.finished_ms as f64 / 1_000.0),
         "error": text(&task.error),
         "waits_for": text(&task.waits_for),
+        "is_cleanup": task.is_cleanup,
     })
 }
 

@@ -117,16 +117,33 @@ pub(crate) struct Speaker {
 /// are recognised.
 type Report = Box<dyn Fn(Event) + Send + Sync>;
 
+/// The messages for one member.
+struct Queue {
+    instructions: mpsc::UnboundedReceiver<Instruction>,
+    /// The last list of members. Each new stream repeats it, since no inventory shows that a node has missed one.
+    members: Option<ToWorker>,
+}
+
+impl Queue {
+    async fn recv(&mut self) -> Option<Instruction> {
+        let instruction = self.instructions.recv().await;
+        if let Some((members @ ToWorker::Members(_), _)) = &instruction {
+            self.members = Some(members.clone());
+        }
+        instruction
+    }
+}
+
 /// Serves one member until `instructions` is closed. Reports each broken connection. If the node's process is gone, the
 /// link ends.
 async fn run(
     speaker: Speaker,
     transport: Arc<dyn WorkerTransport>,
     member: Member,
-    mut instructions: mpsc::UnboundedReceiver<Instruction>,
+    instructions: mpsc::UnboundedReceiver<Instruction>,
     report: Report,
 ) {
-    let mut refusals = 0;
+    let (mut refusals, mut instructions) = (0, Queue { instructions, members: None });
     loop {
         match serve(&speaker, transport.as_ref(), &member, &mut instructions, &report).await {
             End::Closed => return,
@@ -149,7 +166,7 @@ async fn run(
 }
 
 /// Drops messages while there is no connection, until the link is closed. The next inventory shows what the node lacks.
-async fn closed(instructions: &mut mpsc::UnboundedReceiver<Instruction>) {
+async fn closed(instructions: &mut Queue) {
     while instructions.recv().await.is_some() {}
 }
 
@@ -157,7 +174,7 @@ async fn serve(
     speaker: &Speaker,
     transport: &dyn WorkerTransport,
     member: &Member,
-    instructions: &mut mpsc::UnboundedReceiver<Instruction>,
+    instructions: &mut Queue,
     report: &Report,
 ) -> End {
     let (outbox, requests) = mpsc::unbounded_channel();
@@ -172,6 +189,12 @@ async fn serve(
         Err(_) => return End::Broken,
     };
     let mut sent = BTreeSet::new();
+    if let Some(members) = instructions.members.clone() {
+        let requests = encode((members, Vec::new()), speaker, &mut sent);
+        if requests.into_iter().any(|request| outbox.send(request).is_err()) {
+            return End::Broken;
+        }
+    }
     let (mut settled, mut settled_due) = (Vec::new(), None);
     loop {
         let waited = OptionFuture::from(settled_due.map(tokio::time::sleep_until));

@@ -7,6 +7,7 @@ use crate::net::dialling::Dialler;
 use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
+use crate::tls::verify::A_VOTER;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
@@ -137,10 +138,21 @@ impl AdmissionCalls {
             oldest_protocol: *PROTOCOLS.start(),
             probe,
         };
-        let mut client = PeerServiceClient::new(self.channel(address)?)
-            .max_encoding_message_size(self.message_bytes);
         let within = if probe { CALL + PROBE } else { CALL };
-        let answer = self.bounded(address, within, client.join(request)).await?;
+        let ask = async |dialler: &Dialler| {
+            let mut client = PeerServiceClient::new(dialler.lazily(&endpoint(address)?))
+                .max_encoding_message_size(self.message_bytes);
+            self.bounded(address, within, client.join(request.clone())).await
+        };
+        let answer = match ask(&self.dialler).await {
+            // With the certificate of a worker, a node may only say where the leader is. Its other words do not count.
+            Err(Refused::ForNow(problem)) if problem.ends_with(A_VOTER) => {
+                let answer = ask(&self.dialler.to_member(None)).await;
+                let leader_address = answer.map_err(|_| Refused::ForNow(problem))?.leader_address;
+                pb::JoinResponse { leader_address, ..Default::default() }
+            }
+            answer => answer?,
+        };
         self.view.hear_address(NodeId(answer.node), &answer.address);
         let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
         let pb::JoinResponse { admitted, removed, unreachable, .. } = answer;
@@ -158,10 +170,7 @@ impl AdmissionCalls {
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Refused> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| {
-            Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") })
-        })?;
-        Ok(self.dialler.lazily(&endpoint))
+        Ok(self.dialler.lazily(&endpoint(address)?))
     }
 
     async fn bounded<T>(
@@ -191,6 +200,11 @@ fn refused(address: &str, status: &Status) -> Refused {
         Code::AlreadyExists => Refused::InUse(Error::NodeIdInUse { problem }),
         _ => Refused::ForNow(format!("{address}: {}", innermost(status))),
     }
+}
+
+fn endpoint(address: &str) -> Result<Endpoint, Refused> {
+    Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|e| Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") }))
 }
 
 /// The innermost cause of an error; it is the one that helps the user.

@@ -72,6 +72,9 @@ pub(super) fn below_tls13() -> Error {
     Error::PeerMisbehaved(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)
 }
 
+/// The end of the error if a worker answers instead of any node that may vote.
+pub(crate) const A_VOTER: &str = "a voter";
+
 /// The node that a caller means to reach.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Expected {
@@ -88,8 +91,7 @@ impl Expected {
         if is_named && (self.may_be_worker || them.role == Role::Peer) {
             return Ok(());
         }
-        let meant =
-            self.name.as_ref().map_or("a voter".to_owned(), |name| format!("node {name:?}"));
+        let meant = self.name.as_ref().map_or(A_VOTER.to_owned(), |name| format!("node {name:?}"));
         Err(format!("{} {:?} answers there, not {meant}", them.role.as_str(), them.name))
     }
 }

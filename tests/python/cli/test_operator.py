@@ -3,6 +3,7 @@
 import json
 import time
 import uuid
+from pathlib import Path
 
 import pytest
 
@@ -18,6 +19,15 @@ SQUARE = "sample_tasks.square"
 def say_and_return(value):
     print("first\n\x1b[2Jsecond")
     return value
+
+
+@hs.task
+def await_approval(path):
+    ctx = hs.get_context()
+    try:
+        ctx.wait_for("approval")
+    finally:
+        ctx.step(Path(path).touch)
 
 
 @pytest.fixture(scope="module")
@@ -128,3 +138,15 @@ def test_an_end_of_an_id_must_belong_to_exactly_one_task(cluster):
         cluster.why("feedbeef")
     with pytest.raises(hs.TaskNotFoundError, match="ends in 0123456789"):
         cluster.why("0123456789")
+
+
+@pytest.mark.parametrize("kill", [False, True])
+def test_cancelling_by_function_leaves_the_cleanups_to_run(cluster, tmp_path, kill):
+    futures = [cluster.submit(await_approval, str(tmp_path / str(n))) for n in range(5)]
+    wait_until("their waits", lambda: all(f.why().kind == "waiting" for f in futures))
+    cluster.pause_function(await_approval.name)
+    cancelled = cluster.cancel_all(name="await_approval", kill=kill)
+    assert sorted(cancelled) == sorted(future.task_id for future in futures)
+    assert cluster.cancel_all(name="await_approval", kill=kill) == []
+    cluster.resume_function(await_approval.name)
+    wait_until("all cleanups", lambda: len(list(tmp_path.iterdir())) == 5)

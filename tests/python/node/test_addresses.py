@@ -2,6 +2,7 @@
 same with dropped packets and NAT is in ``test_real_networks.py``."""
 
 import json
+import signal
 import subprocess
 import sys
 import urllib.request
@@ -99,7 +100,7 @@ def test_voters_find_each_other_at_swapped_new_and_renamed_addresses(start, tls,
 
 
 def test_one_address_reaches_workers_that_have_no_inbound_port(start, tls, tmp_path):
-    voter, for_clients, nowhere, gate, gate_clients, admit, metrics = addresses(7)
+    voter, for_clients, nowhere, gate, gate_clients, admit, metrics, first_worker = addresses(8)
     token = certs.create_worker_token(ca=tmp_path / "ca", at=admit)
     hidden = ["--listen-clients", for_clients, "--advertise-clients", nowhere]
     authority = ["--ca", tmp_path / "ca", "--admit", admit, "--metrics", metrics]
@@ -126,9 +127,10 @@ def test_one_address_reaches_workers_that_have_no_inbound_port(start, tls, tmp_p
         with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=30) as page:
             assert f'hustings_backlog{{task="{SQUARE}",labels="is=w1"}} 1' in page.read().decode()
         # Both claim the address of the voter, as nodes in other private networks may.
-        for name in ("w1", "w2"):
-            behind = ["--listen", "127.0.0.1:0", "--advertise", voter, "--label", f"is={name}"]
-            start(name, "--token", token, "--join", gate, *behind)
+        # The second one knows only a node with the certificate of a worker.
+        for name, listen, join in (("w1", first_worker, gate), ("w2", "127.0.0.1:0", first_worker)):
+            behind = ["--listen", listen, "--advertise", voter, "--label", f"is={name}"]
+            start(name, "--token", token, "--join", join, *behind)
         assert first.result(30) == 9
         there = cluster.options(labels={"is": "w2"})
         large = bytes(range(256)) * (1 << 14)
@@ -143,6 +145,28 @@ def test_one_address_reaches_workers_that_have_no_inbound_port(start, tls, tmp_p
                 script.drain("w1")
         cluster.drain("w1")
         wait_until("its drain", lambda: [m.name for m in cluster.members() if m.draining] == ["w1"])
+
+
+def test_a_worker_that_reconnects_late_learns_where_the_voters_are(start, tmp_path):
+    first, second, nowhere = addresses(3)
+    options = ["--data-dir", tmp_path / "a", "--slots", 0]
+    voter = start("a", "--listen", first, *options)
+    hidden = ["--listen", "127.0.0.1:0", "--advertise", nowhere]
+    worker = start("w", "--join", f"{first},{second}", *hidden)
+    with hs.Cluster.connect(f"{first},{second}", timeout=30) as cluster:
+        wait_until("the worker", lambda: "w" in alive(cluster))
+        assert cluster.submit(SQUARE, 2).result(30) == 4
+        # It misses the leader's news of the move.
+        worker.send_signal(signal.SIGSTOP)
+        voter.kill()
+        voter.wait()
+        start("a", "--listen", second, *options)
+        wait_until("the move", lambda: alive(cluster).get("a") == second)
+        worker.send_signal(signal.SIGCONT)
+        large = bytes(range(256)) * (1 << 12)
+        future = cluster.submit("give_back", large)
+        assert future.result(30) == large
+        assert "handed_back" not in [event.kind for event in future.history()]
 
 
 def test_a_worker_renews_until_its_token_is_revoked(start, tls, tmp_path):
@@ -163,7 +187,7 @@ def test_a_worker_renews_until_its_token_is_revoked(start, tls, tmp_path):
         certs.revoke(known, ca=ca)
         with pytest.raises(hs.AuthError, match="revoked"):
             certs.enrol(token, tmp_path / "late")
-        assert worker.wait(30) != 0
+        assert worker.wait(30) == 1
         assert "its join token was revoked" in (tmp_path / "w.log").read_text()
         wait_until("its end", lambda: "w" not in alive(cluster))
         # A fresh token replaces the expired certificate.

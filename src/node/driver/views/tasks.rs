@@ -102,6 +102,7 @@ fn live_out(
         finished_ms: 0,
         error: String::new(),
         waits_for: suspension(state, live, log_ms).map(|why| why.sentence).unwrap_or_default(),
+        is_cleanup: live.spec.is_cleanup(),
     }
 }
 
@@ -128,5 +129,6 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         finished_ms: leader.on_the_wall(done.finished_ms),
         error: done.finished.outcome.error().unwrap_or_default(),
         waits_for: String::new(),
+        is_cleanup: false,
     }
 }
