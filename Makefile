@@ -207,8 +207,9 @@ bench-peers: $(VENV)/.fast $(INSTALLED)/.built  ## beside pools, Dask, Ray, Cele
 soak: $(VENV)/.installed  ## 25 minutes: kills, restarts, new voters, values up to 20 MB; is anything lost? SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out $(OUT) $(SOAK)
 
-netns: $(VENV)/.installed  ## hosts (network namespaces) inside TLS: one is cut off; 1, 30, 80 and 200 ms apart; wants root
-	RTTS_MS=1,30,80,200 CALM_S=60 $(BIN)/python -m pytest -rA tests/python/node/test_namespaces.py
+netns: $(VENV)/.installed  ## hosts (network namespaces) inside TLS: cut off, far apart, moved, behind tunnels and NAT; wants root
+	RTTS_MS=1,30,80,200 CALM_S=60 $(BIN)/python -m pytest -rA tests/python/node/test_namespaces.py \
+	tests/python/node/test_real_networks.py
 
 fuzz:  ## an hour: decoders and recovery are fed odd bytes; wants nightly Rust and cargo-fuzz; FUZZ=60 seconds each
 	for target in decoders recovery; do \

@@ -96,8 +96,8 @@ def _serve(
         ).start()
     caught = waiter.wait()
     if caught == NODE_FAILED:
-        if isinstance(node.failure, AuthError):
-            # Exit code 1, so that a supervisor starts it again: its token may still be good.
+        if _needs_fresh_start(node.failure, arguments):
+            # Exit code 1, so that a supervisor starts it again.
             raise HustingsError(str(node.failure)) from node.failure
         raise node.failure or StorageError(f"node {node.name} ended by itself")
     waiter.on_next(lambda: _hurry(node, waiter))
@@ -111,6 +111,13 @@ def _serve(
     whole = node.stop(arguments.grace)
     waiter.finish()
     return OK if whole else CUT_SHORT
+
+
+def _needs_fresh_start(failure: BaseException | None, arguments: argparse.Namespace) -> bool:
+    """Whether a worker's certificate has expired, or its cluster was founded anew and no data
+    directory ties it to the earlier one."""
+    is_replaced = "belongs to cluster" in str(failure) and arguments.data_dir is None
+    return isinstance(failure, AuthError) or is_replaced
 
 
 def _has_joined(node: Node) -> bool:

@@ -240,4 +240,4 @@ def test_a_worker_ends_when_its_cluster_is_founded_anew(start):
     head.kill()
     head.wait()
     start("a", "--listen", voter)
-    assert worker.wait(60) != 0
+    assert worker.wait(60) == 1
