@@ -694,6 +694,9 @@ class Client:
 
         Raises ``UnacceptedError`` for what it has not accepted. Obeys Ctrl-C.
         """
+    def await_answers(self, timeout: float) -> None:
+        """Wait like ``flush``, but report no task that was not accepted."""
+
     def flush_async(self, timeout: float) -> AsyncioFuture[None]:
         """``flush`` for a coroutine; cancelling it ends the wait."""
     def unanswered(self) -> int:

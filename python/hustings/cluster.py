@@ -467,7 +467,7 @@ class Cluster(BaseCluster):
         if not any(only):
             raise ConfigError("cancel_all: give name= or key=")
         # Tasks of this client that are still on their way count too.
-        self.flush(timeout)
+        self._client.await_answers(timeout)
         done = selection.cancel_selected(self._client, only, kill, timeout)
         return [task for task, is_cancelled in done.items() if is_cancelled]
 

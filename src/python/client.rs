@@ -626,6 +626,14 @@ impl Client {
         process(py)?.block_on(py, async move { home.client.flush(timeout, last).await })
     }
 
+    /// Waits like `flush`, but reports no task that was not accepted.
+    fn await_answers(&self, py: Python<'_>, timeout: f64) -> PyResult<()> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        self.check(py)?;
+        let home = self.home.clone();
+        process(py)?.block_on(py, async move { home.client.await_answers(timeout).await.map(drop) })
+    }
+
     /// Like `flush`, for coroutines.
     fn flush_async<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyAny>> {
         let timeout = parse_seconds(py, "timeout", timeout)?;

@@ -12,7 +12,8 @@ from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
 
 MAX_LISTED = 100_000
 """Tasks in one list, and in one cancellation."""
-_SUFFIX = re.compile(r"[0-9a-f]{4,31}")
+SUFFIX_DIGITS = 4
+_SUFFIX = re.compile(rf"[0-9a-f]{{{SUFFIX_DIGITS},31}}")
 _SHOWN = 5
 
 

@@ -25,7 +25,7 @@ from .._client.schedules import Schedule, find_schedule
 from .._client.selection import MAX_LISTED
 from .._durations import as_seconds
 from ..cluster import Cluster
-from ..errors import ConfigError, TaskNotFoundError
+from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
 from ..future import wait
 from ..history.events import KINDS, EventLog
 from ..history.missing import lack_of_voters
@@ -75,6 +75,8 @@ def check(run: str, arguments: Namespace) -> None:
 
 def check_id(text: str) -> None:
     """Refuses what is neither the id of a task nor the end of one."""
+    if 0 < len(text) < selection.SUFFIX_DIGITS:
+        raise InvalidTaskIdError(f"task_id={text!r}: not a UUID, nor its last 4 or more digits")
     if not selection.suffix_of(text):
         task_id_bytes(text)
 
@@ -397,7 +399,7 @@ def print_result(cluster: Cluster, arguments: Namespace) -> int:
         return 1
     value = future.result()
     try:
-        print(json.dumps(value))
+        print(json.dumps(value, allow_nan=False))
     except (TypeError, ValueError):
         print(json.dumps(repr(value)) if arguments.json else "\n".join(_safe_lines(repr(value))))
     return 0
@@ -516,7 +518,9 @@ def print_status(cluster: Cluster, as_json: bool) -> int:
     counts = [f"{name.replace('_', ' ')} {count}" for name, count in now.counters.items() if count]
     print(_wrap("tasks", ", ".join(counts) or "none yet"))
     for name, count in status["missing_functions"].items():
-        print(_wrap("missing", f"{name}: {count} waiting, and no node has this function"))
+        print(
+            _wrap("missing", f"{name}: {count} waiting, and no node with slots has this function")
+        )
     for name, count in status["paused_functions"].items():
         print(_wrap("paused", f"{name}: {count} waiting"))
     if dated := [m for m in now.members if m.certificate_expires_at]:
@@ -537,7 +541,9 @@ def _first_expiry(members: list[Member]) -> str:
     for group in ([m for m in members if m.voter], [m for m in members if not m.voter]):
         if group:
             at, name = min((member.certificate_expires_at or 0.0, member.name) for member in group)
-            words.append(f"{name} expires {show_date(datetime.fromtimestamp(at, timezone.utc))}")
+            end = datetime.fromtimestamp(at, timezone.utc)
+            verb = "expires" if end > datetime.now(timezone.utc) else "expired"
+            words.append(f"{name} {verb} {show_date(end)}")
     return "; ".join(words)
 
 

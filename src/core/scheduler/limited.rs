@@ -12,7 +12,7 @@ use super::queue::{
 use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::state::ClusterState;
-use crate::state::limits::Gate;
+use crate::state::limits::{Gate, LimitedKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -87,6 +87,20 @@ impl Limited {
         let waiting = || self.lanes.values().filter(|lane| !lane.groups.is_empty());
         let open = waiting().filter(|lane| lane.is_open).count();
         [open, waiting().count() - open]
+    }
+
+    /// What the tasks of each group need, and how many of them their limit would let start within a second.
+    pub(super) fn startable(&self, state: &ClusterState) -> Vec<(&TaskCost, usize)> {
+        let mut startable = Vec::new();
+        for lane in self.lanes.values() {
+            let mut room = state.limited_keys().get(&lane.key).map_or(0, LimitedKey::room);
+            for group in lane.groups.iter().filter_map(|group| self.groups.get(group)) {
+                let tasks = group.tasks.len().min(room);
+                room -= tasks;
+                startable.extend((tasks > 0).then_some((&group.charge, tasks)));
+            }
+        }
+        startable
     }
 
     /// When the next key may start another task.

@@ -94,6 +94,14 @@ impl LimitedKey {
         }
     }
 
+    /// Number of attempts that could start within a second, given enough nodes.
+    pub(crate) fn room(&self) -> usize {
+        let Limit { concurrent, per_second, .. } = *self.limit;
+        let places = (concurrent > 0).then(|| u64::from(concurrent.saturating_sub(self.live)));
+        let starts = (per_second > 0).then(|| per_second.div_ceil(1_000));
+        places.into_iter().chain(starts).min().map_or(usize::MAX, |room| room as usize)
+    }
+
     pub(super) fn to_proto(&self) -> pb::LimitedKey {
         let LimitedKey { limit, next_us, changes, .. } = self;
         pb::LimitedKey { limit: Some(limit.to_proto()), next_us: *next_us, changes: *changes }

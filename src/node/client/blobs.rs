@@ -141,6 +141,7 @@ impl Shared {
                     Err(_) => problem = format!("{address} did not take it"),
                 }
             }
+            self.peers.dialler().check_expiry()?;
             if clock.now() >= answered.after(patience()) {
                 return Err(Error::NoQuorum {
                     detail: format!("waited for the arguments; {problem}"),
@@ -186,6 +187,7 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
                     Err(_) => doubted = clock.now(),
                 }
             }
+            shared.peers.dialler().check_expiry()?;
             // Below feature level 3 no leader declares a value lost.
             if clock.now().since(doubted) > PATIENCE {
                 return Err(Error::ValueLost { task: task.into() });

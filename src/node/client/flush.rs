@@ -104,22 +104,12 @@ impl Client {
     /// not accepted. It names refused tasks only once, and only if the script has not seen their error. With `last`, no
     /// more tasks can be submitted.
     pub async fn flush(&self, timeout: Duration, last: bool) -> Result<()> {
-        let (before, answered) = {
+        if last {
             let mut table = lock(&self.shared.table);
-            if last {
-                table.closed.get_or_insert(stopped());
-                table.wake_waiting(&self.shared.room);
-            }
-            let before = table.next_order();
-            (before, table.answers.wait(before))
-        };
-        // Also sends tasks that waited to share a message.
-        self.shared.tasks_ready.notify_one();
-        if let Some(answered) = answered
-            && let Ok(Err(_)) = tokio::time::timeout(timeout, answered).await
-        {
-            return Err(stopped());
+            table.closed.get_or_insert(stopped());
+            table.wake_waiting(&self.shared.room);
         }
+        let before = self.await_answers(timeout).await?;
         let (open, refused, more) = {
             let mut table = lock(&self.shared.table);
             let open = table.unanswered_before(before);
@@ -140,6 +130,24 @@ impl Client {
         let problem = self.problem(timeout, &open, &unheard, more);
         let tasks = open.into_iter().chain(unheard.iter().map(|handle| handle.id()));
         Err(Error::Unaccepted { tasks: tasks.map(|id| id.to_string()).collect(), problem })
+    }
+
+    /// Waits at most `timeout` until the cluster has accepted or refused all tasks that were submitted so far. Returns
+    /// the number of the next task.
+    pub async fn await_answers(&self, timeout: Duration) -> Result<u64> {
+        let (before, answered) = {
+            let mut table = lock(&self.shared.table);
+            let before = table.next_order();
+            (before, table.answers.wait(before))
+        };
+        // Also sends tasks that waited to share a message.
+        self.shared.tasks_ready.notify_one();
+        if let Some(answered) = answered
+            && let Ok(Err(_)) = tokio::time::timeout(timeout, answered).await
+        {
+            return Err(stopped());
+        }
+        Ok(before)
     }
 
     /// Waits until the cluster has accepted or refused the task.

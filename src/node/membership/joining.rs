@@ -266,11 +266,21 @@ impl Joiner {
                         continue;
                     }
                 };
+                let asked = match asked {
+                    Asked::Stranger(error) => {
+                        refusals.strangers.insert(address.clone());
+                        match self.are_voters_replaced(&refusals.strangers).await {
+                            true => Asked::Refused(error),
+                            false => Asked::NoAnswer,
+                        }
+                    }
+                    asked => asked,
+                };
                 match asked {
                     Asked::Removed => return self.accept_removal().await,
                     Asked::Admitted => (introduced, was_reached) = (true, false),
                     Asked::NotYet => refusals = Refusals::default(),
-                    Asked::NoAnswer => {}
+                    Asked::NoAnswer | Asked::Stranger(_) => {}
                     Asked::Refused(error) => {
                         refusals.since.get_or_insert(self.clock.now());
                         refusals.by.insert(address);
@@ -342,6 +352,7 @@ impl Joiner {
             // Another cluster uses an earlier address of a member now.
             Err(Refused::Stranger(error)) if !given.contains(asked) => {
                 self.view.set_trouble(error.to_string());
+                return Asked::Stranger(error);
             }
             Err(Refused::ForGood(error) | Refused::Stranger(error)) => {
                 self.note_refusal(error.clone());
@@ -378,6 +389,15 @@ impl Joiner {
         let members = self.driver.ask(Request::Members).await.unwrap_or_default();
         let addresses = members.into_iter().map(|member| member.address);
         addresses.filter(|address| relayed_node(address).is_none()).collect()
+    }
+
+    /// True if this node has no log, and another cluster answers at the addresses of all voters that it knows.
+    async fn are_voters_replaced(&self, strangers: &BTreeSet<String>) -> bool {
+        let mut voters = self.driver.ask(Request::Members).await.unwrap_or_default();
+        voters.retain(|member| member.voter);
+        !self.has_log()
+            && !voters.is_empty()
+            && voters.iter().all(|voter| strangers.contains(&voter.address))
     }
 
     fn has_log(&self) -> bool {
@@ -435,6 +455,8 @@ impl Joiner {
 struct Refusals {
     since: Option<MonotonicTime>,
     by: BTreeSet<String>,
+    /// Addresses that the user did not give, at which another cluster answers.
+    strangers: BTreeSet<String>,
 }
 
 impl Refusals {
@@ -456,6 +478,8 @@ enum Asked {
     NoAnswer,
     /// The node is refused permanently.
     Refused(Error),
+    /// Another cluster answers at an address that the user did not give.
+    Stranger(Error),
     /// This node was removed and must not ask again.
     Removed,
 }

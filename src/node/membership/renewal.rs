@@ -10,9 +10,11 @@ use crate::tls::terms::now_s;
 use crate::tls::verify::date;
 use crate::tls::{Identity, Role, Tls, tokens};
 use hustings_core::error::{Error, Result};
+use hustings_core::messages::Event;
 use hustings_core::proto as pb;
 use rustls::pki_types::UnixTime;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A certificate that nobody has renewed so far is warned about from this time before its end.
@@ -23,6 +25,8 @@ const WARN_AGAIN_S: u64 = 86_400;
 const CHECKS: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Time between checks for a new certificate after the old one has expired.
+const EXPIRED_PAUSE: Duration = Duration::from_secs(1);
 
 /// Issues a certificate like that of `them`, for as long.
 pub(crate) fn issue_again(
@@ -53,10 +57,12 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    /// Runs as long as the node. A worker ends with its certificate, so that its supervisor starts it with a token.
+    /// Runs as long as the node. Without a valid certificate it cannot move large values, so it must not keep tasks: a
+    /// worker ends, and a voter, which its cluster may still need, takes no more until it has a new one.
     pub(crate) async fn run(self) {
-        let is_worker = self.tls.current().me.role == Role::Worker;
-        let (mut is_renewed, mut warned_s, mut why) = (is_worker, 0, String::new());
+        let is_renewed = self.tls.current().me.role == Role::Worker;
+        let (mut is_renewed, mut warned_s, mut why) = (is_renewed, 0, String::new());
+        let mut was_expired = false;
         loop {
             let terms = self.tls.current().me.terms.clone();
             if terms.left() < terms.lifetime() / 2 && !terms.left().is_zero() {
@@ -68,9 +74,26 @@ impl Renewal {
             let material = self.tls.current();
             let left = Duration::from_secs(material.expires_s.saturating_sub(now_s()));
             let end = date(UnixTime::since_unix_epoch(Duration::from_secs(material.expires_s)));
-            if is_worker && left.is_zero() {
+            if left.is_zero() && !self.admission.view.member().voter {
                 let problem = format!("the certificate of this worker expired on {end}{why}");
                 return self.lifecycle.fatal.set(Error::Auth { problem });
+            }
+            if left.is_zero() {
+                if !std::mem::replace(&mut was_expired, true) {
+                    tracing::error!(
+                        "the certificate of this voter expired on {end}{why}; it takes no tasks \
+                         until it is renewed: hustings certs"
+                    );
+                }
+                self.driver.handle(Event::DrainStarted);
+                tokio::time::sleep(EXPIRED_PAUSE).await;
+                continue;
+            }
+            let Lifecycle { stopping, removed, draining, .. } = &*self.lifecycle;
+            let is_drained =
+                [stopping, removed, draining].iter().any(|is| is.load(Ordering::Acquire));
+            if std::mem::take(&mut was_expired) && !is_drained {
+                self.driver.handle(Event::DrainEnded);
             }
             let warning = if is_renewed { WARNING.min(terms.lifetime() / 3) } else { WARNING };
             if left < warning && now_s() >= warned_s + WARN_AGAIN_S {

@@ -104,6 +104,14 @@ impl Dialler {
         Dialler { is_direct: true, ..self }
     }
 
+    /// Returns an error if this process's certificate has expired: no new connection would be accepted.
+    pub(crate) fn check_expiry(&self) -> hustings_core::error::Result<()> {
+        match &self.secrecy {
+            Some(TlsSource::Files(tls)) => tls.check_expiry(),
+            Some(TlsSource::Fixed(_)) | None => Ok(()),
+        }
+    }
+
     pub(crate) fn routes(&self) -> MutexGuard<'_, Routes> {
         lock(&self.routes)
     }

@@ -10,6 +10,8 @@ use tonic::Status;
 
 /// Longest wait until the change is committed.
 const WRITTEN: Duration = Duration::from_secs(5);
+/// A cluster that was just founded reaches its feature level within this time.
+const RAISED: Duration = Duration::from_secs(2);
 /// Maximum number of paused functions.
 const MAX_PAUSED: usize = 1_000;
 
@@ -20,6 +22,7 @@ pub(super) async fn change(
     request: pb::PauseFunctionRequest,
 ) -> Result<(), Status> {
     let pb::PauseFunctionRequest { function_name: name, paused } = request;
+    state.wait(RAISED, |state: &State| state.level() >= PAUSE_LEVEL).await;
     check(&state.lock(), &name, paused).map_err(Status::failed_precondition)?;
     driver
         .tell(crate::driver::Input::Request(Request::PauseFunction { name: name.clone(), paused }));

@@ -3,7 +3,7 @@
 
 use super::files::{self, CA, CERT, KEY, Stamp};
 use super::identity::Identity;
-use super::terms::Terms;
+use super::terms::{Terms, now_s};
 use super::verify::{Callers, Nodes, date};
 use crate::clock::Clock;
 use hustings_core::error::{Error, Result};
@@ -87,6 +87,16 @@ impl Tls {
             return Err(Error::config("name", problem));
         }
         Ok(tls)
+    }
+
+    /// Returns an error if the certificate has expired.
+    pub(crate) fn check_expiry(&self) -> Result<()> {
+        let expires_s = self.current().expires_s;
+        if now_s() < expires_s {
+            return Ok(());
+        }
+        let end = UnixTime::since_unix_epoch(Duration::from_secs(expires_s));
+        Err(expired(&self.folder.join(CERT), end))
     }
 
     /// The public key of this process, for a new certificate.
@@ -207,11 +217,7 @@ fn check(
     let renew = "renew it with: hustings certs";
     match verified {
         Ok(_) => {}
-        Err(webpki::Error::CertExpired { not_after, .. }) => {
-            let problem =
-                format!("the certificate {} expired on {}; {renew}", at.display(), date(not_after));
-            return Err(Error::Auth { problem });
-        }
+        Err(webpki::Error::CertExpired { not_after, .. }) => return Err(expired(&at, not_after)),
         Err(webpki::Error::CertNotValidYet { not_before, .. }) => {
             let problem = format!(
                 "the certificate {} is not valid before {}; compare the clocks, or {renew}",
@@ -275,6 +281,12 @@ fn serving(
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
+}
+
+fn expired(file: &Path, end: UnixTime) -> Error {
+    let (file, end) = (file.display(), date(end));
+    let problem = format!("the certificate {file} expired on {end}; renew it with: hustings certs");
+    Error::Auth { problem }
 }
 
 fn client_config(

@@ -35,7 +35,6 @@ def cluster():
     with hs.Cluster.local(
         3, slots=1, tasks=["sample_tasks"], config=hs.Config(profile="ci")
     ) as made:
-        wait_until("level 5", lambda: made._client.status()["feature_level"] >= 5)
         yield made
 
 
@@ -150,3 +149,11 @@ def test_cancelling_by_function_leaves_the_cleanups_to_run(cluster, tmp_path, ki
     assert cluster.cancel_all(name="await_approval", kill=kill) == []
     cluster.resume_function(await_approval.name)
     wait_until("all cleanups", lambda: len(list(tmp_path.iterdir())) == 5)
+
+
+def test_a_refused_task_does_not_stop_a_cancellation_of_others(cluster):
+    waiting = cluster.options(delay=3600).submit(SQUARE, 1)
+    refused = cluster.submit("no.such.function")
+    assert cluster.cancel_all(name="square") == [waiting.task_id]
+    with pytest.raises(hs.UnacceptedError, match=refused.task_id):
+        cluster.flush()

@@ -232,12 +232,17 @@ def test_the_end_of_a_certificate_is_told_in_time(start, tls, tmp_path):
 
 @pytest.mark.slow
 def test_a_worker_ends_when_its_cluster_is_founded_anew(start):
-    (voter,) = addresses(1)
+    voter, gate = addresses(2)
     head = start("a", "--listen", voter)
     worker = start("w", "--listen", "127.0.0.1:0", "--join", voter)
+    # This one was given only a node that is gone by then.
+    gone = start("gate", "--listen", gate, "--join", voter)
+    late = start("late", "--listen", "127.0.0.1:0", "--join", gate)
     with hs.Cluster.connect(voter, timeout=30) as cluster:
-        wait_until("the worker", lambda: "w" in alive(cluster))
+        wait_until("the workers", lambda: {"w", "late"} <= alive(cluster).keys())
+        gone.kill()
+        wait_until("its end", lambda: "gate" not in alive(cluster))
     head.kill()
     head.wait()
     start("a", "--listen", voter)
-    assert worker.wait(60) == 1
+    assert (worker.wait(60), late.wait(60)) == (1, 1)

@@ -1,15 +1,18 @@
-//! Tests that a renewed certificate on disk is used in the next handshake without a restart, and that a broken one is
-//! ignored.
+//! Tests that a renewed certificate on disk is used in the next handshake without a restart, that a broken one is
+//! ignored, and what happens when one expires.
 
-use super::{Place, alone, authority, issue};
-use crate::cluster::{Cluster, for_condition, options, request};
+use super::{Place, alone, authority, issue, issue_for, secret};
+use crate::cluster::{Cluster, PATIENCE, for_condition, options, request};
+use hustings_core::error::Error;
+use hustings_core::ids::TaskId;
 use hustings_core::state::command::FunctionSource;
-use hustings_node::client::{Client, ClientOptions};
+use hustings_node::client::{Client, ClientOptions, Upload};
 use hustings_node::tls::{Role, Tls};
-use hustings_node::{Node, NodeOptions};
+use hustings_node::{Entry, Node, NodeOptions};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The certificate of the listener at `address`.
 async fn shown(tls: &Tls, address: &str) -> Vec<u8> {
@@ -51,7 +54,7 @@ async fn a_renewed_certificate_is_shown_without_a_restart_and_a_broken_one_never
     })
     .await;
     // Existing connections are not affected.
-    client.status(None, crate::cluster::PATIENCE).await.unwrap();
+    client.status(None, PATIENCE).await.unwrap();
     client.close().await;
     node.abort();
 }
@@ -80,11 +83,41 @@ async fn a_cluster_inside_tls_elects_works_and_survives_its_leader() {
     }
     for handle in handles {
         let waiting = handle.clone();
-        let patience = crate::cluster::PATIENCE;
-        let settled = tokio::task::spawn_blocking(move || waiting.wait(patience)).await.unwrap();
+        let settled = tokio::task::spawn_blocking(move || waiting.wait(PATIENCE)).await.unwrap();
         assert!(settled, "no outcome in time: {:?}", handle.phase());
     }
     let status = cluster.leader().await.status().await.unwrap();
     assert_eq!(status.counters.unwrap().accepted, 6);
     client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_expiry_a_worker_ends_a_voter_drains_and_a_client_gets_an_error() {
+    let place = Place::new("expiry");
+    let ca = authority(&place);
+    let short = |role, name| issue_for(&ca, &place.at(name), role, name, Duration::from_secs(6));
+    let voter = alone(&short(Role::Peer, "a"), "a").await;
+    let join = vec![voter.address().to_owned()];
+    let options = ClientOptions { tls: Some(short(Role::Client, "c")), ..ClientOptions::default() };
+    let client = Client::connect(&join, options).await.unwrap();
+    let worker = Node::bind(secret(&short(Role::Peer, "w"), "w")).await.unwrap();
+    worker.enter(Entry { join, ..Entry::default() }).unwrap();
+
+    let failure = for_condition("the worker's end", async || worker.failure().cloned()).await;
+    assert!(failure.to_string().contains("of this worker expired on"), "{failure}");
+    let drains = async |wanted: bool| {
+        let members = voter.status().await.unwrap().members;
+        let mine = members.iter().find(|m| m.member.as_ref().is_some_and(|m| m.name == "a"));
+        (mine?.draining == wanted).then_some(())
+    };
+    for_condition("the voter's drain", async || drains(true).await).await;
+    let blob = Upload::new(vec![7; 1 << 20].into(), false).blob;
+    let refused = client.get_blob(blob, TaskId(1)).await.unwrap_err();
+    assert!(matches!(&refused, Error::Auth { problem } if problem.contains("cert.pem expired on")));
+
+    issue(&ca, &place, Role::Peer, "a");
+    for_condition("the end of the drain", async || drains(false).await).await;
+    client.close().await;
+    worker.abort();
+    voter.abort();
 }

@@ -34,7 +34,7 @@ fn a_paused_function_starts_nothing_under_any_leader_and_all_after_it_is_resumed
             [(None, "paused"); 3]
         );
         assert_eq!(bench.leader().paused_tasks(NAME), 3);
-        assert!(bench.leader().backlog().is_empty(), "more nodes would not help");
+        assert!(bench.leader().backlog(bench.state()).is_empty(), "more nodes would not help");
         bench.elect(NOON_MS);
     }
     let mut snapshot = Vec::new();
@@ -64,10 +64,29 @@ fn a_node_without_slots_gets_no_task_and_the_backlog_says_what_waits() {
         bench.why(1),
         ("no_node", "no node can take it: no member has a slot for tasks".to_owned())
     );
-    assert_eq!(Vec::from_iter(bench.leader().backlog()), [((name.clone(), String::new()), 2)]);
-    assert_eq!(Vec::from_iter(bench.leader().missing_functions()), [(name, 2)]);
+    assert_eq!(
+        Vec::from_iter(bench.leader().backlog(bench.state())),
+        [((name.clone(), String::new()), 2)]
+    );
+    assert_eq!(Vec::from_iter(bench.leader().missing_functions(bench.state())), [(name, 2)]);
     let worker = NodeId(9);
     bench.join_as(worker, Member { slots: 2, level: LEVEL, ..Member::default() });
     assert_eq!([1, 2].map(|task| bench.holder(task)), [Some(worker); 2]);
-    assert!(bench.leader().backlog().is_empty() && bench.leader().missing_functions().is_empty());
+    assert!(
+        bench.leader().backlog(bench.state()).is_empty()
+            && bench.leader().missing_functions(bench.state()).is_empty()
+    );
+}
+
+#[test]
+fn tasks_with_a_limit_are_in_the_backlog_as_far_as_it_has_room() {
+    for (concurrent, per_second, expected) in
+        [(50, 0, 20), (7, 0, 7), (0, 4_500, 5), (3, 9_000, 3), (0, 1, 1)]
+    {
+        let mut bench = bench(0);
+        let limit = Some(Arc::new(Limit { key: "api".into(), concurrent, per_second }));
+        (1..=20).for_each(|id| bench.submit(TaskSpec { limit: limit.clone(), ..spec(id) }));
+        let backlog: usize = bench.leader().backlog(bench.state()).values().sum();
+        assert_eq!(backlog, expected, "{limit:?}");
+    }
 }

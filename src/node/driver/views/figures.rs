@@ -84,7 +84,7 @@ fn leader_metrics(task_loop: &TaskLoop) -> LeaderMetrics {
     let running = state.limited_keys().running();
     let mut schedules = leader.schedule_rows(&state);
     schedules.truncate(SCHEDULES);
-    let mut backlog: Vec<_> = leader.backlog().into_iter().collect();
+    let mut backlog: Vec<_> = leader.backlog(&state).into_iter().collect();
     backlog.sort_by_key(|(_, tasks)| std::cmp::Reverse(*tasks));
     // Always present, so that a sum over the metric is 0 and not absent when nothing waits.
     let rest = backlog.drain(backlog.len().min(BACKLOGS)..).map(|(_, tasks)| tasks).sum();

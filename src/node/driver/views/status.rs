@@ -87,7 +87,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
     });
     let scheduler = task_loop.engine.scheduler();
     let idle = task_loop.host.clock.now().since(task_loop.last_busy);
-    let missing = scheduler.missing_functions().into_iter();
+    let missing = scheduler.missing_functions(&state).into_iter();
     let paused = state.paused().iter().map(|name| (name.clone(), scheduler.paused_tasks(name)));
     LoopStatus {
         response: pb::StatusResponse {
