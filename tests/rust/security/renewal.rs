@@ -111,9 +111,12 @@ async fn at_expiry_a_worker_ends_a_voter_drains_and_a_client_gets_an_error() {
         (mine?.draining == wanted).then_some(())
     };
     for_condition("the voter's drain", async || drains(true).await).await;
+    // Handshakes still accept a certificate in its last second.
+    for_condition("the client's expiry", async || Tls::open(&place.at("c")).err()).await;
     let blob = Upload::new(vec![7; 1 << 20].into(), false).blob;
     let refused = client.get_blob(blob, TaskId(1)).await.unwrap_err();
-    assert!(matches!(&refused, Error::Auth { problem } if problem.contains("cert.pem expired on")));
+    assert!(matches!(refused, Error::Auth { .. }), "{refused}");
+    assert!(refused.to_string().contains("cert.pem expired on"), "{refused}");
 
     issue(&ca, &place, Role::Peer, "a");
     for_condition("the end of the drain", async || drains(false).await).await;
