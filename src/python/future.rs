@@ -469,6 +469,8 @@ impl Future {
         this.check(py)?;
         let (callback, future) = (r#fn.unbind(), slf.clone().unbind());
         if this.handle.settled().is_some() {
+            // Notes that the script was told, so that a flush does not report a refusal again.
+            this.handle.on_settled(|| {}).map_err(|error| errors::raise(py, error))?;
             resolver::call(py, &callback, future);
             return Ok(());
         }

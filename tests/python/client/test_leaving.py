@@ -119,6 +119,9 @@ def test_what_is_refused_is_no_secret_unless_the_script_has_looked(nodes: Group)
     heard = threading.Event()
     client.submit("nobody.knows_it").add_done_callback(lambda _: heard.set())
     assert heard.wait(30)
+    late = client.submit("nobody.knows_it")
+    eventually(late.done)
+    late.add_done_callback(lambda _: None)
     client.close()
 
 
