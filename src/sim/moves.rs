@@ -54,7 +54,7 @@ impl Director {
     }
 }
 
-/// What a voter does by `Meet` and `Join` while it has no leader, or its seat has another address: it exchanges
+/// Simulates `Meet` and `Join`. While a voter has no leader, or its seat has another address, the voter exchanges
 /// addresses with the voters at the addresses that its operator gave, and asks the leader to move its seat.
 pub(super) async fn announce(world: Arc<World>, name: Arc<str>) {
     let Some(post) = world.post(&name) else { return };

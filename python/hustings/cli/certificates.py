@@ -10,7 +10,7 @@ from typing import Any
 from .. import certs
 
 Told = tuple[Any, str]
-"""What is printed with ``--json``, and without."""
+"""A command's output: the value for ``--json``, and the plain text."""
 
 
 def run(arguments: Namespace) -> int:
@@ -30,7 +30,7 @@ def _init(arguments: Namespace) -> Told:
     cluster, fingerprint = certs.create_authority(folder)
     return {"cluster": cluster, "fingerprint": fingerprint, "folder": folder}, (
         f"authority of cluster {cluster} in {folder}\nfingerprint {fingerprint}\n"
-        f"keep {folder}/ca.key to yourself: whoever has it can let anybody in"
+        f"keep {folder}/ca.key secret: it can issue certificates for any role"
     )
 
 

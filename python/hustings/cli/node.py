@@ -130,8 +130,8 @@ def _has_joined(node: Node) -> bool:
 def _stop_when_idle(node: Node, limit_s: float) -> None:
     """Stop the node in order, as SIGTERM does, once it was a member without a task for so long."""
     while not _has_joined(node):
-        time.sleep(JOIN_CHECK_S)
-    time.sleep(limit_s)
+        time.sleep(JOIN_CHECK_S)  # a refused node answers at once
+    time.sleep(limit_s)  # idle_s counts from the start, which may be long before the join
     with contextlib.suppress(HustingsError):  # it has stopped for another reason
         while (left_s := limit_s - node._single.status()["idle_s"]) > 0:
             time.sleep(left_s)

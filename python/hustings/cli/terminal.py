@@ -1,4 +1,4 @@
-"""What only a terminal gets: its width and colour. Output to a pipe or a file gets neither."""
+"""Width and colour of terminal output. Output to a pipe or a file has neither."""
 
 from __future__ import annotations
 

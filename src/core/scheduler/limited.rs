@@ -89,7 +89,7 @@ impl Limited {
         [open, waiting().count() - open]
     }
 
-    /// What the tasks of each group need, and how many of them their limit would let start within a second.
+    /// The needs of each group, and the number of its tasks that the limit would let start within a second.
     pub(super) fn startable(&self, state: &ClusterState) -> Vec<(&TaskCost, usize)> {
         let mut startable = Vec::new();
         for lane in self.lanes.values() {

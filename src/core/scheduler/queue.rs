@@ -144,7 +144,7 @@ impl Queue {
         self.depths
     }
 
-    /// What the tasks of each line need, and their number.
+    /// The needs and the number of tasks of each line.
     pub(super) fn lines(&self) -> impl Iterator<Item = (&TaskCost, usize)> {
         self.lines.values().map(|line| (&line.charge, line.tasks.len()))
     }

@@ -17,7 +17,7 @@ pub(super) enum Route {
     Misleading,
 }
 
-/// What a client or a worker knows about addresses. Voters have no relays, and dial directly.
+/// The routes and relays of a client or a worker. Voters have no relays, and dial directly.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     /// Nodes that can be reached, the last useful one first.

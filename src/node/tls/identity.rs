@@ -51,7 +51,7 @@ pub struct Identity {
     pub role: Role,
     /// A node's name in the cluster; for other roles, any text.
     pub name: String,
-    /// Those of the certificate that was shown.
+    /// Validity period and token of the certificate that was shown.
     pub terms: Terms,
 }
 
