@@ -16,8 +16,6 @@ use std::time::Duration;
 use std::{fmt, fs};
 use subtle::ConstantTimeEq;
 
-/// How long the token of a node is valid, unless it is made for another time.
-pub const LIFE: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of unused tokens.
 const MAX_WAITING: usize = 256;
 /// The folder with the tokens' records, inside the authority's folder.

@@ -6,12 +6,14 @@ use crate::places::free_place;
 use hustings_core::error::Error;
 use hustings_node::net::enrolling::enrol;
 use hustings_node::tls::authority::{Authority, Subject, hex};
-use hustings_node::tls::tokens::{self, LIFE, REFUSED, Token};
+use hustings_node::tls::tokens::{self, REFUSED, Token};
 use hustings_node::tls::{Role, Tls};
 use hustings_node::{Enrolment, Entry, Node, NodeOptions};
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
+
+const LIFE: Duration = Duration::from_secs(15 * 60);
 
 fn subject(name: &str) -> Subject {
     Subject::new(Role::Peer, name, &["127.0.0.1".to_owned()], 30).unwrap()
