@@ -44,7 +44,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
     });
     // Few tasks have these, and each task is moved many times.
-    let messages = ["blob", "needs", "parent", "limit", "lineage"]
+    let messages = ["blob", "bundle", "needs", "parent", "limit", "lineage"]
         .iter()
         .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");

@@ -241,7 +241,9 @@ def end_programs(seconds: float, found: list[tuple[int, int]]) -> None:
     """Ends the same, and those ``found`` before with all below them."""
 
 def run_runner(
-    load_function: Callable[[str, str | None, bytes | None], Callable[..., Any]],
+    load_function: Callable[
+        [str, str | None, bytes | None, tuple[str, Any] | None], Callable[..., Any]
+    ],
     call: Callable[[Callable[..., Any], str, Any, dict[str, Any]], _Answer],
     set_up: Callable[[], None],
 ) -> None:
@@ -407,6 +409,17 @@ class Node:
         """
     def resume(self) -> None:
         """Lets a frozen node go on."""
+    def node_requests(self) -> tuple[int, list[str], int] | None:
+        """Return the revision and the names of the requests for nodes, and the number of tasks that
+        more nodes would start. ``None`` unless this node leads.
+        """
+
+    def request_nodes(self, revision: int, names: Sequence[str]) -> None:
+        """Propose the next revision of the requests for nodes."""
+
+    def set_contacts(self, addresses: Sequence[str]) -> None:
+        """Set further addresses at which this node asks to join whenever no leader reaches it."""
+
     def drain(self, timeout: float) -> bool:
         """Hands leadership and unstarted work over and finishes running work; the node stays up,
         idle. Blocks.
@@ -538,6 +551,9 @@ class Client:
         ``pinned``: stay with the first reachable address instead of moving to the leader. ``door``:
         for a task, the socket of its node, through which all is reached.
         """
+    def share_later(self, buffer: Any) -> SharedPart:
+        """Like ``share``, but uploaded only when the cluster refuses a task for lack of it."""
+
     def share(
         self,
         buffer: Any,
@@ -554,9 +570,17 @@ class Client:
         """The hash under which tasks may name this function; its body travels with the first task
         that needs it.
         """
-    def call(self, name: str, hash: bytes | None, codec: str, options: str = "{}") -> Call:
+    def call(
+        self,
+        name: str,
+        hash: bytes | None,
+        codec: str,
+        options: str = "{}",
+        bundle: SharedPart | None = None,
+    ) -> Call:
         """A function with its options, to be submitted with one payload after the other.
-        ``options`` are fields of ``TaskSpec`` in ``proto/``, as JSON.
+        ``options`` are fields of ``TaskSpec`` in ``proto/``, as JSON. ``bundle``: the files that
+        the tasks need.
         """
     def future(self, task_id: bytes) -> Future[Any]:
         """A handle on a task submitted earlier, by anybody."""
@@ -709,6 +733,8 @@ class Client:
     def connected_to(self) -> str | None: ...
     @property
     def addresses(self) -> list[str]: ...
+    def set_addresses(self, addresses: Sequence[str]) -> None:
+        """Replace the addresses that were given at the start."""
 
 @final
 class ItemReader:

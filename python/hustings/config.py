@@ -54,8 +54,9 @@ _INTERNAL = (
     "AHEAD",
     "TASK_DOOR",
     "TASK_NODE",
+    "LAUNCHED",
 )
-"""Set by a node for its runners."""
+"""Set by a node for its runners, or by a launcher for its nodes."""
 
 
 class _Section:
@@ -141,6 +142,8 @@ class Limits(_Section):
     failure_ttl_s: float | None = None
     journal_bytes: int | None = None
     cleanup_grace_s: float | None = None
+    lifetime_s: float | None = None
+    longest_timeout_s: float | None = None
     argument_bytes: int | None = None
     events: int | None = None
     node_queue: int | None = None

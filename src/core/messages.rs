@@ -478,6 +478,11 @@ pub enum Refusal {
         bytes: u64,
         limit: u64,
     },
+    /// No node will have this much time left; see `limits.longest_timeout_s`.
+    TimeoutTooLong {
+        timeout_ms: u64,
+        limit_ms: u64,
+    },
     /// The id is known, with different content.
     Conflict,
     /// An option of the task needs a feature level that not every member knows.

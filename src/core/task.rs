@@ -17,7 +17,9 @@ use std::time::Duration;
 
 /// The highest feature level that this version knows. Give the next level to a new option that older releases would
 /// ignore; see [`TaskSpec::level`].
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
+/// The feature level that introduced [`TaskSpec::bundle`].
+pub(crate) const BUNDLE_LEVEL: u32 = 6;
 
 const MAX_RETRIES: u32 = 1_000_000;
 /// Upper bound of the doubling backoff, unless the task sets one.
@@ -115,6 +117,8 @@ pub struct TaskSpec {
     pub checksummed_result: bool,
     /// Set by nodes. Boxed, because most tasks have none; see [`TaskSpec::lineage`].
     pub lineage: Option<Box<Lineage>>,
+    /// An archive with source and data files of the client. A runner serves the tasks of one bundle only.
+    pub bundle: Option<Box<SharedPart>>,
 }
 
 /// The earlier tasks that a task continues, and the schedule's time that it runs for.
@@ -187,6 +191,7 @@ impl TaskSpec {
             limit: None,
             checksummed_result: false,
             lineage: None,
+            bundle: None,
         }
     }
 
@@ -206,10 +211,11 @@ impl TaskSpec {
         self.lineage.as_ref().is_some_and(|lineage| lineage.cancelled.is_some())
     }
 
-    /// All blobs that the arguments refer to.
+    /// All blobs that the arguments refer to, and then the bundle.
     pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
         let inputs = self.inputs.iter().filter_map(|input| input.value.as_ref()?.blob);
-        self.blob.into_iter().chain(self.shared.iter().map(|part| part.blob)).chain(inputs)
+        let parts = self.shared.iter().map(|part| part.blob);
+        self.blob.into_iter().chain(parts).chain(inputs).chain(self.bundle_blob())
     }
 
     /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields
@@ -219,7 +225,8 @@ impl TaskSpec {
         let parts = self.shared.iter_mut().map(|part| (part.blob, &mut part.content));
         let values = self.inputs.iter_mut().filter_map(|input| input.value.as_mut());
         let inputs = values.filter_map(|value| Some((value.blob?, &mut value.body)));
-        own.into_iter().chain(parts).chain(inputs)
+        let bundle = self.bundle.as_deref_mut().map(|part| (part.blob, &mut part.content));
+        own.into_iter().chain(parts).chain(inputs).chain(bundle)
     }
 
     /// The fields of [`TaskSpec::blobs_mut`], for reading.
@@ -227,10 +234,21 @@ impl TaskSpec {
         let own = self.blob.map(|blob| (blob, &self.payload));
         let parts = self.shared.iter().map(|part| (part.blob, &part.content));
         let values = self.inputs.iter().filter_map(|input| input.value.as_ref());
-        own.into_iter().chain(parts).chain(values.filter_map(|v| Some((v.blob?, &v.body))))
+        let inputs = values.filter_map(|value| Some((value.blob?, &value.body)));
+        let bundle = self.bundle.as_deref().map(|part| (part.blob, &part.content));
+        own.into_iter().chain(parts).chain(inputs).chain(bundle)
+    }
+
+    pub fn bundle_blob(&self) -> Option<BlobRef> {
+        self.bundle.as_ref().map(|part| part.blob)
     }
 
     pub fn has_blobs(&self) -> bool {
+        self.has_large_arguments() || self.bundle.is_some()
+    }
+
+    /// True if each attempt needs blobs. A runner needs a bundle only once.
+    pub fn has_large_arguments(&self) -> bool {
         self.blob.is_some() || !self.shared.is_empty() || self.has_large_inputs()
     }
 
@@ -242,7 +260,7 @@ impl TaskSpec {
     /// A copy of the task without its arguments.
     pub(crate) fn without_arguments(&self) -> Self {
         let (payload, shared, inputs) = (Bytes::new(), Vec::new(), Vec::new());
-        TaskSpec { payload, blob: None, shared, inputs, ..self.clone() }
+        TaskSpec { payload, blob: None, shared, inputs, bundle: None, ..self.clone() }
     }
 
     /// Number of ancestors: the tasks that submitted one another down to this one.
@@ -253,6 +271,7 @@ impl TaskSpec {
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.bundle.is_some() => BUNDLE_LEVEL,
             _ if self.lineage.is_some() => crate::state::journal::LEVEL,
             Some(_) if self.shared.len() > FEW_PARTS => 3,
             Some(_) => 2,
@@ -262,7 +281,8 @@ impl TaskSpec {
 
     /// What older releases do not know of this task, for people.
     pub(crate) fn newest_option(&self) -> Option<&'static str> {
-        let since_2 = [
+        let options = [
+            ("code that travels with its tasks", self.bundle.is_some()),
             ("limit=", self.limit.is_some()),
             ("keep=", self.keep_ms > 0),
             ("memory=", self.memory > 0),
@@ -273,7 +293,7 @@ impl TaskSpec {
             ("a task that submits tasks", self.parent.is_some()),
             ("arguments of this size", !self.shared.is_empty()),
         ];
-        since_2.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
+        options.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
     }
 
     /// Decides about a retry. `classes` starts with the class of the exception; its base classes follow.
@@ -369,6 +389,9 @@ impl TaskSpec {
             checksummed_result: spec.checksummed_result,
             lineage: (spec.lineage.as_deref().map(Lineage::from_proto).transpose())
                 .map_err(invalid)?,
+            bundle: (spec.bundle.as_deref().map(BlobRef::from_proto).transpose())
+                .map_err(invalid)?
+                .map(|blob| Box::new(SharedPart { blob, content: Bytes::new() })),
         })
     }
 
@@ -419,6 +442,7 @@ impl TaskSpec {
             limit: self.limit.as_deref().map(|limit| limit.to_proto().into()),
             checksummed_result: self.checksummed_result,
             lineage: self.lineage.as_deref().map(|lineage| lineage.to_proto().into()),
+            bundle: self.bundle_blob().map(|blob| blob.to_proto().into()),
         }
     }
 

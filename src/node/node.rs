@@ -1,13 +1,14 @@
 //! A running node: its start, its requests from the owning process, and its stop.
 
 use crate::dashboard;
-use crate::driver::Request;
 use crate::driver::views::TaskQuery;
+use crate::driver::{Input, Request};
 use crate::log::history;
 use crate::membership::{ClusterView, Entry, Lifecycle};
 use crate::net::{address, wire};
 use crate::options::NodeOptions;
 use crate::platform::freeze::Freeze;
+use crate::platform::lock;
 use crate::services::status;
 use crate::startup::{self, Parts};
 use hustings_core::error::{Error, Result};
@@ -18,6 +19,7 @@ use hustings_core::record::{Record, RecordKind};
 use hustings_core::registry::OwnOptions;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
+use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -284,6 +286,22 @@ impl Node {
         let query =
             TaskQuery { filter, wanted: Vec::new(), after: None, limit, only: Default::default() };
         self.parts.driver.ask(|answer| Request::Tasks(query, answer)).await
+    }
+
+    /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads.
+    pub async fn node_requests(&self) -> Result<Option<(NodeRequests, usize)>> {
+        self.parts.driver.ask(Request::NodeRequests).await
+    }
+
+    /// Proposes the next revision of the requests for nodes. [`Node::node_requests`] shows whether it counts.
+    pub fn request_nodes(&self, next: NodeRequests) {
+        self.parts.driver.tell(Input::Request(Request::RequestNodes(next)));
+    }
+
+    /// Sets further addresses at which this node asks to join whenever no leader reaches it.
+    pub fn set_contacts(&self, addresses: &[String]) -> Result<()> {
+        *lock(&self.parts.joiner.contacts) = address::check_all(addresses)?;
+        Ok(())
     }
 
     /// History records after `seq`, oldest first, at most [`history::MAX_READ`].

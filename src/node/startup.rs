@@ -202,6 +202,7 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
             leader: leader.clone(),
             lifecycle: lifecycle.clone(),
             listening: Arc::new(Listening { dialler, inlet, voters: Default::default() }),
+            contacts: Default::default(),
         }),
         status: Arc::new(StatusService {
             config: config.clone(),
@@ -388,6 +389,7 @@ fn member_of(
     identity: Option<Identity>,
     capacity: Capacity,
 ) -> Member {
+    let lifetime_ms = options.config.limits.lifetime.as_millis() as u64;
     Member {
         // In an envelope, 0 means "any node at this address", so no node has this id.
         id: identity.map_or_else(|| NodeId(random_u64().max(1)), |identity| identity.node),
@@ -403,6 +405,7 @@ fn member_of(
         resources: options.resources.clone(),
         level: options.config.limits.feature_level,
         capacity: if options.may_vote { capacity } else { Capacity::default() },
+        ends_ms: if lifetime_ms == 0 { 0 } else { Clock::wall_us() / 1_000 + lifetime_ms },
     }
 }
 

@@ -211,8 +211,8 @@ impl Client {
     }
 
     /// A function with its options, which can be submitted many times with different arguments. `options` are fields of
-    /// `TaskSpec` in `proto/`, as JSON.
-    #[pyo3(signature = (name, hash, codec, options="{}"))]
+    /// `TaskSpec` in `proto/`, as JSON. `bundle`: the files that the tasks need.
+    #[pyo3(signature = (name, hash, codec, options="{}", bundle=None))]
     fn call(
         &self,
         py: Python<'_>,
@@ -220,6 +220,7 @@ impl Client {
         hash: Option<&[u8]>,
         codec: &str,
         options: &str,
+        bundle: Option<Py<Part>>,
     ) -> PyResult<Call> {
         self.check(py)?;
         let codec = parse_codec(py, codec)?;
@@ -235,7 +236,9 @@ impl Client {
         task.checksummed_result = true;
         let id = std::mem::take(&mut task.task_id);
         let id = (!id.is_empty()).then(|| parse_id(py, &id)).transpose()?;
-        Ok(Call { home: self.home.clone(), task, id })
+        let bundle = bundle.map(|part| part.get().part.clone());
+        task.bundle = bundle.as_ref().map(|part| part.upload.blob.to_proto().into());
+        Ok(Call { home: self.home.clone(), task, id, bundle })
     }
 
     /// Uploads a buffer of arguments that several calls can refer to. `known` maps memory addresses to parts. Buffers
@@ -250,6 +253,12 @@ impl Client {
     ) -> PyResult<Option<Py<Part>>> {
         self.check(py)?;
         parts::share(py, &self.home, buffer, known, seen)
+    }
+
+    /// Like `share`, but the buffer is uploaded only when the cluster refuses a task for lack of it.
+    fn share_later(&self, py: Python<'_>, buffer: &Bound<'_, PyAny>) -> PyResult<Part> {
+        self.check(py)?;
+        parts::defer(&self.home, buffer)
     }
 
     /// A future for a task that any client submitted earlier.
@@ -665,6 +674,12 @@ impl Client {
         Ok(self.home.client.connected_to())
     }
 
+    /// Replaces the addresses that were given at the start.
+    fn set_addresses(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<()> {
+        self.check(py)?;
+        self.home.client.set_addresses(&addresses).map_err(|error| errors::raise(py, error))
+    }
+
     #[getter]
     fn addresses(&self, py: Python<'_>) -> PyResult<Vec<String>> {
         self.check(py)?;
@@ -685,6 +700,7 @@ pub(super) struct Call {
     home: Arc<Home>,
     task: TaskSpec,
     id: Option<TaskId>,
+    bundle: Option<Arc<client::SharedPart>>,
 }
 
 impl Call {
@@ -696,6 +712,7 @@ impl Call {
         attachments: &mut Attachments,
     ) -> PyResult<()> {
         let py = payload.py();
+        attachments.parts.extend(self.bundle.clone());
         if !payload.is_exact_instance_of::<PyBytes>() {
             for part in payload.getattr(intern!(py, "parts"))?.extract::<Vec<Py<Part>>>()? {
                 task.shared.push(part.get().to_proto());
@@ -788,7 +805,8 @@ impl Call {
         }
         self.attach(&payload, &mut task, &mut attachments)?;
         self.upload(py, &task, &attachments, false)?;
-        let is_plain = task.blob.is_none() && task.shared.is_empty() && task.inputs.is_empty();
+        let is_plain =
+            task.blob.is_none() && attachments.parts.is_empty() && task.inputs.is_empty();
         let mut attachments = (!is_plain).then(|| Box::new(attachments));
         if let Some(text) = traceparent {
             task.traceparent = text;

@@ -12,6 +12,7 @@ use hustings_core::load::{Load, Position};
 use hustings_core::proto::{Registered, TaskSpec};
 use hustings_core::registry::OwnOptions;
 use hustings_core::state::command::FunctionSource;
+use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
 use hustings_node::client::words;
 use hustings_node::dashboard::{Endpoint, Endpoints};
@@ -363,6 +364,25 @@ impl Node {
         let running = self.running(py)?.clone();
         let status = process(py)?.block_on(py, async move { running.node.status().await })?;
         status_dict(py, &status)
+    }
+
+    /// The revision and the names of the requests for nodes, and the number of tasks that more nodes would start.
+    /// `None` unless this node leads.
+    fn node_requests(&self, py: Python<'_>) -> PyResult<Option<(u64, Vec<String>, usize)>> {
+        let running = self.running(py)?.clone();
+        let view = process(py)?.block_on(py, async move { running.node.node_requests().await })?;
+        Ok(view.map(|(NodeRequests { revision, names }, backlog)| (revision, names, backlog)))
+    }
+
+    /// Proposes the next revision of the requests for nodes.
+    fn request_nodes(&self, py: Python<'_>, revision: u64, names: Vec<String>) -> PyResult<()> {
+        self.running(py)?.node.request_nodes(NodeRequests { revision, names });
+        Ok(())
+    }
+
+    /// Sets further addresses at which this node asks to join whenever no leader reaches it.
+    fn set_contacts(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<()> {
+        self.running(py)?.node.set_contacts(&addresses).map_err(|error| errors::raise(py, error))
     }
 
     /// Tasks that this node knows.

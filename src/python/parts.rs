@@ -43,6 +43,20 @@ impl Part {
     }
 }
 
+fn copy_of(content: &[u8]) -> Upload {
+    let blob = name(content);
+    let region = Region::make(blob, [content]);
+    let copy = |_| Bytes::copy_from_slice(content);
+    Upload { blob, content: region.map_or_else(copy, |region| region.content()) }
+}
+
+/// Makes a part that is uploaded only when the cluster refuses a task for lack of it.
+pub(super) fn defer(home: &Arc<Home>, buffer: &Bound<'_, PyAny>) -> PyResult<Part> {
+    let content = contiguous(buffer)?;
+    let upload = buffer.py().detach(|| copy_of(memory(&content)));
+    Ok(Part { part: SharedPart::local(upload), home: home.clone(), digest: 0 })
+}
+
 /// Uploads a contiguous buffer as a part. Reuses a part from `known`, which maps addresses to parts, if the content is
 /// unchanged. Buffers in `seen` are assumed to be unchanged. Returns `None` if the buffer must be sent with the
 /// arguments, because the cluster does not support shared parts.
@@ -71,13 +85,7 @@ pub(super) fn share(
     let part = match part.filter(|part| part.get().digest == digest) {
         Some(part) => part,
         None => {
-            let upload = py.detach(|| {
-                let content = memory(&buffer);
-                let blob = name(content);
-                let region = Region::make(blob, [content]);
-                let copy = |_| Bytes::copy_from_slice(content);
-                Upload { blob, content: region.map_or_else(copy, |region| region.content()) }
-            });
+            let upload = py.detach(|| copy_of(memory(&buffer)));
             let there = home.clone();
             let part = match &home.inline {
                 Some(_) => SharedPart::local(upload),

@@ -67,6 +67,7 @@ pub(crate) fn run_runner(
         kept: Kept::default(),
         batch,
         next: None,
+        bundle: None,
         slots: 1,
         home: Home::here(),
     };
@@ -111,9 +112,9 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
         while let Some(body) = runner.next.take()
             && let Ok(Frame::Run(run)) = frame::decode(&body)
         {
-            runner.run(py, run.seq, run.hash, &Received::new(py, &run)?.complete(py, &line)?)?;
+            runner.receive(py, run.hash, Received::new(py, &run)?)?;
         }
-        let (seq, hash, received) = {
+        let (hash, received) = {
             let mut frames = lock(&line.frames);
             let frames = &mut *frames;
             let Some(body) = py.detach(|| frames.read_body())? else { return Ok(()) };
@@ -122,7 +123,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                     runner.load(&load);
                     continue;
                 }
-                Frame::Run(run) => (run.seq, run.hash, Received::new(py, &run)?),
+                Frame::Run(run) => (run.hash, Received::new(py, &run)?),
                 // For a reader of an earlier run.
                 Frame::Taken { .. } => continue,
                 Frame::Ready { .. }
@@ -140,7 +141,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 }
             }
         };
-        runner.run(py, seq, hash, &received.complete(py, &line)?)?;
+        runner.receive(py, hash, received)?;
     }
 }
 
@@ -194,14 +195,25 @@ impl<'py> Attempt<'py> {
     pub(super) fn new(py: Python<'py>, assignment: &Assignment, gpus: &str) -> PyResult<Self> {
         let spec = &assignment.spec;
         let payload = PyBytes::new(py, if spec.blob.is_none() { &spec.payload } else { &[] });
-        Attempt::with_values(py, assignment, payload, gpus, |blob, content, role| match role {
-            Role::Arguments => Buffer::read_only(py, content.clone()),
-            Role::Part => Buffer::writable(py, Some(blob), content),
-            Role::Input(codec) => Buffer::of_result(py, (codec, Some(blob)), content),
-        })
+        let attempt = Attempt::with_values(
+            py,
+            assignment,
+            payload,
+            gpus,
+            |blob, content, role| match role {
+                Role::Arguments => Buffer::read_only(py, content.clone()),
+                Role::Part => Buffer::writable(py, Some(blob), content),
+                Role::Input(codec) => Buffer::of_result(py, (codec, Some(blob)), content),
+            },
+        )?;
+        if let Some(bundle) = &spec.bundle {
+            let content = Buffer::read_only(py, bundle.content.clone())?;
+            attempt.info.set_item(intern!(py, "bundle"), (bundle.blob.id.to_string(), content))?;
+        }
+        Ok(attempt)
     }
 
-    /// `large` returns the buffer of each large value. It is called in the order of [`TaskSpec::blobs`].
+    /// `large` returns the buffer of each large argument. It is called in the order of [`TaskSpec::blobs`].
     fn with_values(
         py: Python<'py>,
         assignment: &Assignment,
@@ -304,6 +316,8 @@ struct RunnerLoop<'py> {
     batch: Option<RunnerEnd>,
     /// The frame of the next run, if it was taken from a batch.
     next: Option<Vec<u8>>,
+    /// The name and the content of the bundle that all attempts of this runner have.
+    bundle: Option<(String, Bound<'py, PyAny>)>,
     /// The number of slots of the last attempt, which sets the number of threads for libraries.
     slots: u32,
     home: Home,
@@ -322,6 +336,18 @@ impl<'py> RunnerLoop<'py> {
         };
         let function = Function::Source { name: load.name.to_owned(), reference, pickled };
         self.functions.insert(load.hash, function);
+    }
+
+    /// Asks the node for the large values of a run, and runs it.
+    fn receive(&mut self, py: Python<'py>, hash: FunctionHash, run: Received<'py>) -> PyResult<()> {
+        let (seq, spec) = (run.seq, &run.assignment.spec);
+        if let Some(blob) = spec.bundle_blob().filter(|_| self.bundle.is_none()) {
+            let last = spec.blobs().count() as u64 - 1;
+            let content = runner_values::fetch(py, &self.line, (seq, last), blob, false)?;
+            self.bundle = Some((blob.id.to_string(), content));
+        }
+        let attempt = run.complete(py, &self.line)?;
+        self.run(py, seq, hash, &attempt)
     }
 
     fn run(
@@ -397,7 +423,8 @@ impl<'py> RunnerLoop<'py> {
         if has_timeout {
             self.line.send(py, &Frame::Loading { seq, is_over: false })?;
         }
-        let callable = self.load_function.call1((&*name, &*reference, pickled))?.unbind();
+        let source = (&*name, &*reference, pickled, self.bundle.clone());
+        let callable = self.load_function.call1(source)?.unbind();
         // Keep changes that modules made during import, since they are imported only once.
         self.home = Home::here();
         if has_timeout {

@@ -10,7 +10,7 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{Command, Outcome, TaskSpec};
+use hustings_core::state::command::{Command, Member, Outcome, TaskSpec};
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::{EntryState, JournalChange};
 use hustings_core::state::schedules::Fire;
@@ -67,6 +67,8 @@ pub enum Bug {
     LimitIgnored,
     /// The tasks of a paused function are not started again when it is resumed.
     ResumeForgotten,
+    /// The log does not have the time at which a node will stop.
+    TimeLeftIgnored,
     /// A child is known by its id alone, so it runs again once its outcome has expired.
     ChildNotJournaled,
     /// A sleep ends after half of its time.
@@ -127,6 +129,7 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
 pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
     ("limit_ignored", Bug::LimitIgnored),
     ("resume_forgotten", Bug::ResumeForgotten),
+    ("time_left_ignored", Bug::TimeLeftIgnored),
     ("child_not_journaled", Bug::ChildNotJournaled),
     ("sleep_shortened", Bug::SleepShortened),
     ("early_signal_lost", Bug::EarlySignalLost),
@@ -169,6 +172,9 @@ pub(super) fn distort(
             vec![Command::Submit { spec, to }]
         }
         (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => Vec::new(),
+        (Bug::TimeLeftIgnored, Command::Admit(member)) => {
+            vec![Command::Admit(Member { ends_ms: 0, ..member })]
+        }
         (Bug::LimitIgnored, Command::Submit { spec, to }) => {
             let spec = Arc::new(TaskSpec { limit: None, ..(*spec).clone() });
             vec![Command::Submit { spec, to }]

@@ -144,6 +144,10 @@ pub struct Limits {
     pub journal_bytes: u64,
     /// How long the cleanup of a cancelled task may take.
     pub cleanup_grace: Duration,
+    /// Time from the start of this node to its planned stop; zero: none is planned.
+    pub lifetime: Duration,
+    /// Tasks with a longer timeout are refused; zero: no bound.
+    pub longest_timeout: Duration,
     /// Rows of history that each node keeps.
     pub events: u64,
     /// Tasks assigned to one node.
@@ -253,6 +257,8 @@ impl Default for Limits {
             argument_bytes: 64 << 20,
             journal_bytes: 4 << 30,
             cleanup_grace: Duration::from_secs(10 * 60),
+            lifetime: Duration::ZERO,
+            longest_timeout: Duration::ZERO,
             events: 100_000,
             node_queue: 1_024,
             waiting_parents: 250,

@@ -87,6 +87,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.argument_bytes", "arguments of failed tasks; they yield to new work", 0.0, 64.0 * GIB, count limits.argument_bytes),
     setting!("limits.journal_bytes", "outcomes of children that journals keep, and journals of failed tasks", 1024.0, 1024.0 * GIB, count limits.journal_bytes),
     setting!("limits.cleanup_grace_s", "how long the cleanup of a cancelled task may take", 0.1, 365.0 * DAY, seconds limits.cleanup_grace),
+    setting!("limits.lifetime_s", "how long this node will run; it gets no task whose timeout ends later; 0: no end", 0.0, 3650.0 * DAY, seconds limits.lifetime),
+    setting!("limits.longest_timeout_s", "tasks with a longer timeout are refused; 0: no bound", 0.0, 3650.0 * DAY, seconds limits.longest_timeout),
     setting!("limits.events", "records each node keeps", 100.0, 1e7, count limits.events),
     setting!("limits.node_queue", "assigned tasks per node", 1.0, 1e6, count limits.node_queue),
     setting!("limits.waiting_parents", "tasks of one node that may wait at once for tasks which they submitted; each holds a process", 1.0, 1e5, count limits.waiting_parents),

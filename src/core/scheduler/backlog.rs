@@ -18,6 +18,18 @@ impl Scheduler {
         backlog
     }
 
+    /// Number of waiting tasks that more nodes like the present ones would start.
+    pub fn runnable_backlog(&self, state: &ClusterState) -> usize {
+        let can_run = |charge: &TaskCost| {
+            self.workers.values().any(|worker| {
+                let needs = charge.needs.as_ref();
+                worker.runs(&charge.code)
+                    && needs.is_none_or(|needs| needs.is_met_by(&worker.member))
+            })
+        };
+        self.lines(state).filter(|(charge, _)| can_run(charge)).map(|(_, tasks)| tasks).sum()
+    }
+
     /// The waiting tasks of the functions that no member can run.
     pub fn missing_functions(&self, state: &ClusterState) -> BTreeMap<String, usize> {
         let mut missing = BTreeMap::new();

@@ -228,6 +228,8 @@ impl Scheduler {
                 .name(&beside)
                 .detail(beside);
             out.push(Effect::Record(record));
+        } else {
+            self.watch_last_start(now, &spec, to);
         }
         self.idle_workers.forget(to);
         let charge = self.cost_of(&spec);

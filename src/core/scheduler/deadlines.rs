@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// When to check again a task that is on its way to a node or was asked back from it.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Converts between this node's monotonic clock, the clock of the log and the wall clock.
 #[derive(Clone, Copy, Debug, Default)]

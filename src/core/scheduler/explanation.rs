@@ -292,7 +292,7 @@ impl Question<'_> {
 
     /// The task waits for a node, with `ahead` others before it.
     fn queued(&self, live: &ActiveTask, ahead: usize) -> Explanation {
-        let nodes = Survey::new(self.leader, &live.spec);
+        let nodes = Survey::new(self.leader, self.now, &live.spec);
         let (queue, limited) = (&self.leader.queue, &self.leader.limited);
         let waiting: usize = self.leader.waiting().iter().sum();
         let oldest = queue

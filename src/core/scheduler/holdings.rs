@@ -5,6 +5,7 @@ use super::sorted_vec_map::SortedVecMap;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, TaskId};
 use crate::registry::Code;
+use crate::state::command::TaskSpec;
 use crate::state::needs::{Needs, Taken};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,9 +24,16 @@ pub struct TaskCost {
     pub needs: Option<Arc<Needs>>,
     /// What the node must know to run the task.
     pub code: Arc<Code>,
+    /// The timeout as a power of two. Short tasks must not wait behind one that no node has time for.
+    pub(crate) timeout_class: u8,
 }
 
 impl TaskCost {
+    pub(super) fn of(spec: &TaskSpec, kind: Kind, code: Arc<Code>) -> Self {
+        let timeout_class = (u64::BITS - spec.timeout_ms.leading_zeros()) as u8;
+        TaskCost { kind, needs: spec.needs.clone(), code, timeout_class }
+    }
+
     pub fn slots(&self) -> u64 {
         self.needs.as_ref().map_or(1, |needs| u64::from(needs.slots.max(1)))
     }

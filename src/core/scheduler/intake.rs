@@ -19,6 +19,19 @@ use std::time::Duration;
 /// When a client may submit again after the queue was full.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// Removes the bundle of a task whose function nodes registered: it runs with their code. `map` names a chunk of calls
+/// after their function.
+pub(super) fn without_unused_bundle(state: &ClusterState, spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
+    let is_registered = || {
+        let name = &spec.function.name;
+        state.meaning(name.strip_suffix("[chunk]").unwrap_or(name)) == Some(FunctionHash(0))
+    };
+    match spec.bundle.is_some() && is_registered() {
+        true => Arc::new(TaskSpec { bundle: None, ..(*spec).clone() }),
+        false => spec,
+    }
+}
+
 impl Scheduler {
     pub(super) fn on_submitted(
         &mut self,
@@ -37,7 +50,7 @@ impl Scheduler {
             match self.admit(now, state, (&brought, bytes), spec) {
                 Ok(spec) => {
                     wanted.insert(spec.function.hash);
-                    commands.push(self.submit(state, spec));
+                    commands.push(self.submit(now, state, spec));
                 }
                 Err(refusal) => out.tell_client(session, ToClient::Rejected { task, refusal }),
             }
@@ -94,6 +107,8 @@ impl Scheduler {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
         };
+        let spec = without_unused_bundle(state, spec);
+        self.check_timeout(&spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
             if bytes > limit {
@@ -195,14 +210,14 @@ impl Scheduler {
         Refusal::UnknownFunction { name: name.to_owned(), hint }
     }
 
-    fn submit(&mut self, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
+    fn submit(&mut self, now: MonotonicTime, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
         self.in_flight += 1;
         self.in_flight_bytes += spec_bytes(&spec);
         // Queued tasks go first: a new task gets a node at once only if no queued one could use it. A known task has
         // its place already, and a delayed task needs none yet.
         let placed = state.knows(spec.id) || self.places.contains_key(&spec.id);
         let wanted = !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty();
-        let to = if wanted { self.place_at_once(state, &spec) } else { None };
+        let to = if wanted { self.place_at_once(now, state, &spec) } else { None };
         Command::Submit { spec, to }
     }
 
@@ -300,6 +315,7 @@ impl Scheduler {
         let task = finished.task;
         self.leave_queue(task);
         self.deadlines.forget(task);
+        self.last_starts.forget(task);
         self.schedules.on_finished(task);
         self.steals.end(task, None);
         self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);

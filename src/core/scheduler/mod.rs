@@ -28,6 +28,7 @@ mod sorted_vec_map;
 mod speculation;
 pub(crate) mod stealing;
 mod survey;
+mod time_left;
 mod values;
 pub(crate) mod workers;
 
@@ -118,6 +119,8 @@ pub struct Scheduler {
     delayed: BTreeSet<(MonotonicTime, TaskId)>,
     log_clock: LogClock,
     deadlines: Deadlines,
+    /// For tasks on nodes that will stop, the last moment at which they may start there.
+    last_starts: Deadlines,
     cancellations: Cancellations,
     /// Client sessions, besides the submitter, that also want the outcome of a task.
     followers: BTreeMap<TaskId, Vec<SessionId>>,
@@ -201,6 +204,7 @@ impl Scheduler {
             delayed: BTreeSet::new(),
             log_clock: LogClock::default(),
             deadlines: Deadlines::default(),
+            last_starts: Deadlines::default(),
             cancellations: Cancellations::default(),
             followers: BTreeMap::new(),
             in_flight: 0,
@@ -393,6 +397,7 @@ impl Scheduler {
             self.idle_workers.next(),
             self.load_failures.next(),
             self.cancellations.next(),
+            self.last_starts.next(),
         ];
         Some(timers.iter().flatten().fold(self.next_load_record, |first, at| first.min(*at)))
     }
@@ -428,8 +433,9 @@ impl Scheduler {
         }
         for (task, live) in state.live().iter() {
             self.track_deadlines(now, live);
-            if live.holder.is_none() {
-                self.enqueue_when_ready(now, *task, live);
+            match live.holder {
+                Some(holder) => self.watch_last_start(now, &live.spec, holder.node),
+                None => self.enqueue_when_ready(now, *task, live),
             }
             for holder in live.holder.into_iter().chain(live.copy) {
                 let charge = self.cost_of(&live.spec);
@@ -533,6 +539,7 @@ impl Scheduler {
         self.check_values(now, state, out);
         self.check_leases(now, out);
         self.check_deadlines(now, state, out);
+        self.check_last_starts(now, state);
         self.check_schedules(now, state, out);
         if self.next_load_record <= now {
             // In a large cluster the interval grows, so that the number of records stays the same.

@@ -148,6 +148,7 @@ impl Scheduler {
     ) -> StealContext<'a> {
         StealContext {
             now,
+            wall_ms: self.log_clock.wall_ms(now),
             workers: &self.workers,
             pools: &self.pools,
             state,

@@ -32,6 +32,8 @@ pub(crate) struct Candidates<'a> {
     pools: Vec<&'a Pool>,
     /// Nodes that could not load the function.
     failing: Option<&'a Failing>,
+    /// Nodes that stop before this time are excluded, in milliseconds since 1970.
+    until_ms: u64,
     node_queue: u64,
     /// Some nodes are far, so the first in order may have no place while a later one has.
     is_spread: bool,
@@ -149,6 +151,7 @@ impl<'a> Candidates<'a> {
             charge,
             pools,
             failing: None,
+            until_ms: 0,
             node_queue,
             is_spread,
             queued_per_slot,
@@ -158,6 +161,17 @@ impl<'a> Candidates<'a> {
     /// Excludes nodes that could not load the function.
     pub(crate) fn but(self, failing: Option<&'a Failing>) -> Self {
         Candidates { failing, ..self }
+    }
+
+    /// Excludes nodes that stop before this time.
+    pub(super) fn lasting_until(self, until_ms: u64) -> Self {
+        Candidates { until_ms, ..self }
+    }
+
+    /// The first `looks` nodes of a pool that have enough time left.
+    fn first_of(&self, pool: &'a Pool, looks: usize) -> impl Iterator<Item = &'a WorkerState> {
+        let all = pool.by_want().filter_map(|node| self.workers.get(&node));
+        all.filter(|worker| worker.member.lasts_until(self.until_ms)).take(looks)
     }
 
     /// True if some nodes of the pools may not fit.
@@ -173,8 +187,8 @@ impl<'a> Candidates<'a> {
     /// The first node in order that has a place for this task.
     fn with_a_place(&self) -> Option<NodeId> {
         let looks = if self.is_picky() || self.is_spread { LOOKS } else { 1 };
-        let first = |pool: &&Pool| {
-            let mut fitting = pool.by_want().take(looks).filter_map(|node| self.workers.get(&node));
+        let first = |pool: &&'a Pool| {
+            let mut fitting = self.first_of(pool, looks);
             fitting.find(|worker| self.fits(worker) && self.has_place(worker))
         };
         let found = self.pools.iter().filter_map(first);
@@ -183,8 +197,7 @@ impl<'a> Candidates<'a> {
 
     /// Nodes with enough idle slots, in order. Only a bounded number is examined.
     pub(crate) fn idle(&self) -> impl Iterator<Item = &WorkerState> + '_ {
-        let first = self.pools.iter().flat_map(|pool| pool.by_want().take(LOOKS));
-        let states = first.filter_map(|node| self.workers.get(&node));
+        let states = self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS));
         let takes = self.charge.slots();
         states.filter(move |worker| {
             worker.holds.slots() + takes <= worker.slots() && self.fits(worker)
@@ -195,13 +208,13 @@ impl<'a> Candidates<'a> {
     fn drawn(&self, chance: &mut SeededRng) -> Option<NodeId> {
         for _ in 0..DRAWS {
             let node = draw(&self.pools, chance)?;
-            if !self.is_picky() || self.workers.get(&node).is_some_and(|worker| self.fits(worker)) {
+            let is_any = !self.is_picky() && self.until_ms == 0;
+            if is_any || self.workers.get(&node).is_some_and(|worker| self.fits(worker)) {
                 return Some(node);
             }
         }
         let room = |worker: &&WorkerState| self.fits(worker) && self.has_room(worker);
-        let all = self.pools.iter().flat_map(|pool| pool.by_want().take(LOOKS));
-        all.filter_map(|node| self.workers.get(&node)).find(room).map(id)
+        self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS)).find(room).map(id)
     }
 
     /// When the node would finish the task, in microseconds from now.
@@ -211,11 +224,12 @@ impl<'a> Candidates<'a> {
         worker.wait_us(self.durations).saturating_add(own)
     }
 
-    /// True if the required resources are free on the node, and it is not known to fail to load the function.
+    /// True if the node has the required resources and time, and is not known to fail to load the function.
     fn fits(&self, worker: &WorkerState) -> bool {
         let needs = self.charge.needs.as_ref();
         let failing = self.failing.and_then(|failing| failing.get(&worker.member.id));
         needs.is_none_or(|needs| needs.fits(&worker.member, worker.holds.taken()))
+            && worker.member.lasts_until(self.until_ms)
             && !failing.is_some_and(Mark::holds)
     }
 

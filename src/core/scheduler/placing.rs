@@ -32,7 +32,7 @@ impl Scheduler {
         if !code.is_of(spec) {
             *code = Arc::new(Code::of(spec));
         }
-        TaskCost { kind, needs: spec.needs.clone(), code: code.clone() }
+        TaskCost::of(spec, kind, code.clone())
     }
 
     pub(super) fn enqueue(&mut self, task: TaskId, live: &ActiveTask) {
@@ -117,6 +117,7 @@ impl Scheduler {
     /// Reserves a node for a new submission, if no queued task could use it.
     pub(super) fn place_at_once(
         &mut self,
+        now: MonotonicTime,
         state: &ClusterState,
         spec: &TaskSpec,
     ) -> Option<NodeId> {
@@ -129,7 +130,7 @@ impl Scheduler {
             return None;
         }
         let charge = self.cost_of(spec);
-        let node = self.choose(state, &charge, spec, false).ok()?;
+        let node = self.choose(now, state, &charge, spec, false).ok()?;
         self.reserve(node, spec.id, charge, None);
         Some(node)
     }
@@ -158,12 +159,12 @@ impl Scheduler {
             let function = &live.spec.function;
             let able = self.pools.who_runs(&charge.code);
             let failing = self.load_failures.of(function).map(|_| function.clone());
-            let like = (charge.needs.clone(), able, failing, is_limited);
+            let like = (charge.needs.clone(), able, failing, is_limited, charge.timeout_class);
             if failed.contains(&like) || self.values.holds_back(&live.spec) {
                 self.queue_of(is_limited).park(spot, Parked::NoPlace);
                 continue;
             }
-            match self.choose(state, &charge, &live.spec, is_limited) {
+            match self.choose(now, state, &charge, &live.spec, is_limited) {
                 Ok(to) => {
                     let lane = match self.places.get(&task) {
                         Some(&Place::Limited(lot)) => self.limited.take(lot),
@@ -223,6 +224,7 @@ impl Scheduler {
 
     fn choose(
         &mut self,
+        now: MonotonicTime,
         state: &ClusterState,
         charge: &TaskCost,
         spec: &TaskSpec,
@@ -234,9 +236,12 @@ impl Scheduler {
         let cap = self.config.limits.node_queue;
         let candidates =
             Candidates::new(&self.workers, pools, durations, charge, cap, self.queue.len())
-                .but(self.load_failures.of(&spec.function));
+                .but(self.load_failures.of(&spec.function))
+                .lasting_until(self.needed_until(now, spec));
         match policy.choose(&candidates, &mut self.chance) {
-            Some(node) if spec.has_blobs() && self.config.placement != Placement::Random => {
+            Some(node)
+                if spec.has_large_arguments() && self.config.placement != Placement::Random =>
+            {
                 // An idle node that has more of the values on its machine saves their transfer.
                 let local_bytes = self.local_bytes(state, spec);
                 let chosen = self.workers.get(&node).map_or(0, &local_bytes);

@@ -72,7 +72,7 @@ pub(crate) enum Parked {
 }
 
 /// The key of a line: its tasks can run on the same nodes.
-pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing);
+pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8);
 
 /// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
 /// not determine it.
@@ -82,7 +82,7 @@ pub(super) fn like(charge: &TaskCost) -> Like {
     let code = &charge.code;
     let name = (charge.kind == Kind::default()).then(|| code.name.clone());
     let knowing = (code.hash != FunctionHash(0), code.pickled, name);
-    (charge.kind, charge.needs.clone(), knowing)
+    (charge.kind, charge.needs.clone(), knowing, charge.timeout_class)
 }
 
 #[derive(Debug)]
@@ -255,7 +255,7 @@ impl Queue {
 
     /// Sets the new expected length of all tasks of a kind.
     pub(crate) fn set_length(&mut self, kind: Kind, length: u32) {
-        let first = (kind, None, Knowing::default());
+        let first = (kind, None, Knowing::default(), 0);
         let of_kind = self.by_charge.range(first..).take_while(|((k, ..), _)| *k == kind);
         let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
         for line in lines {

@@ -5,6 +5,7 @@
 
 use super::Scheduler;
 use super::calendar::Plan;
+use super::intake::without_unused_bundle;
 use crate::MonotonicTime;
 use crate::ids::{FunctionHash, TaskId};
 use crate::messages::{Effect, Refusal};
@@ -14,6 +15,7 @@ use crate::registry::Registry;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Overlap, Pace, Schedule, Scheduled};
+use crate::task::BUNDLE_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -354,6 +356,13 @@ impl Scheduler {
                                 must run this release"
                         .into());
                 }
+                if schedule.task.bundle.is_some() && state.level() < BUNDLE_LEVEL {
+                    return Err(format!(
+                        "code that travels with its tasks needs feature level {BUNDLE_LEVEL}"
+                    ));
+                }
+                self.check_timeout(&schedule.task)
+                    .map_err(|_| "its timeout is over limits.longest_timeout_s")?;
                 if schedule.task.blobs().any(|blob| state.lacks(blob)) {
                     return Err("its large arguments are not stored; make the call again".into());
                 }
@@ -372,6 +381,7 @@ impl Scheduler {
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
                 let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
+                let task = without_unused_bundle(state, task);
                 let schedule = Arc::new(Schedule { task, ..schedule });
                 commands.push(Command::PutSchedule { schedule, due_ms });
                 Ok(commands)

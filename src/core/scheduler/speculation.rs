@@ -184,7 +184,8 @@ impl Scheduler {
     ) -> Option<NodeId> {
         let cap = self.config.limits.node_queue;
         let from = Candidates::new(&self.workers, &self.pools, &self.durations, charge, cap, 0)
-            .but(self.load_failures.of(&live.spec.function));
+            .but(self.load_failures.of(&live.spec.function))
+            .lasting_until(self.needed_until(now, &live.spec));
         let expected_us = self.durations.expected_us(charge.kind);
         let age_us = now.since(began).as_micros() as u64;
         let would_help = |worker: &&WorkerState| {

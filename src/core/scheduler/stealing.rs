@@ -6,6 +6,7 @@ use super::holdings::Held;
 use super::load_failures::LoadFailures;
 use super::pools::Pools;
 use super::reach::Reach;
+use super::time_left::needed_until;
 use crate::MonotonicTime;
 use crate::config::StealPolicy;
 use crate::ids::{NodeId, TaskId};
@@ -91,6 +92,8 @@ impl StealRefusal {
 /// The data for choosing a steal.
 pub(crate) struct StealContext<'a> {
     pub now: MonotonicTime,
+    /// The leader's wall clock, in milliseconds since 1970.
+    pub(crate) wall_ms: u64,
     pub workers: &'a Workers,
     pub(crate) pools: &'a Pools,
     pub state: &'a ClusterState,
@@ -250,6 +253,7 @@ impl StealContext<'_> {
             Some(live) if live.steals >= self.policy.per_task => Some(StealRefusal::StolenTooOften),
             Some(live) => {
                 let able = thief.runs(&held.charge.code)
+                    && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
                     && !self.load_failures.passes_over(&live.spec.function, thief.member.id);
                 (!met || !able).then_some(StealRefusal::NeedsUnmet)
             }

@@ -89,6 +89,7 @@ impl Field {
         self.pools.follow(&mut self.workers, &self.durations, &reach, 1_024);
         let market = StealContext {
             now: MonotonicTime(0),
+            wall_ms: 0,
             workers: &self.workers,
             pools: &self.pools,
             state: &self.state,

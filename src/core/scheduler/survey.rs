@@ -3,6 +3,7 @@
 use super::Scheduler;
 use super::holdings::TaskCost;
 use super::placement::{Candidates, policy};
+use crate::MonotonicTime;
 use crate::config::{OutOfReach, did_you_mean};
 use crate::ids::FunctionHash;
 use crate::registry::{Code, Registry};
@@ -28,16 +29,18 @@ pub(super) struct Survey {
     pub(super) failing: usize,
     pub(super) silent: usize,
     pub(super) draining: usize,
+    /// Nodes that will stop before the task's timeout is over.
+    pub(super) ending: usize,
     pub(super) out_of_reach: usize,
     pub(super) full: usize,
     pub(super) free: usize,
 }
 
 impl Survey {
-    pub(super) fn new(leader: &Scheduler, spec: &TaskSpec) -> Self {
+    pub(super) fn new(leader: &Scheduler, now: MonotonicTime, spec: &TaskSpec) -> Self {
         let kind = leader.durations.known_kind(spec);
         let code = Arc::new(Code::of(spec));
-        let charge = TaskCost { kind, needs: spec.needs.clone(), code };
+        let charge = TaskCost::of(spec, kind, code);
         let mut seen = Survey::default();
         let cap = leader.config.limits.node_queue;
         let policy = policy(leader.config.placement, leader.pools.has_unreached());
@@ -62,6 +65,8 @@ impl Survey {
                 &mut seen.silent
             } else if worker.status.draining {
                 &mut seen.draining
+            } else if !worker.member.lasts_until(leader.needed_until(now, spec)) {
+                &mut seen.ending
             } else if worker.hops.is_none() {
                 &mut seen.out_of_reach
             } else if fails(worker) {
@@ -92,6 +97,9 @@ impl Survey {
             format!("{} take no more work", self.draining),
             format!("{} are out of reach", self.out_of_reach),
         ];
+        if self.ending > 0 {
+            parts.push(format!("{} have less time left than its timeout", self.ending));
+        }
         if self.unmet > 0 {
             parts.push(format!("{} do not offer what it needs", self.unmet));
         }

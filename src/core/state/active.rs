@@ -277,7 +277,7 @@ pub fn spec_bytes(spec: &TaskSpec) -> u64 {
     let given = spec.given_id.as_ref().map_or(0, |_| 64);
     let rules = spec.retry_rules.as_ref().map_or(0, |rules| rules.size());
     let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();
-    let shared = spec.shared.len() * 64;
+    let shared = (spec.shared.len() + usize::from(spec.bundle.is_some())) * 64;
     let limit = spec.limit.as_ref().map_or(0, |limit| limit.key.len() + 48);
     let more = key + needs + trace + given + rules + inputs + shared + limit;
     (spec.payload.len() + spec.function.name.len() + more + 96) as u64

@@ -8,6 +8,7 @@ use super::failures::Failures;
 use super::history::{Step, StepKind};
 use super::journal::table::Journals;
 use super::limits::LimitedKeys;
+use super::requests::NodeRequests;
 use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
@@ -61,6 +62,7 @@ pub struct ClusterState {
     pub(super) limited_keys: LimitedKeys,
     /// Names of the functions whose tasks are not assigned.
     pub(super) paused: BTreeSet<String>,
+    pub(super) node_requests: NodeRequests,
 }
 
 impl ClusterState {
@@ -320,6 +322,7 @@ impl ClusterState {
                 };
                 out.extend(is_news.then(|| Change::Paused { name: name.clone(), paused: *paused }));
             }
+            Command::RequestNodes(requests) => self.request_nodes(requests),
             Command::Raise { level } => self.raise(*level),
             Command::Value(command) => self.apply_value(command, out),
             Command::Remove { node } => self.remove(*node, out),

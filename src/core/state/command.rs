@@ -1,6 +1,7 @@
 //! The commands of the replicated log. One entry holds many commands; only `state.rs` applies them.
 
 use super::journal::entry::JournalChange;
+use super::requests::NodeRequests;
 use super::schedules::{Fire, Schedule};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::load::Position;
@@ -137,6 +138,8 @@ pub enum Command {
         name: String,
         paused: bool,
     },
+    /// Replaces the requests for nodes.
+    RequestNodes(NodeRequests),
     Value(ValueCommand),
 }
 
@@ -153,7 +156,9 @@ impl Command {
             Command::Journal { change, .. } => change.size() + 48,
             Command::Acknowledge { tasks, .. } => tasks.len() * 16 + 24,
             Command::Forget(functions) => functions.len() * 16 + 8,
-            Command::Offer(names) => names.iter().map(|name| name.len() + 8).sum::<usize>() + 8,
+            Command::Offer(names) | Command::RequestNodes(NodeRequests { names, .. }) => {
+                names.iter().map(|name| name.len() + 8).sum::<usize>() + 8
+            }
             Command::Register(function) => function.name.len() + function.source.size() + 32,
             Command::Admit(member) => {
                 let labels = member.labels.iter().map(|(name, value)| name.len() + value.len());
@@ -327,6 +332,8 @@ pub struct Member {
     pub resources: BTreeMap<String, u64>,
     /// Known for nodes that may vote.
     pub capacity: Capacity,
+    /// When the node will stop, in milliseconds since 1970; 0: not planned.
+    pub ends_ms: u64,
 }
 
 impl Default for Member {
@@ -340,6 +347,11 @@ impl Member {
     /// The address without the port. Nodes with the same host are on one machine.
     pub fn host(&self) -> &str {
         self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
+    }
+
+    /// True unless the node plans to stop before this time, in milliseconds since 1970.
+    pub(crate) fn lasts_until(&self, at_ms: u64) -> bool {
+        self.ends_ms == 0 || at_ms <= self.ends_ms
     }
 
     pub fn address_for_clients(&self) -> &str {

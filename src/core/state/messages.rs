@@ -33,7 +33,9 @@ impl Batch {
         let level = |command: &Command| match command {
             Command::Submit { spec, .. } => spec.level(),
             Command::Complete { report, .. } => report.level(),
-            Command::PutSchedule { schedule, .. } if schedule.task.has_blobs() => values::LEVEL,
+            Command::PutSchedule { schedule, .. } if schedule.task.has_blobs() => {
+                schedule.task.level().max(values::LEVEL)
+            }
             Command::PutSchedule { schedule, .. } => schedule.task.level().max(2),
             Command::Value(_) => values::LEVEL,
             Command::Journal { change, .. } => change.level(),
@@ -42,6 +44,7 @@ impl Batch {
             | Command::PauseSchedule { .. }
             | Command::FireSchedule(_) => 2,
             Command::PauseFunction { .. } => super::PAUSE_LEVEL,
+            Command::RequestNodes(_) => super::requests::LEVEL,
             Command::Raise { level } => *level,
             Command::Adopt(rules) if rules.journal_bytes > 0 => journal::LEVEL,
             Command::Adopt(rules) if rules.blobs_bytes > 0 => values::LEVEL,
@@ -161,6 +164,7 @@ impl Command {
             Command::PauseFunction { name, paused } => {
                 C::PauseFunction(pb::PauseFunction { name: name.clone(), paused: *paused })
             }
+            Command::RequestNodes(requests) => C::RequestNodes(requests.to_proto()),
             Command::Raise { level } => C::Raise(*level),
             Command::Remove { node } => C::Remove(pb::Remove { node: node.0, expelled: false }),
             Command::Expel { node } => C::Remove(pb::Remove { node: node.0, expelled: true }),
@@ -251,6 +255,9 @@ impl Command {
             }
             Some(C::PauseFunction(pb::PauseFunction { name, paused })) => {
                 Command::PauseFunction { name, paused }
+            }
+            Some(C::RequestNodes(requests)) => {
+                Command::RequestNodes(super::requests::NodeRequests::from_proto(requests))
             }
             Some(C::Raise(level)) => Command::Raise { level },
             Some(C::Offer(offer)) => Command::Offer(offer.names),
@@ -486,6 +493,7 @@ impl Member {
             client_address: self.client_address.clone(),
             level: self.level,
             capacity: self.capacity.to_proto(),
+            ends_ms: self.ends_ms,
         }
     }
 
@@ -505,6 +513,7 @@ impl Member {
             resources: resources_from_proto(member.resources),
             level: member.level,
             capacity: Capacity::from_proto(member.capacity),
+            ends_ms: member.ends_ms,
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod messages;
 pub mod needs;
 pub mod output;
 pub mod renewal;
+pub mod requests;
 pub mod retention;
 pub mod retries;
 pub mod schedules;

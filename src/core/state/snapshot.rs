@@ -6,6 +6,7 @@ use super::active::{ActiveTask, Counters};
 use super::command::{Function, Member, Rules};
 use super::journal::entry::{Entry, Key};
 use super::messages::{Keep, LEVEL};
+use super::requests::NodeRequests;
 use super::schedules::Scheduled;
 use crate::ids::{NodeId, TaskId};
 use crate::proto::snapshot_record::Record;
@@ -136,6 +137,7 @@ impl ClusterState {
             schedule_changes: self.schedule_changes,
             value_floor: self.blobs.floor(),
             paused: self.paused.iter().cloned().collect(),
+            node_requests: (self.node_requests.revision > 0).then(|| self.node_requests.to_proto()),
         }
     }
 
@@ -155,6 +157,7 @@ impl ClusterState {
             expelled: head.expelled.into_iter().map(NodeId).collect(),
             schedule_changes: head.schedule_changes,
             paused: head.paused.into_iter().collect(),
+            node_requests: head.node_requests.map(NodeRequests::from_proto).unwrap_or_default(),
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);

@@ -7,7 +7,7 @@ use crate::MonotonicTime;
 use crate::ids::{FencingToken, FunctionHash, TaskId, Term};
 use crate::messages::{Assignment, Effect, Ended, ToLeader, ToWorker};
 use crate::outbox::Outbox;
-use crate::state::command::Member;
+use crate::state::command::{Member, TaskSpec};
 use crate::state::needs::{Needs, Taken};
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -360,7 +360,8 @@ impl Worker {
         }
         while self.staged.len() < self.stage && self.free_slots() == 0 {
             let next = self.queue.first();
-            if !next.is_some_and(|next| plain(&next.spec.needs) && !next.spec.has_blobs()) {
+            let is_light = |spec: &TaskSpec| plain(&spec.needs) && !spec.has_large_arguments();
+            if !next.is_some_and(|next| is_light(&next.spec)) {
                 return;
             }
             let Some(assignment) = self.queue.pop(|_| true) else { return };

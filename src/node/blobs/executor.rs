@@ -12,6 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hustings_core::ids::{BlobRef, FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Ended, Event, Progress};
 use hustings_core::state::command::{Failure, Function, Payload, Report};
+use hustings_core::task::SharedPart;
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::{Denial, Purpose};
 use std::collections::BTreeMap;
@@ -98,7 +99,13 @@ impl BlobExecutor {
     fn fetch_and_run(&self, assignment: Assignment, function: Arc<Function>) {
         let (this, (task, token)) = (self.clone(), (assignment.spec.id, assignment.token));
         let fetch = async move {
-            let fetch = |blob| this.fetch(blob);
+            let (this, bundle) = (&this, assignment.spec.bundle_blob());
+            let fetch = |blob| async move {
+                match (Some(blob) == bundle).then(|| this.runners.bundle(blob)).flatten() {
+                    Some(content) => Ok(content),
+                    None => this.fetch(blob).await,
+                }
+            };
             let function = this.bodies.load(&function, fetch).await?;
             let mut spec = (*assignment.spec).clone();
             let blobs = stream::iter(spec.blobs().collect::<Vec<_>>());
@@ -111,6 +118,19 @@ impl BlobExecutor {
             Ok(attempt) => this.runners.run(vec![attempt]),
             Err(report) => this.tell(Ended::without_start(task, token, report)),
         });
+    }
+
+    /// Returns true if the attempt needs no transfer, and adds the content of its bundle then.
+    fn complete(&self, assignment: &mut Assignment) -> bool {
+        if assignment.spec.has_large_arguments() {
+            return false;
+        }
+        let Some(blob) = assignment.spec.bundle_blob() else { return true };
+        let Some(content) = self.runners.bundle(blob).or_else(|| self.values.peek(blob)) else {
+            return false;
+        };
+        Arc::make_mut(&mut assignment.spec).bundle = Some(Box::new(SharedPart { blob, content }));
+        true
     }
 
     /// The content of a value, or the report for an attempt that cannot have it.
@@ -209,8 +229,8 @@ fn lost(blob: BlobRef) -> Report {
 impl TaskExecutor for BlobExecutor {
     fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
         let mut whole = Vec::with_capacity(attempts.len());
-        for (assignment, function) in attempts {
-            match self.bodies.find(&function).filter(|_| !assignment.spec.has_blobs()) {
+        for (mut assignment, function) in attempts {
+            match self.bodies.find(&function).filter(|_| self.complete(&mut assignment)) {
                 Some(function) => whole.push((assignment, function)),
                 None => self.fetch_and_run(assignment, function),
             }
@@ -223,6 +243,12 @@ impl TaskExecutor for BlobExecutor {
     }
 
     fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
+        let mut transfers = lock(&self.transfers);
+        if transfers.get(&token).is_some_and(|transfer| transfer.stage == Stage::Fetching) {
+            transfers.remove(&token).inspect(|transfer| transfer.abort.abort());
+            return true;
+        }
+        drop(transfers);
         self.runners.take_back(task, token)
     }
 

@@ -82,7 +82,7 @@ impl Table {
             let length = task.payload.len()
                 + task.function_name.len()
                 + inputs.sum::<usize>()
-                + task.shared.len() * 48
+                + (task.shared.len() + usize::from(task.bundle.is_some())) * 48
                 + 64;
             let hash = hash_of(task);
             let body = hash.filter(|h| !self.functions_sent.contains(h)).and_then(|h| self.body(h));

@@ -370,6 +370,12 @@ impl Client {
         lock(&self.shared.leaderless).clone()
     }
 
+    /// Replaces the addresses that were given at the start, for a cluster whose nodes move.
+    pub fn set_addresses(&self, addresses: &[String]) -> Result<()> {
+        self.shared.peers.set_seeds(address::check_all(addresses)?);
+        Ok(())
+    }
+
     /// All addresses that this client knows.
     pub fn addresses(&self) -> Vec<String> {
         self.shared.peers.candidates()

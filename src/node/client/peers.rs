@@ -44,7 +44,8 @@ const CONNECTION_WINDOW: u32 = 4 << 20;
 
 /// Known addresses and the channels to them.
 pub(super) struct Peers {
-    seeds: Vec<String>,
+    /// The addresses that the user gave.
+    seeds: Mutex<Vec<String>>,
     dialler: Dialler,
     known: Mutex<Known>,
     channels: Mutex<HashMap<String, Channel>>,
@@ -66,13 +67,23 @@ impl Peers {
     pub(crate) fn new(seeds: Vec<String>, dialler: Dialler) -> Self {
         dialler.routes().give(&seeds);
         Peers {
-            seeds,
+            seeds: Mutex::new(seeds),
             dialler,
             known: Mutex::default(),
             channels: Mutex::default(),
             refusals: Mutex::default(),
             refused: Notify::new(),
         }
+    }
+
+    /// Replaces the addresses that the user gave.
+    pub(crate) fn set_seeds(&self, seeds: Vec<String>) {
+        self.dialler.routes().give(&seeds);
+        *lock(&self.seeds) = seeds;
+    }
+
+    fn seeds(&self) -> Vec<String> {
+        lock(&self.seeds).clone()
     }
 
     pub(crate) fn dialler(&self) -> &Dialler {
@@ -90,8 +101,8 @@ impl Peers {
     pub(crate) async fn refused_by_all(&self) -> Error {
         loop {
             let all = {
-                let refusals = lock(&self.refusals);
-                self.seeds.iter().all(|seed| refusals.contains_key(seed))
+                let (seeds, refusals) = (self.seeds(), lock(&self.refusals));
+                seeds.iter().all(|seed| refusals.contains_key(seed))
             };
             if let Some(error) = self.refusal().filter(|_| all) {
                 return error;
@@ -120,8 +131,8 @@ impl Peers {
 
     /// All known addresses: first the probable leader, then the members, then the addresses given at the start.
     pub(crate) fn candidates(&self) -> Vec<String> {
-        let known = lock(&self.known);
-        let all = known.leader.iter().chain(&known.members).chain(&self.seeds);
+        let (seeds, known) = (lock(&self.seeds), lock(&self.known));
+        let all = known.leader.iter().chain(&known.members).chain(&*seeds);
         let mut seen = HashSet::new();
         all.filter(|address| seen.insert(address.as_str())).cloned().collect()
     }
@@ -133,9 +144,9 @@ impl Peers {
 
     /// All known addresses, those given at the start first. For `pinned`.
     fn pinned_candidates(&self) -> Vec<String> {
-        let mut list = self.seeds.clone();
-        list.extend(self.candidates().into_iter().filter(|a| !self.seeds.contains(a)));
-        list
+        let seeds = self.seeds();
+        let others = self.candidates().into_iter().filter(|address| !seeds.contains(address));
+        seeds.iter().cloned().chain(others).collect()
     }
 
     /// A node other than `address`; a different one each time.
@@ -152,7 +163,9 @@ impl Peers {
     fn is_strange(&self, address: &str, status: &StatusResponse) -> bool {
         let cluster = lock(&self.known).cluster.clone();
         let known = !cluster.is_empty() && !status.cluster_id.is_empty();
-        known && status.cluster_id != cluster && !self.seeds.iter().any(|seed| seed == address)
+        known
+            && status.cluster_id != cluster
+            && !lock(&self.seeds).iter().any(|seed| seed == address)
     }
 
     /// Remembers the members and the leader in a status.

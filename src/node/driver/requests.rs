@@ -12,6 +12,7 @@ use hustings_core::scheduler::explanation::{Explanation, explain};
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::command::{Command, Member, Outcome};
 use hustings_core::state::journal::entry::JournalChange;
+use hustings_core::state::requests::{self, NodeRequests};
 use tokio::sync::oneshot::{self, Sender};
 
 pub enum Request {
@@ -35,11 +36,16 @@ pub enum Request {
     LogTime(Sender<u64>),
     /// The members as the leader last sent them.
     Members(Sender<Vec<Member>>),
+    /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads a
+    /// cluster that can have requests.
+    NodeRequests(Sender<Option<(NodeRequests, usize)>>),
     /// Proposes to pause or resume a function. The state shows the result.
     PauseFunction {
         name: String,
         paused: bool,
     },
+    /// Proposes the next revision of the requests for nodes. The state shows the result.
+    RequestNodes(NodeRequests),
     Schedules(Sender<Vec<ScheduleRow>>),
     Status(Sender<LoopStatus>),
     Tasks(TaskQuery, Sender<pb::ListTasksResponse>),
@@ -84,6 +90,16 @@ impl TaskLoop {
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
             Request::Members(answer) => reply(answer, self.told_members.clone()),
+            Request::NodeRequests(answer) => {
+                let state = host.state();
+                let view = || (state.node_requests().clone(), scheduler.runnable_backlog(&state));
+                reply(answer, (scheduler.leads() && state.level() >= requests::LEVEL).then(view));
+            }
+            Request::RequestNodes(next) => {
+                if scheduler.leads() && host.state().level() >= requests::LEVEL {
+                    self.engine.propose(Command::RequestNodes(next));
+                }
+            }
             Request::PauseFunction { name, paused } => {
                 if scheduler.leads() {
                     self.engine.propose(Command::PauseFunction { name, paused });

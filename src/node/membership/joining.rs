@@ -11,6 +11,7 @@ use crate::membership::admission::{Admission, Refused};
 use crate::membership::founding::{Founder, ROUND, SLOW_ROUND};
 use crate::net::address::relayed_node;
 use crate::net::callbacks::Listening;
+use crate::platform::lock;
 use crate::raft::Consensus;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
@@ -18,8 +19,8 @@ use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Time between checks of a node that lacks its seat, and of a node that has it.
@@ -62,6 +63,8 @@ pub(crate) struct Joiner {
     pub leader: Arc<LeaderTracker>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) listening: Arc<Listening>,
+    /// Addresses of voters that the owner of the node has learned since the start.
+    pub(crate) contacts: Mutex<Vec<String>>,
 }
 
 impl Joiner {
@@ -388,7 +391,8 @@ impl Joiner {
     async fn known_addresses(&self) -> Vec<String> {
         let members = self.driver.ask(Request::Members).await.unwrap_or_default();
         let addresses = members.into_iter().map(|member| member.address);
-        addresses.filter(|address| relayed_node(address).is_none()).collect()
+        let direct = addresses.filter(|address| relayed_node(address).is_none());
+        direct.chain(lock(&self.contacts).clone()).collect()
     }
 
     /// True if this node has no log, and another cluster answers at the addresses of all voters that it knows.

@@ -121,6 +121,14 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             );
             (pb::Refusal::PayloadTooLarge, text)
         }
+        Refusal::TimeoutTooLong { timeout_ms, limit_ms } => {
+            let (timeout, limit) = (*timeout_ms as f64 / 1e3, *limit_ms as f64 / 1e3);
+            let text = format!(
+                "timeout: no node has {timeout} s left, the most is {limit} s (limits.longest_timeout_s); give the \
+                 task a shorter one, or the jobs a longer time limit"
+            );
+            (pb::Refusal::Invalid, text)
+        }
         Refusal::Conflict => {
             (pb::Refusal::IdConflict, "the id exists with another function or payload".to_owned())
         }

@@ -1,7 +1,8 @@
 //! The interface with which the driver runs attempts, and its implementation by the pool of runners.
 
 use super::Pool;
-use hustings_core::ids::{FencingToken, TaskId};
+use bytes::Bytes;
+use hustings_core::ids::{BlobRef, FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Progress};
 use hustings_core::state::command::Function;
 use std::sync::Arc;
@@ -19,6 +20,10 @@ pub trait TaskExecutor: Send + Sync {
     /// Takes back an attempt that waits for a runner. Returns false if the attempt has begun or is unknown.
     fn take_back(&self, _task: TaskId, _token: FencingToken) -> bool {
         false
+    }
+    /// The content of a bundle that a runner uses.
+    fn bundle(&self, _blob: BlobRef) -> Option<Bytes> {
+        None
     }
     /// The attempts that runners work on, if that may differ from the order in which they were passed.
     fn begun(&self) -> Vec<(TaskId, FencingToken)> {
@@ -55,6 +60,10 @@ impl TaskExecutor for Pool {
 
     fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
         Pool::take_back(self, task, token)
+    }
+
+    fn bundle(&self, blob: BlobRef) -> Option<Bytes> {
+        self.inner.lock().bundle(blob)
     }
 
     fn begun(&self) -> Vec<(TaskId, FencingToken)> {

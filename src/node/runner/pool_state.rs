@@ -5,6 +5,7 @@
 //! runner.
 
 mod batches;
+mod bundles;
 mod pauses;
 mod renewal;
 mod starts;
@@ -89,6 +90,8 @@ pub(super) struct PoolState {
     ready: usize,
     /// True after a runner died during an attempt: from then on, one spare runner is kept ready.
     spare: bool,
+    /// True once an attempt had a bundle.
+    has_bundles: bool,
 }
 
 impl PoolState {
@@ -110,6 +113,7 @@ impl PoolState {
             backoff: Backoff::default(),
             ready: 0,
             spare: false,
+            has_bundles: false,
         }
     }
 
@@ -121,6 +125,7 @@ impl PoolState {
     ) {
         for (assignment, function) in attempts {
             let in_thread = self.threads.takes(&assignment);
+            self.has_bundles |= assignment.spec.bundle.is_some();
             let job = Job { assignment, function, in_thread, gpus: Default::default() };
             if self.phase != Phase::Open {
                 // No crash: the task may come here again and again until the leader misses this node.
@@ -409,18 +414,19 @@ impl PoolState {
             return;
         }
         self.make_way(now, acts);
+        let extra = self.extra_for_code(now, acts);
         // Runners are started in advance only if the last start worked.
         let ahead = self.phase == Phase::Open && self.backoff.is_clear();
         let (ready, spare) = if ahead { (self.ready, usize::from(self.spare)) } else { (0, 0) };
         let (busy, waiting) = self.of_processes();
-        let wanted = (busy + waiting + ready).min(self.slots) + spare;
+        let wanted = (busy + waiting + ready).min(self.slots) + spare + extra;
         let processes = self.runners.values().filter(|slot| !slot.is_thread() && !slot.is_paused());
         let (mut all, mut live) = (0, 0);
         processes.for_each(|slot| {
             all += 1;
             live += usize::from(slot.doom.is_none());
         });
-        while live < wanted && all <= self.slots && self.backoff.allows() {
+        while live < wanted && all <= self.slots + extra && self.backoff.allows() {
             self.start(acts);
             (all, live) = (all + 1, live + 1);
         }
@@ -447,6 +453,9 @@ impl PoolState {
             },
         };
         let in_thread = job.in_thread;
+        if slot.begun == 0 && !in_thread {
+            slot.bundle.clone_from(&job.assignment.spec.bundle);
+        }
         slot.begun += 1;
         if !job.gpus.names.is_empty() {
             slot.gpus.clone_from(&job.gpus.names);

@@ -14,7 +14,7 @@ use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
 use hustings_core::messages::{Assignment, Ended, Progress};
 use hustings_core::proto::Message;
 use hustings_core::state::command::{Failure, Function, Report};
-use hustings_core::task::TOO_LARGE_CLASSES;
+use hustings_core::task::{SharedPart, TOO_LARGE_CLASSES};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +97,8 @@ pub(super) struct Slot {
     pub(super) was_light: bool,
     /// The GPUs in the environment of the process. They cannot change after its first attempt.
     pub(super) gpus: String,
+    /// The bundle of its first attempt. All later ones must have the same.
+    pub(super) bundle: Option<Box<SharedPart>>,
     pub(super) loaded: BTreeSet<FunctionHash>,
     kept: Kept,
 }
@@ -181,6 +183,12 @@ impl Slot {
     /// True if a task with these GPUs can run in this process.
     pub(super) fn can_show(&self, gpus: &str) -> bool {
         self.begun == 0 || self.gpus == gpus
+    }
+
+    /// True if this process has the code of the attempt, or can still get it.
+    pub(super) fn has_code_of(&self, job: &Job) -> bool {
+        let own = self.bundle.as_ref().map(|part| part.blob);
+        self.begun == 0 || own == job.assignment.spec.bundle_blob()
     }
 
     /// Encodes one attempt: its function, if the runner does not have it, and the run.

@@ -6,7 +6,7 @@ use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
-use hustings_core::ids::TaskId;
+use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
 use hustings_core::state::schedules::Schedule;
@@ -77,10 +77,14 @@ fn is_written(change: &ScheduleChange) -> Box<dyn Fn(&ClusterState) -> bool + Se
                 // The hash is not compared, since the leader may choose another version of the function.
                 state.schedules().get(&name).is_some_and(|known| {
                     let known = &known.schedule;
+                    // The leader removes the bundle of a registered function.
+                    let is_kept = |blob: &BlobRef| {
+                        known.task.bundle.is_some() || Some(*blob) != wanted.task.bundle_blob()
+                    };
                     known.pace == wanted.pace
                         && (known.catch_up, known.overlap) == (wanted.catch_up, wanted.overlap)
                         && known.task.payload == wanted.task.payload
-                        && known.task.blobs().eq(wanted.task.blobs())
+                        && known.task.blobs().eq(wanted.task.blobs().filter(is_kept))
                         && known.task.function.name == wanted.task.function.name
                 })
             })

@@ -182,7 +182,7 @@ impl HoursSim {
         for problem in self.journals.read(&entry) {
             self.find(Broken::AgainstJournal, problem);
         }
-        for problem in self.limits.read(&entry) {
+        for problem in self.limits.read(&entry).into_iter().chain(self.time_left.read(&entry)) {
             self.find(Broken::OverLimit, problem);
         }
     }

@@ -1,6 +1,7 @@
 //! Machines: their processes, which may be frozen, their timers, and their attempts.
 
 use super::agenda::{Action, Input};
+use super::time_left::MAX_CLOCK_ERROR_MS;
 use super::workflows::{self, Replay};
 use super::{Broken, EPOCH_MS, HoursSim, workload};
 use bytes::Bytes;
@@ -16,6 +17,8 @@ use std::time::Duration;
 /// How long a machine waits before it asks again to join, at first and at most.
 const JOIN_AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(20));
 const SLOTS: u32 = 4;
+/// The last machine plans to stop this long after each of its starts.
+const LIFETIME_MS: u64 = 30 * 60_000;
 
 #[derive(Default)]
 pub(crate) struct Machine {
@@ -38,12 +41,18 @@ pub(crate) fn machine_of(node: NodeId) -> usize {
 impl HoursSim {
     /// Starts the process of a machine. It has its data, but remembers no task.
     pub(super) fn start(&mut self, at: usize) {
-        let offset_ms = if self.once_in(20) { 180_000 } else { 2_000 };
+        let offset_ms = if self.once_in(20) { MAX_CLOCK_ERROR_MS as usize } else { 2_000 };
         let wall_ms = EPOCH_MS + self.rng.below(2 * offset_ms) as u64 - offset_ms as u64;
         let life = self.machines[at].life + 1;
         self.machines[at] = Machine { life, ..Machine::default() };
         let name = format!("n{}", at + 1);
+        let mut ends_ms = 0;
+        if at + 1 == self.machines.len() {
+            ends_ms = wall_ms + self.cluster.now.since(START).as_millis() as u64 + LIFETIME_MS;
+            self.time_left.expect(id_of(at), ends_ms);
+        }
         let member = Member {
+            ends_ms,
             id: id_of(at),
             address: format!("{name}:1"),
             name,

@@ -17,6 +17,7 @@ mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod time_left;
 mod workflows;
 mod workload;
 
@@ -38,6 +39,7 @@ use machines::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use time_left::TimeLeft;
 use workload::Workload;
 
 /// Virtual hours of one run.
@@ -74,8 +76,8 @@ pub enum Broken {
     Lost,
     /// Two nodes have different states after the same entry.
     Differing,
-    /// More attempts of a key were live, or started within a second, than its limit allows; or a task of a
-    /// paused function was assigned.
+    /// More attempts of a key were live, or started within a second, than its limit allows; or a task was assigned
+    /// while its function was paused, or to a node with too little time left.
     OverLimit,
     /// Something that a journal had recorded was done again, or a sleep ended early.
     AgainstJournal,
@@ -156,6 +158,7 @@ pub(super) struct HoursSim {
     schedules: Schedules,
     inputs: Inputs,
     limits: Limits,
+    time_left: TimeLeft,
     journals: Journals,
     run: HoursRun,
 }
@@ -198,6 +201,7 @@ impl HoursSim {
             schedules: Schedules::default(),
             inputs: Inputs::default(),
             limits: Limits::default(),
+            time_left: TimeLeft::default(),
             journals: Journals::default(),
             run: HoursRun::default(),
         };

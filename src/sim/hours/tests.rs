@@ -36,6 +36,7 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::FailedInputIgnored, Broken::BeforeInputs),
         (Bug::LimitIgnored, Broken::OverLimit),
         (Bug::ResumeForgotten, Broken::Lost),
+        (Bug::TimeLeftIgnored, Broken::OverLimit),
         (Bug::ChildNotJournaled, Broken::AgainstJournal),
         (Bug::SleepShortened, Broken::AgainstJournal),
         (Bug::EarlySignalLost, Broken::Lost),

@@ -24,6 +24,8 @@ const OPERATE: Duration = Duration::from_secs(60);
 const STEADY: Duration = Duration::from_secs(90);
 /// One in so many looks of the operator pauses the function.
 const PAUSES_ONE_IN: usize = 60;
+/// Half of the tasks have this timeout. None reaches it, but it decides where they may run.
+const TIMEOUT_MS: u64 = 20 * 60_000;
 /// Mean time of a task that no schedule made.
 const SHORT: Duration = Duration::from_secs(3);
 
@@ -147,6 +149,7 @@ impl HoursSim {
             payload: self.rng.draw().to_be_bytes().to_vec().into(),
             retries: self.rng.below(2) as u32,
             backoff_ms: 500,
+            timeout_ms: if id.0.is_multiple_of(2) { TIMEOUT_MS } else { 0 },
             inputs: inputs.iter().enumerate().map(awaited).collect(),
             ..TaskSpec::new(id, SESSION, function().to_ref())
         };

@@ -1,6 +1,7 @@
 //! Tests of the scheduler with a log that commits at once and nodes played by the test.
 
 mod attempts;
+mod bundles;
 mod cancellations;
 mod copies;
 mod identity;
@@ -10,6 +11,7 @@ mod pauses;
 mod registries;
 mod steals;
 mod stories;
+mod time_left;
 mod times;
 
 use super::Scheduler;

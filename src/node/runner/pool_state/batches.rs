@@ -31,11 +31,13 @@ impl PoolState {
     pub(in crate::runner) fn open_batch(&mut self, id: RunnerId) -> bool {
         let Some(slot) = self.runners.get_mut(&id) else { return false };
         let (Some(memory), Some(busy)) = (&slot.batch_memory, &slot.busy) else { return false };
+        let bundle = slot.bundle.as_ref().map(|part| part.blob);
         let is_plain = |job: &Job| {
             let spec = &job.assignment.spec;
             slot.loaded.contains(&job.function.hash)
                 && !job.in_thread
-                && (spec.needs.is_none() && !spec.has_blobs())
+                && bundle == spec.bundle_blob()
+                && (spec.needs.is_none() && !spec.has_large_arguments())
                 && job.most_memory(self.renewal.memory) == 0
         };
         if slot.doom.is_some() || !is_plain(&busy.job) {

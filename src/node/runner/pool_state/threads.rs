@@ -97,7 +97,12 @@ impl PoolState {
         if self.idle.is_empty() && self.threads.idle.is_empty() {
             return None;
         }
-        let mut waiting = self.waiting.iter().enumerate();
+        // An attempt that waits for a runner with its code keeps a slot. Otherwise later ones could pass it for ever.
+        let mut free = self.slots - self.busy;
+        let mut waiting = self.waiting.iter().enumerate().take_while(|(_, job)| {
+            free -= usize::from(self.needs_new_runner(job));
+            free > 0
+        });
         let (at, (place, gpus)) =
             waiting.find_map(|(at, job)| self.place_for(job).map(|place| (at, place)))?;
         let job = Job { gpus, ..self.waiting.remove(at)? };
@@ -110,13 +115,11 @@ impl PoolState {
         let idle = if job.in_thread { &self.threads.idle } else { &self.idle };
         let last = idle.len().checked_sub(1)?;
         let wanted = job.wanted_gpus();
-        if wanted == 0 {
-            return Some((last, Given::default()));
-        }
-        let gpus = self.gpus.find(wanted)?;
-        let can_show =
-            |id: &RunnerId| self.runners.get(id).is_some_and(|slot| slot.can_show(&gpus.names));
-        let place = if job.in_thread { last } else { idle.iter().rposition(can_show)? };
+        let gpus = if wanted == 0 { Given::default() } else { self.gpus.find(wanted)? };
+        let suits =
+            |slot: &Slot| slot.has_code_of(job) && (wanted == 0 || slot.can_show(&gpus.names));
+        let suits = |id: &RunnerId| self.runners.get(id).is_some_and(suits);
+        let place = if job.in_thread { last } else { idle.iter().rposition(suits)? };
         Some((place, gpus))
     }
 

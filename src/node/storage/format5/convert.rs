@@ -298,6 +298,7 @@ impl From<old::Member> for pb::Member {
             client_address: member.client_address,
             level: 1,
             capacity: None,
+            ends_ms: 0,
         }
     }
 }
@@ -418,6 +419,7 @@ pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::Snap
     let old::ClusterState { retention, blobs, newest, .. } = state;
     let head = pb::StateHead {
         paused: Vec::new(),
+        node_requests: None,
         level: 1,
         applied: state.applied,
         clock_ms: state.clock_ms,

@@ -1,0 +1,48 @@
+//! Tests tasks that bring the files of their client.
+
+use super::*;
+use crate::ids::{BlobId, BlobRef};
+use crate::task::{BUNDLE_LEVEL, SharedPart};
+
+const BUNDLE: BlobRef = BlobRef { id: BlobId([7; 32]), size: 500 };
+
+fn bench(level: u32) -> Bench {
+    let mut bench = Bench::new(0);
+    bench.join_as(LEADER, Member { level, ..Member::default() });
+    bench
+}
+
+fn bundled(id: u128) -> TaskSpec {
+    let bundle = Some(Box::new(SharedPart { blob: BUNDLE, content: Bytes::new() }));
+    TaskSpec { bundle, ..spec(id) }
+}
+
+fn is_refused(bench: &Bench, refusal: Refusal) -> bool {
+    let message = ToClient::Rejected { task: TaskId(1), refusal };
+    bench.said(&Effect::ToClient { session: SESSION, message })
+}
+
+#[test]
+fn a_bundle_is_a_large_value_of_its_task() {
+    let spec = TaskSpec::from_proto(bundled(1).to_proto()).unwrap();
+    assert_eq!((Vec::from_iter(spec.blobs()), spec.has_large_arguments()), (vec![BUNDLE], false));
+    let mut bench = bench(BUNDLE_LEVEL);
+    bench.submit(spec);
+    assert!(is_refused(&bench, Refusal::MissingValue));
+}
+
+#[test]
+fn nodes_that_would_ignore_a_bundle_never_get_one() {
+    let mut bench = bench(BUNDLE_LEVEL - 1);
+    bench.submit(bundled(1));
+    let (what, needs, level) = ("code that travels with its tasks", BUNDLE_LEVEL, BUNDLE_LEVEL - 1);
+    assert!(is_refused(&bench, Refusal::BelowLevel { what, needs, level }));
+}
+
+#[test]
+fn a_function_that_nodes_registered_runs_with_their_code() {
+    let mut bench = bench(BUNDLE_LEVEL);
+    bench.commit(vec![Command::Offer(vec!["f".into()])]);
+    bench.submit(bundled(1));
+    assert_eq!(bench.state().live()[&TaskId(1)].spec.bundle, None);
+}
