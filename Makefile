@@ -60,7 +60,7 @@ SLOW_RUST_TESTS = in_every_order_a_copy_and_its_twin storage::rot::a_flipped_bit
 	row_9_partial_partitions row_15_loss_and_delay row_17_a_clock without_a_bug_the_ \
 	tasks_keep_their_promises_when_disks_fail a_node_that_was_started_again_has_lost_its_attempts
 
-.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-cloudpickle test-otel verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
+.PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-cloudpickle test-otel test-ssh test-slurm verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -210,6 +210,24 @@ soak: $(VENV)/.installed  ## 25 minutes: kills, restarts, new voters, values up 
 netns: $(VENV)/.installed  ## hosts (network namespaces) inside TLS: cut off, far apart, moved, behind tunnels and NAT; wants root
 	RTTS_MS=1,30,80,200 CALM_S=60 $(BIN)/python -m pytest -rA tests/python/node/test_namespaces.py \
 	tests/python/node/test_real_networks.py
+
+# $(call install,PROGRAM,PACKAGES): Debian's packages, unless the program is there. No service of theirs is used.
+install = PATH="$$PATH:/usr/sbin" command -v $(1) >/dev/null || { apt-get update -qq && \
+	DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $(2); }
+
+test-ssh: $(VENV)/.installed  ## Cluster.ssh against real sshd on three hosts (namespaces), and its start beside Dask's; wants root
+	$(call install,sshd,openssh-server)
+	$(call install,ip,iproute2)
+	$(call install,nft,nftables)
+	$(BIN)/python -m pytest -rA tests/launch/test_ssh.py
+	test -x target/peers/ssh/bin/dask || { $(PYTHON) -m venv target/peers/ssh && \
+	target/peers/ssh/bin/pip install --quiet distributed asyncssh; }
+	$(BIN)/python benches/ssh_start.py --dask target/peers/ssh/bin/python
+
+test-slurm: $(VENV)/.installed  ## Cluster.slurm against real Slurm on five hosts (namespaces), ten minutes; wants root
+	$(call install,slurmctld,slurm-wlm munge)
+	$(call install,ip,iproute2)
+	$(BIN)/python -m pytest -rA tests/launch/test_slurm.py
 
 fuzz:  ## an hour: decoders and recovery are fed odd bytes; wants nightly Rust and cargo-fuzz; FUZZ=60 seconds each
 	for target in decoders recovery; do \

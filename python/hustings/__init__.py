@@ -157,6 +157,7 @@ _ERRORS = (
     "InvalidAddressError",
     "InvalidPeersError",
     "InvalidTaskIdError",
+    "LaunchError",
     "MembershipChangeInProgressError",
     "NoClusterError",
     "NoQuorumError",

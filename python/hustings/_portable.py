@@ -63,6 +63,8 @@ class Script:
     arguments: list[str] = field(default_factory=list)
     source: bytes | None = None
     """Compressed; ``None`` if the script cannot be imported."""
+    is_shipped: bool = False
+    """Nodes import it although they lack its file."""
 
 
 class Snapshot(Protocol):
@@ -125,7 +127,7 @@ class MainModule:
         script = self.script
         if script.source is None or script.file is None:
             return
-        if not os.path.isfile(script.file):
+        if not (script.is_shipped or os.path.isfile(script.file)):
             self.problem = f"{script.file} is not on this node"
             return
         from ._capture.main_guard import as_imported
@@ -350,6 +352,8 @@ class PortableFunction:
     """Source of each module that the script has reloaded, in the order of the reloads."""
     reloads: Mapping[str, str] = {}
     """Names the last reload of each of these modules."""
+    packages: Mapping[str, tuple[str, str]] | None = None
+    """Name and version of the script's packages, by module; ``None`` on a local cluster."""
     target: tuple[str, Any] = ("call", None)
     """How to get the function: ``name`` of a global, ``import`` of a reference, ``closure`` without
     its variables, ``pickled``; or ``call``, if it comes with the arguments."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import itertools
+import math
 import os
 import sys
 import threading
@@ -59,6 +60,7 @@ from .errors import (
     ConfigError,
     HustingsError,
     HustingsWarning,
+    LaunchError,
     NoQuorumError,
     StoppedError,
     UnacceptedError,
@@ -76,6 +78,8 @@ from .scoring import ScoreFn, check_score_fn
 
 if TYPE_CHECKING:
     from ._dashboard.server import LivePage
+    from ._launch.attachment import Attachment
+    from ._shipping.shipment import Shipment
     from .executor import Executor
     from .history.events import EventLog, Row
     from .history.tasks import AnyTask
@@ -107,10 +111,13 @@ _UNREAD_S = 5.0
 """A generator whose items nobody takes for so long at the end of a ``with`` is cancelled."""
 _DELIVERY_S = 30.0
 """How long the last outcomes may take from the cluster to their futures."""
+_REMOTE_DELIVERY_S = 3_600.0
+"""The same from other machines, where large results may have to pass a slow link."""
 
 
 class Cluster(BaseCluster):
-    """A running cluster. Make one with :meth:`local` or :meth:`connect`."""
+    """A running cluster. Make one with :meth:`local`, :meth:`ssh`, :meth:`slurm` or
+    :meth:`connect`."""
 
     def __init__(
         self,
@@ -124,11 +131,13 @@ class Cluster(BaseCluster):
         close_timeout: float = CLOSE_TIMEOUT_S,
         data_dir: str | None = None,
         is_listed: bool = True,
+        launched: Attachment | None = None,
     ) -> None:
         self.name = name
         self._client = client
         self._allow_pickle = allow_pickle
         self._local = local
+        self._launched = launched
         self._isolated = isolated
         self._on_exit = on_exit
         self._close_timeout = close_timeout
@@ -239,11 +248,8 @@ class Cluster(BaseCluster):
             }
             options = share_gpus(options, nodes)
             nodes.append((ProcessNode if isolated else InProcessNode)(options, voter=i < voting))
-        name = _free_name(name)
-        with current.lock:
-            namesake = current.open_clusters.get(name)
-        if namesake is not None:
-            namesake.close()
+        name = _free_name(name) if name == UNNAMED else name
+        _close_namesake(name)
         local = LocalNodes(nodes, voting)
         local.start()
         try:
@@ -274,6 +280,8 @@ class Cluster(BaseCluster):
         allow_pickle: bool = False,
         timeout: Duration = 10.0,
         close_timeout: Duration = CLOSE_TIMEOUT_S,
+        files: Sequence[str | os.PathLike[str]] = (),
+        ship_code: bool = True,
     ) -> Cluster:
         """Connects to a running cluster through any of its nodes (default: the addresses in
         HUSTINGS_CONNECT, separated by commas). ``tls``: the folder with a certificate, see
@@ -281,6 +289,10 @@ class Cluster(BaseCluster):
 
         ``close_timeout``: seconds that ``close``, the end of its ``with`` and the end of the script
         wait until everything submitted is accepted.
+
+        With ``allow_pickle``, the modules of the script's own project travel with its tasks, unless
+        ``ship_code`` is false. ``files``: data files and folders that travel too; tasks open them
+        by their paths relative to the working folder.
 
         Raises ``AuthError`` where no node lets this certificate in, ``NoQuorumError`` where none
         answers.
@@ -296,6 +308,9 @@ class Cluster(BaseCluster):
                 'connect: give at least one address, e.g. "127.0.0.1:7400", or set HUSTINGS_CONNECT'
             )
         timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
+        if files and not allow_pickle:
+            raise ConfigError("files: nodes take them only with pickle; give allow_pickle=True")
+        shipment = _shipment(files, ship_code, has_script=False) if allow_pickle else None
         try:
             client = _core.Client(
                 addresses, allow_pickle=allow_pickle, timeout=timeout, tls=check_folder(tls)
@@ -305,7 +320,211 @@ class Cluster(BaseCluster):
                 f"{error}; does a node run there? Any will do, and several may be named"
             ) from None
         name = f"connected-{uuid.uuid4().hex[:8]}"
-        return cls(client, name, allow_pickle=allow_pickle, close_timeout=close_timeout)
+        made = cls(client, name, allow_pickle=allow_pickle, close_timeout=close_timeout)
+        made._shipping = shipment
+        return made
+
+    @classmethod
+    def ssh(
+        cls,
+        hosts: Sequence[str],
+        *,
+        files: Sequence[str | os.PathLike[str]] = (),
+        packages: Sequence[str] = (),
+        name: str | None = None,
+        keep: bool = False,
+        python: str | None = None,
+        wheel: str | os.PathLike[str] | None = None,
+        ssh_options: Sequence[str] = (),
+        port: int | None = None,
+        voters: int | None = None,
+        slots: int | None = None,
+        tasks: Sequence[str] = (),
+        labels: Mapping[str, str] | None = None,
+        resources: Mapping[str, float] | None = None,
+        config: Config | None = None,
+        ship_code: bool = True,
+        timeout: Duration = 60.0,
+    ) -> Cluster:
+        """Start a node on each host through the system's ``ssh``, and connect to them.
+
+        The cluster ends as a :meth:`local` one does, unless it is kept. If one of this name runs
+        already, its missing nodes are started again. ``slots``, ``tasks``, ``labels``,
+        ``resources`` and ``config`` are as for :class:`Node`, and hold for all nodes.
+
+        Args:
+            hosts: Names as ``ssh`` takes them. Each host needs this version of Python.
+            files: Data files and folders that travel with the tasks, as for :meth:`connect`.
+            packages: Requirements or local wheels that uv or pip installs on each host.
+            name: For :meth:`attach` and ``hustings down``; ``"default"`` for a kept cluster.
+            keep: The cluster outlives this script, until :meth:`shutdown` or ``hustings down``.
+            python: The interpreter on the hosts; by default it is searched for.
+            wheel: A wheel of hustings for hosts of another platform.
+            ssh_options: More words for the command line of ``ssh``, such as ``["-p", "2222"]``.
+            port: The port of all nodes; by default each takes a free one.
+            voters: How many of the first hosts vote; by default the largest odd number up to 5.
+            slots: Tasks that each node runs at once.
+            tasks: Modules with registered tasks, which the hosts must have.
+            labels: What each node says of itself.
+            resources: What each node offers besides slots.
+            config: The settings of the nodes.
+            ship_code: Whether the script and its own modules travel with its tasks.
+            timeout: For each answer of a host, and until all nodes have joined.
+
+        Raises:
+            LaunchError: Hosts cannot be used; it names each with its reason.
+            WaitTimeoutError: Nodes did not join in time.
+        """
+        from ._launch import node_options, ssh
+
+        plan = ssh.make_plan(
+            hosts,
+            voters=voters,
+            packages=packages,
+            python=python,
+            wheel=wheel,
+            ssh_options=ssh_options,
+            port=port,
+            nodes=node_options.pack(slots, tasks, labels, resources, config),
+        )
+        return cls._launch("ssh", plan, (name, keep), (files, ship_code), _seconds(timeout))
+
+    @classmethod
+    def slurm(
+        cls,
+        min_nodes: int = 3,
+        max_nodes: int | None = None,
+        *,
+        time: Duration = "1h",
+        sbatch: Sequence[str] = (),
+        idle_timeout: Duration = "5m",
+        folder: str | os.PathLike[str] | None = None,
+        name: str | None = None,
+        keep: bool = False,
+        voters: int | None = None,
+        slots: int | None = None,
+        tasks: Sequence[str] = (),
+        labels: Mapping[str, str] | None = None,
+        resources: Mapping[str, float] | None = None,
+        config: Config | None = None,
+        ship_code: bool = True,
+        timeout: Duration | None = None,
+    ) -> Cluster:
+        """Start a cluster whose nodes are Slurm jobs, and connect once the first one runs.
+
+        Each job is followed by another, so the cluster outlives their time limit. It ends as a
+        :meth:`local` one does, unless it is kept.
+
+        Args:
+            min_nodes: Jobs that always run or are queued.
+            max_nodes: Jobs that may run while tasks wait; by default ``min_nodes``.
+            time: The time limit of each job.
+            sbatch: More words for the command line of ``sbatch``, such as ``["--mem=8G"]``.
+            idle_timeout: A node beyond ``min_nodes`` ends after so long without a task.
+            folder: Where voters keep their data, on a file system that all nodes share; by default
+                below the home folder.
+            name: For :meth:`attach` and ``hustings down``; ``"default"`` for a kept cluster.
+            keep: The cluster outlives this script, until :meth:`shutdown` or ``hustings down``.
+            voters: How many of ``min_nodes`` vote; by default 3, or 1 if there are fewer.
+            slots: Tasks that each node runs at once; by default the job's CPUs.
+            tasks: Modules with registered tasks.
+            labels: What each node says of itself.
+            resources: What each node offers besides slots.
+            config: The settings of the nodes.
+            ship_code: Whether the script's own modules travel with its tasks.
+            timeout: Until the first job must run; by default there is no limit.
+
+        Raises:
+            LaunchError: ``sbatch`` refuses the jobs, or they end at once.
+            WaitTimeoutError: No job ran in time.
+        """
+        from ._launch import node_options, slurm
+
+        plan = slurm.make_plan(
+            min_nodes=min_nodes,
+            max_nodes=max_nodes,
+            voters=voters,
+            time_limit=time,
+            idle_timeout=idle_timeout,
+            sbatch=sbatch,
+            folder=folder,
+            nodes=node_options.pack(slots, tasks, labels, resources, config),
+        )
+        seconds = math.inf if timeout is None else _seconds(timeout)
+        return cls._launch("slurm", plan, (name, keep), ((), ship_code), seconds)
+
+    @classmethod
+    def attach(
+        cls,
+        name: str = "default",
+        *,
+        files: Sequence[str | os.PathLike[str]] = (),
+        ship_code: bool = True,
+        timeout: Duration = 60.0,
+    ) -> Cluster:
+        """Connect to a cluster that this machine has started by SSH or Slurm. Closing the
+        connection leaves it running. ``files`` and ``ship_code`` are as for :meth:`connect`.
+
+        Raises:
+            NoClusterError: There is none of this name.
+            WaitTimeoutError: No node answered in time.
+        """
+        from ._launch import attachment
+
+        refuse_import()
+        shipment = _shipment(files, ship_code, has_script=True)
+        launched = attachment.attach(name, _seconds(timeout))
+        made = cls(
+            launched.client, f"{name}-{uuid.uuid4().hex[:8]}", allow_pickle=True, launched=launched
+        )
+        made._shipping = shipment
+        return made
+
+    @classmethod
+    def _launch(
+        cls,
+        kind: str,
+        plan: dict[str, Any],
+        naming: tuple[str | None, bool],
+        shipping: tuple[object, bool],
+        timeout: float,
+    ) -> Cluster:
+        from ._launch import attachment
+
+        refuse_import()
+        if DOOR in os.environ and (found := current.find_module_cluster()) is not None:
+            return found
+        (name, keep), shipment = naming, _shipment(*shipping, has_script=True)
+        own_name = name if isinstance(name, str) else _free_name(kind)
+        _close_namesake(own_name)
+        launched = attachment.launch(kind, plan, name, keep=bool(keep), timeout=timeout)
+        made = cls(launched.client, own_name, allow_pickle=True, launched=launched)
+        made._shipping = shipment
+        return made
+
+    def shutdown(self, grace: Duration = 10.0) -> None:
+        """End a cluster of :meth:`ssh` or :meth:`slurm`, also a kept one, and close it.
+
+        Running tasks have ``grace`` to finish. All others are dropped with the cluster's data.
+
+        Raises:
+            ConfigError: The cluster was not started in one of these ways.
+            LaunchError: Nodes may still run, because their hosts did not answer.
+        """
+        from ._launch import attachment
+
+        self._check_open()
+        if self._launched is None:
+            raise ConfigError("shutdown: only for clusters of Cluster.ssh, slurm and attach")
+        left = self._launched.shut_down(_seconds(grace, "grace"))
+        self._close(cancel=True)
+        if left:
+            raise LaunchError(attachment.describe_left(left))
+
+    @property
+    def _owns_nodes(self) -> bool:
+        """True if the nodes end when this object is closed."""
+        return self._local is not None or (self._launched is not None and self._launched.is_owner)
 
     def _keep(self, row: Row) -> None:
         with self._rows_lock:
@@ -770,6 +989,8 @@ class Cluster(BaseCluster):
             HustingsError: A node did not answer.
         """
         self._check_open()
+        if self._shipping is not None:
+            self._shipping.read_again()
         living = [member for member in self.members() if member.alive]
         return sum(self._client.restart_runners(member.address) for member in living)
 
@@ -1019,7 +1240,7 @@ class Cluster(BaseCluster):
             if self._failing is not None:
                 self._failing.stop(mend=False)
             try:
-                if self._local is None:
+                if not self._owns_nodes:
                     self._flush_last(self._close_timeout if timeout is None else timeout)
             finally:
                 try:
@@ -1027,6 +1248,8 @@ class Cluster(BaseCluster):
                 finally:
                     if self._local is not None:
                         self._local.close()
+                    if self._launched is not None:
+                        self._launched.close()
 
     def _flush_last(self, timeout: float) -> None:
         try:
@@ -1071,7 +1294,7 @@ class Cluster(BaseCluster):
             await asyncio.shield(leaving)
         except asyncio.CancelledError:
             # Nobody waits for the tasks any more.
-            if self._local is not None:
+            if self._owns_nodes:
                 await asyncio.to_thread(self._end, "cancelled")
             raise
 
@@ -1089,7 +1312,7 @@ class Cluster(BaseCluster):
 
     def _leave(self, error: BaseException | None) -> None:
         """The end of a ``with``, whose block ended with ``error``."""
-        if self._local is None:
+        if not self._owns_nodes:
             try:
                 self.close()
             except UnacceptedError as rest:
@@ -1127,14 +1350,18 @@ class Cluster(BaseCluster):
     def _finish(self) -> str:
         """Waits until everything submitted is done, but what is delayed until later, as long as a
         majority of the voters lives; returns why not all is, if it is not."""
-        assert self._local is not None
-        self._repair()
+        if self._local is not None:
+            self._repair()
         began, patience = time.monotonic(), _PATIENCE_S
+        led_at = began
         untouched: dict[Stream[Any], tuple[int, float]] = {}
         while self._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
-            if not self._local.has_majority():
-                return "a majority of its voters is gone"
             now = time.monotonic()
+            led_at = led_at if left is None else now
+            if self._local is not None and not self._local.has_majority():
+                return "a majority of its voters is gone"
+            if self._launched is not None and (why := self._launched.why_hopeless(now - led_at)):
+                return why
             self._close_unread(untouched, now)
             if now - began > patience:
                 _say(f"cluster {self.name!r} ends when its tasks have: {self._describe(left)}")
@@ -1213,7 +1440,7 @@ class Cluster(BaseCluster):
         later = self._client.status()["counters"]["delayed"]
         if later and self._data_dir is not None:
             _say(f"cluster {self.name!r} ends: {later} delayed tasks are kept in {self._data_dir}")
-        end = time.monotonic() + _DELIVERY_S
+        end = time.monotonic() + (_DELIVERY_S if self._launched is None else _REMOTE_DELIVERY_S)
         while self._client.pending() > later and time.monotonic() < end:
             time.sleep(_POLL_S / 10)
         return ""
@@ -1222,7 +1449,7 @@ class Cluster(BaseCluster):
         """At the end of an interpreter that has not closed it."""
         if self._pid != os.getpid():
             return
-        if self._local is not None:
+        if self._owns_nodes:
             return self._end("" if self._on_exit == "cancel" else "with its script")
         try:
             self.close()
@@ -1259,10 +1486,21 @@ class Cluster(BaseCluster):
         return html_table(f"Cluster {self.name}: term {now.term}, {now.quorum}", header, rows)
 
 
+def _shipment(files: object, ship_code: bool, *, has_script: bool) -> Shipment:
+    from ._shipping.shipment import Shipment
+
+    return Shipment(files, ship_code=bool(ship_code), has_script=has_script)
+
+
+def _close_namesake(name: str) -> None:
+    with current.lock:
+        namesake = current.open_clusters.get(name)
+    if namesake is not None:
+        namesake.close()
+
+
 def _free_name(name: str) -> str:
-    """Returns ``name``; for an unnamed cluster, a name that no cluster in use has."""
-    if name != UNNAMED:
-        return name
+    """Return ``name`` for an unnamed cluster, with a number if a cluster in use has it."""
     me = threading.get_ident()
     with current.lock:
         used = {x.name for x in current.open_clusters.values() if x._entries or x._thread != me}

@@ -258,6 +258,10 @@ class DataDirLockedError(StorageError):
     """That process; 0 if it did not say."""
 
 
+class LaunchError(HustingsError):
+    """Nodes could not be started or stopped by SSH or Slurm; the text gives the reasons."""
+
+
 class RunnerError(HustingsError):
     """A runner process could not be started or broke its protocol."""
 
@@ -404,6 +408,7 @@ __all__ = [
     "InvalidAddressError",
     "InvalidPeersError",
     "InvalidTaskIdError",
+    "LaunchError",
     "MembershipChangeInProgressError",
     "NoClusterError",
     "NoQuorumError",

@@ -150,4 +150,10 @@ def is_installed(module: ModuleType) -> bool:
     file = getattr(module, "__file__", None)
     if file is None or module.__name__.partition(".")[0] == "hustings":
         return True
-    return str(file).startswith(_installed_folders()) or "dist-packages" in str(file).split("/")
+    return is_installed_path(str(file))
+
+
+def is_installed_path(file: str) -> bool:
+    """Return True if the file lies among those of Python or of installed packages."""
+    is_in_site = not {"site-packages", "dist-packages"}.isdisjoint(file.split("/"))
+    return is_in_site or file.startswith(_installed_folders())

@@ -13,6 +13,7 @@ import os
 import pickle
 import sys
 import time
+import warnings
 import weakref
 import zlib
 from collections import deque
@@ -20,7 +21,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import decode_source
 from pathlib import Path
-from types import CellType, FunctionType
+from types import CellType, CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _unpickling, codec, parts
@@ -62,6 +63,17 @@ def _read_source() -> str | None:
 
 _SOURCE = _read_source()
 """Read at once, because the file may be edited while the script runs."""
+
+
+@functools.cache
+def script_code() -> CodeType | None:
+    """Return the compiled script of this process; ``None`` in a notebook."""
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # Python has shown them at the start
+            return None if _SOURCE is None else compile(_SOURCE, "", "exec", dont_inherit=True)
+    except (SyntaxError, ValueError):
+        return None
 
 
 def this_script() -> Script:
@@ -283,13 +295,16 @@ class FunctionSnapshot:
         found = (digest.of_global(name, x) for name, x in held.items() if x is not ABSENT)
         return {name: value for part in found for name, value in part.items()}
 
-    def hash_at(self, client: Any, name: str) -> bytes:
-        """Register the function with ``client`` if necessary, and return its hash."""
+    def hash_at(
+        self, client: Any, name: str, describe: Callable[[PortableFunction], PortableFunction]
+    ) -> bytes:
+        """Register the function with ``client`` if necessary, and return its hash. ``describe``
+        adds what depends on the connection."""
         sent = self._sent
         if sent is None or sent[0]() is not client or sent[1] != name:
             is_apart = self._shared is not None and self._shared[0]() is client and self._shared[1]
             function = self.function if is_apart else self.whole()
-            known = client.function(name, pickled=pickle.dumps(function, 5))
+            known = client.function(name, pickled=pickle.dumps(describe(function), 5))
             sent = self._sent = weakref.ref(client), name, known
         return sent[2]
 

@@ -5,18 +5,20 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import pickle
 import sys
 import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, overload
 
 from .. import _core, _inputs, parts
 from .._capture.watch import begin_loop
 from .._core import Future
 from .._durations import MAX_S, Duration, as_seconds
+from .._portable import PortableFunction
 from ..codec import encode_call, encode_pickle, encode_value
 from ..errors import (
     ConfigError,
@@ -77,11 +79,28 @@ class NamedCall:
         return NamedCall(self.name, self._options.with_options(options))
 
 
+class Shipping(Protocol):
+    """Sends code and data with the tasks of a cluster; see ``_shipping.shipment``."""
+
+    def note(self, fn: Callable[..., Any] | None) -> None:
+        """Prepare for the tasks of this function."""
+
+    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
+        """Return the bundle for the next task."""
+
+    def describe(self, function: PortableFunction) -> PortableFunction:
+        """Return the function as it is sent."""
+
+    def read_again(self) -> None:
+        """Take over the edits of all modules."""
+
+
 class BaseCluster:
     """Base class of clusters: submits tasks and reports their state."""
 
     _client: _core.Client
     _allow_pickle: bool
+    _shipping: Shipping | None = None
     _is_same_in_replays = True
     _is_nested = False
     """True if the submitter is itself a task."""
@@ -594,7 +613,7 @@ class Bound:
     keeps the object of a submitted method alive.
     """
 
-    __slots__ = ("_codec", "_has_id", "_packer", "_pickles", "_sent", "cluster")
+    __slots__ = ("_codec", "_has_id", "_packer", "_pickles", "_sent", "_shipping", "cluster")
 
     def __init__(self, cluster: BaseCluster, call: Task[..., Any] | NamedCall) -> None:
         self.cluster = cluster
@@ -605,8 +624,11 @@ class Bound:
         if isinstance(call, Task) and cluster._allow_pickle:
             is_named = not self._pickles and call.reference() is not None
             self._packer = None if is_named else call.packer
-        self._sent: tuple[object, Send] | None = None
-        """The identity of the last call's snapshot, and its send function."""
+        self._shipping = cluster._shipping if isinstance(call, Task) else None
+        if self._shipping is not None:
+            self._shipping.note(cast("Task[..., Any]", call)._function)
+        self._sent: tuple[object, _core.SharedPart | None, Send] | None = None
+        """The identity of the last call's snapshot, its bundle, and its send function."""
 
     def pack(
         self,
@@ -619,14 +641,16 @@ class Bound:
         """Serialize a call, and return its send function and payload. ``told``: the arguments that
         identify the call, if these are others."""
         payload, taken = self._encode(args, kwargs, checked)
+        bundle = None if self._shipping is None else self._shipping.part_at(self.cluster._client)
         if self._has_id or self.cluster._is_nested:
             digest = _call_digest(call, *(told or (args, kwargs)), taken)
             lineage = _describe_child(call, digest) if self.cluster._is_nested else {}
-            return _sender(self.cluster, call, self._codec, taken, digest, lineage), payload
+            return _sender(self.cluster, call, self._codec, taken, bundle, digest, lineage), payload
         sent, identity = self._sent, None if taken is None else taken.identity
-        if sent is None or sent[0] is not identity:
-            sent = self._sent = identity, _sender(self.cluster, call, self._codec, taken)
-        return sent[1], payload
+        if sent is None or sent[0] is not identity or sent[1] is not bundle:
+            send = _sender(self.cluster, call, self._codec, taken, bundle)
+            sent = self._sent = identity, bundle, send
+        return sent[2], payload
 
     def pack_waiting(
         self,
@@ -690,9 +714,13 @@ class Bound:
     ) -> None:
         """Register the call as a schedule. ``digest`` is that of its arguments."""
         payload, taken = self._encode(args, kwargs, set())
-        function = _function_hash(self.cluster, call, taken)
+        client, function = (
+            self.cluster._client,
+            _function_hash(self.cluster, call, self._codec, taken),
+        )
+        bundle = None if self._shipping is None else self._shipping.part_at(client)
         options = call._options.to_json(digest, {})
-        self.cluster._client.call(call.name, function, self._codec, options).schedule(payload, pace)
+        client.call(call.name, function, self._codec, options, bundle).schedule(payload, pace)
 
 
 def _call_digest(
@@ -730,27 +758,38 @@ def _sender(
     call: Task[..., Any] | NamedCall,
     codec: str,
     taken: FunctionSnapshot | None,
+    bundle: _core.SharedPart | None,
     digest: bytes = b"",
     lineage: Mapping[str, Any] = {},
 ) -> Send:
     """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
-    function = _function_hash(cluster, call, taken)
-    bound = client.call(call.name, function, codec, options.to_json(digest, lineage))
+    function = _function_hash(cluster, call, codec, taken)
+    bound = client.call(call.name, function, codec, options.to_json(digest, lineage), bundle)
     return carrying(bound.submit, options.traceparent)
 
 
 def _function_hash(
-    cluster: BaseCluster, call: Task[..., Any] | NamedCall, taken: FunctionSnapshot | None
+    cluster: BaseCluster,
+    call: Task[..., Any] | NamedCall,
+    codec: str,
+    taken: FunctionSnapshot | None,
 ) -> bytes | None:
     """Return the hash by which nodes find the function, or ``None`` if they use its registered
     name."""
     if isinstance(call, NamedCall):
         return None
-    client = cluster._client
+    client, shipping = cluster._client, cluster._shipping
     if taken is not None:
-        return taken.hash_at(client, call.name)
+        return taken.hash_at(
+            client, call.name, shipping.describe if shipping else lambda same: same
+        )
     reference = call.reference()
+    # With other codecs a node without pickle can run it, if it has registered the same reference.
+    if shipping is not None and codec == "pickle":
+        function = PortableFunction()
+        function.target = "import", reference or CALL_CARRIED
+        return client.function(call.name, pickled=pickle.dumps(shipping.describe(function), 5))
     if cluster._allow_pickle:
         return client.function(call.name, reference=reference or CALL_CARRIED)
     if reference is None and not call._named:

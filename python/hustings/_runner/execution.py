@@ -22,7 +22,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from types import (
     AsyncGeneratorType,
     CoroutineType,
@@ -70,6 +70,10 @@ info: dict[str, Any] | None = None
 ``codec``, ``timeout_s``, ``end_by``, ``traceparent``; or ``None``."""
 cluster: Any = None
 """The cluster that tasks of this process submit to, once ``nested`` has connected to it."""
+bundle: Any = None
+"""The content of the bundle that this process uses. The tasks that it submits get it too."""
+_relative_path: Callable[[str], str | None] | None = None
+_began_at = time.time()
 _initializer = ""
 """The initializer of this process, as ``pack_initializer`` has written it."""
 _EXECUTOR_INITIALIZER = "\0initializer"
@@ -103,14 +107,29 @@ def _read_initializer() -> bytes:
         return file.read()
 
 
-def load_function(name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
-    """The function called ``name``: imported by ``module:qualname``, or unpickled."""
-    set_up()
+def load_function(
+    name: str, reference: str | None, pickled: bytes | None, files: tuple[str, Any] | None = None
+) -> Callable[..., Any]:
+    """The function called ``name``: imported by ``module:qualname``, or unpickled. ``files``: name
+    and content of the bundle that all tasks of this process have."""
     try:
+        if files is not None and bundle is None:
+            _install_bundle(*files)
+        set_up()
         with ignoring_seeds() if messages.is_runner() else contextlib.nullcontext():
             return _load_function(name, reference, pickled)
     finally:
         process.keep()
+
+
+def _install_bundle(name: str, content: Any) -> None:
+    global bundle, _relative_path
+    from . import shipped
+
+    finder, has_dropped = shipped.install(name, content, _began_at)
+    bundle, _relative_path = content, finder.relative_path
+    if has_dropped:
+        set_up.cache_clear()
 
 
 def _load_function(name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
@@ -124,11 +143,26 @@ def _load_function(name: str, reference: str | None, pickled: bytes | None) -> C
     else:
         raise ValueError(f"function {name!r}: neither a reference nor a pickled body was given")
     if isinstance(found, PortableFunction):
-        found.prepare()
+        try:
+            found.prepare()
+            if found.script is None and found.target[0] == "import":
+                _import_reference(name, found.target[1])
+        except Exception as error:
+            explain(error, found.packages)
+            raise
     found = unwrap(found)
     if not callable(found):
         raise TypeError(f"function {name!r} is a {type(found).__name__}, which cannot be called")
     return found  # type: ignore[no-any-return]
+
+
+def explain(error: BaseException, packages: Mapping[str, tuple[str, str]] | None) -> None:
+    """Add to an exception how this node differs from a script that has these packages."""
+    if packages is not None:
+        from . import differences
+
+        with contextlib.suppress(Exception):  # its class may refuse attributes
+            differences.explain(error, packages, _relative_path)
 
 
 def _import_reference(name: str, reference: str) -> Any:
@@ -175,6 +209,8 @@ def call(
     try:
         try:
             if isinstance(fn, PortableFunction):
+                if fn.packages is not None:
+                    attempt["packages"] = fn.packages
                 fn = fn.enter(attempt.get("shared"))
             if type(payload) is not bytes:
                 _reuse_large_blocks()
@@ -195,6 +231,7 @@ def call(
             process.restore()
     # SystemExit and KeyboardInterrupt end the attempt, not the runner.
     except BaseException as exc:
+        explain(exc, attempt.get("packages"))
         return describe_failure(exc, codec)
 
 
@@ -226,7 +263,21 @@ def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Ans
             return cast("Answer", answer)
     finish_children(attempt)
     # The cancelled task has its outcome already.
-    return answer_of(codec, None if attempt.get("cleanup_of") else value)
+    value = None if attempt.get("cleanup_of") else value
+    return answer_of(
+        codec, _with_warnings(attempt, codec, value) if "packages" in attempt else value
+    )
+
+
+def _with_warnings(attempt: dict[str, Any], codec: str, value: Any) -> Any:
+    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+        return value  # `answer_of` refuses it
+    from . import differences
+
+    texts = differences.other_versions(attempt["packages"])
+    if "bundle" in attempt:
+        texts = [*texts, *differences.other_sources(*attempt["bundle"])]
+    return differences.with_warnings(value, texts, codec)
 
 
 def is_cancellation(error: BaseException) -> bool:

@@ -8,11 +8,34 @@ import threading
 from typing import Any
 
 from .. import _core
+from .._portable import PortableFunction
 from ..cluster import Cluster
 from . import execution, messages
 from .limits import DOOR, NODE, here, pickle_allowed
 
 _lock = threading.Lock()
+
+
+class _Inherited:
+    """Gives the tasks that a task submits the bundle of that task."""
+
+    def __init__(self, client: _core.Client) -> None:
+        # The cluster has it already, because the parent refers to it.
+        self._part = client.share_later(execution.bundle)
+
+    def note(self, fn: object) -> None:
+        """The bundle never changes."""
+
+    def part_at(self, client: _core.Client) -> _core.SharedPart:
+        """Return the bundle."""
+        return self._part
+
+    def describe(self, function: PortableFunction) -> PortableFunction:
+        """Return the function as it is: this node's packages are not those of the script."""
+        return function
+
+    def read_again(self) -> None:
+        """The bundle never changes."""
 
 
 class TaskCluster(Cluster):
@@ -26,6 +49,8 @@ class TaskCluster(Cluster):
             [node], allow_pickle=allow_pickle, pinned=True, watch=False, door=door
         )
         super().__init__(client, f"of tasks on {node}", allow_pickle=allow_pickle, is_listed=False)
+        if execution.bundle is not None:
+            self._shipping = _Inherited(client)
 
 
 class ModuleCluster(Cluster):

@@ -108,6 +108,8 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
             fn = seat.function()
             if not isinstance(fn, PortableFunction):
                 return _answer(seat, fn, codec, payload, attempt)
+            if fn.packages is not None:
+                attempt["packages"] = fn.packages
             with entered(fn, attempt.get("shared")) as fn:
                 return _answer(seat, fn, codec, payload, attempt)
         finally:
@@ -117,6 +119,7 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
         # An interrupt may have come between the last step of the task and the shield.
         _shield(seat)
         here.end()
+        execution.explain(error, attempt.get("packages"))
         return execution.describe_failure(_told(seat, attempt, error), codec)
 
 

@@ -23,6 +23,7 @@ from .arguments import (
     add_completion,
     add_connect,
     add_force,
+    add_launchers,
     add_operator,
     add_places,
     add_sim,
@@ -74,12 +75,13 @@ def _explain(error: Exception) -> int:
         DataDirLockedError,
         HustingsError,
         InvalidTaskIdError,
+        NoClusterError,
         WaitTimeoutError,
     )
     from .demo import DemoInputError
 
     busy = (BindError, DataDirLockedError)
-    named = (AuthError, ConfigError, DemoInputError, InvalidTaskIdError)
+    named = (AuthError, ConfigError, DemoInputError, InvalidTaskIdError, NoClusterError)
     bad_input = (*named, *busy, ModuleNotFoundError, Usage)
     if not isinstance(error, (HustingsError, *bad_input)):
         raise error
@@ -157,8 +159,10 @@ def _demo(arguments: argparse.Namespace) -> int:
 
 
 def _add_up(commands: Any) -> None:
-    p = _command(commands, "up", _up, "start N nodes on this machine in the background")
-    p.add_argument("n", type=int, nargs="?", default=5, metavar="N", help="how many (default 5)")
+    p = _command(commands, "up", _up, "start nodes in the background: here, by SSH or by Slurm")
+    p.add_argument(
+        "n", type=int, nargs="?", metavar="N", help="how many (default 5; Slurm: at least 3)"
+    )
     p.add_argument(
         "--tasks",
         action="append",
@@ -186,11 +190,16 @@ def _add_up(commands: Any) -> None:
         metavar="TIME",
         help="until a leader must be there (default 30s)",
     )
+    add_launchers(p)
 
 
 def _up(arguments: argparse.Namespace) -> int:
-    from . import up
+    from . import launch, up
 
+    launch.check_options(arguments)
+    if arguments.slurm or arguments.ssh is not None:
+        return launch.up(arguments)
+    arguments.n = 5 if arguments.n is None else arguments.n
     if not 1 <= arguments.n <= MAX_UP:
         raise Usage(f"N={arguments.n}: give 1 to {MAX_UP} nodes")
     for option in ("port", "metrics", "http"):
@@ -228,21 +237,25 @@ def _add_down(commands: Any) -> None:
     p = _command(
         commands, "down", _down, "end the nodes that `hustings up` started, and only those"
     )
+    p.add_argument("name", nargs="?", metavar="NAME", help="only this cluster of SSH or Slurm")
     p.add_argument(
         "--grace", type=seconds, default=10.0, metavar="TIME", help="before SIGKILL (default 10s)"
     )
 
 
 def _down(arguments: argparse.Namespace) -> int:
-    from . import up
+    from .._launch.attachment import left_of
+    from . import launch, up
 
-    ended = up.stop(arguments.grace)
+    here = up.stop(arguments.grace) if arguments.name is None else {}
+    launched, notes = launch.down(arguments.name, arguments.grace)
+    ended = here | launched
     if arguments.json:
         print(json.dumps(ended))
     else:
         told = [f"{name}: {how}" for name, how in ended.items()]
-        print("\n".join(told) or "no node that `hustings up` started is running")
-    return OK if all(how != "still running" for how in ended.values()) else FAILED
+        print("\n".join(told + notes) or "no node that `hustings up` started is running")
+    return FAILED if "still running" in here.values() or left_of(launched) else OK
 
 
 def _add_class(commands: Any) -> None:
@@ -338,12 +351,16 @@ def _connect(arguments: argparse.Namespace, allow_pickle: bool = False) -> Any:
     import os
 
     from ..cluster import Cluster
-    from . import up
+    from . import launch, up
 
+    if arguments.cluster is not None:
+        return Cluster.attach(arguments.cluster, ship_code=False, timeout=arguments.timeout)
     addresses = [a for given in arguments.connect for a in given.split(",") if a]
     # Without addresses, Cluster.connect reads the variable.
     if not addresses and not os.environ.get("HUSTINGS_CONNECT", "").strip(", "):
         addresses = up.addresses()
+        if not addresses and launch.has_default():
+            return Cluster.attach(ship_code=False, timeout=arguments.timeout)
         if not addresses:
             raise Usage(
                 "no cluster: give --connect HOST:PORT, set HUSTINGS_CONNECT, or start one with: "

@@ -175,10 +175,37 @@ def add_connect(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT",
         help="any node (default: HUSTINGS_CONNECT, else the nodes of `hustings up`)",
     )
+    parser.add_argument("--cluster", metavar="NAME", help="instead: a cluster of SSH or Slurm")
     parser.add_argument(
         "--timeout", type=seconds, default=10.0, metavar="TIME", help="for an answer (default 10s)"
     )
     add_tls(parser)
+
+
+def add_launchers(parser: argparse.ArgumentParser) -> None:
+    """The options of ``hustings up`` for other machines."""
+    both = parser.add_argument_group("on other machines, where pickle is always allowed")
+    both.add_argument("--name", help="for `down`, --cluster and attach() (default: default)")
+    both.add_argument("--slots", type=int, help="tasks at once on each node (default: its cores)")
+    both.add_argument("--voters", type=int, metavar="N", help="how many nodes vote")
+    ssh = parser.add_argument_group("by SSH")
+    ssh.add_argument("--ssh", metavar="A,B,C", help="start a node on each of these hosts")
+    many: dict[str, Any] = {"action": "append", "default": []}
+    ssh.add_argument("--package", **many, metavar="NAME", help="install it there by uv or pip")
+    ssh.add_argument("--python", metavar="PATH", help="the interpreter there (default: search)")
+    ssh.add_argument("--wheel", metavar="FILE", help="hustings for hosts of another platform")
+    ssh.add_argument("--ssh-option", **many, metavar="WORDS", help="for ssh: --ssh-option='-p 22'")
+    slurm = parser.add_argument_group("by Slurm")
+    slurm.add_argument("--slurm", action="store_true", help="run each node in a job")
+    slurm.add_argument(
+        "--max-nodes", type=int, metavar="N", help="grow to so many while tasks wait"
+    )
+    slurm.add_argument("--time", type=seconds, metavar="TIME", help="of each job (default 1h)")
+    slurm.add_argument("--sbatch", **many, metavar="WORDS", help="for sbatch: --sbatch=--mem=8G")
+    slurm.add_argument(
+        "--idle-timeout", type=seconds, metavar="TIME", help="until a spare node ends (default 5m)"
+    )
+    slurm.add_argument("--folder", metavar="DIR", help="shared by all nodes (default: below home)")
 
 
 def add_threads(parser: argparse.ArgumentParser) -> None:

@@ -13,8 +13,13 @@ _ID = "0198c2f0-5b1e-7c3a-9d42-6f0e8a1b2c3d"
 
 GROUPS: dict[str, dict[str, list[str]]] = {
     "Run nodes": {
-        "up": ["up 3 --tasks app", "up 5 --data-dir state --http 7480"],
-        "down": ["down", "down --grace 2m"],
+        "up": [
+            "up 3 --tasks app",
+            "up 5 --data-dir state --http 7480",
+            "up --ssh a,b,c --package numpy",
+            "up 3 --slurm --max-nodes 20 --time 4h --sbatch=--mem=8G",
+        ],
+        "down": ["down", "down --grace 2m", "down lab"],
         "node": [
             "node --tasks app --data-dir state",
             "node --tasks app --listen 127.0.0.1:7401 --join 127.0.0.1:7400",

@@ -5,20 +5,20 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import random
 import shlex
 import signal
-import socket
 import subprocess
 import time
 from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._launch.node_options import free_ports
+from .._launch.records import state_dir as state_dir
 from .._local.nodes import node_dir, plan_voters
 from .._local.runners import package_env, runner_argv
 from ..config import Config
-from ..errors import BindError, ConfigError, HustingsError
+from ..errors import ConfigError, HustingsError
 from ..registry import check_modules, import_tasks
 
 STATE_LIMIT_BYTES = 1 << 20
@@ -27,18 +27,6 @@ ASK_TIMEOUT_S = 2.0
 _POLL_S = 0.02
 HAND_BACK_S = 5.0
 """How long nodes have to hand running tasks back at the end of the grace."""
-_PORTS = range(20_000, 32_000)
-"""Ports that no system, by default, gives to a program that asks for any port. So a node that stops
-finds its own free when it starts again."""
-
-
-def state_dir() -> Path:
-    """Where ``up`` keeps its state: HUSTINGS_STATE_DIR, else below XDG_STATE_HOME."""
-    given = os.environ.get("HUSTINGS_STATE_DIR")
-    if given:
-        return Path(given)
-    base = os.environ.get("XDG_STATE_HOME")
-    return (Path(base) if base else Path.home() / ".local" / "state") / "hustings"
 
 
 def addresses() -> list[str]:
@@ -83,7 +71,7 @@ def start(
     Config(profile=profile)
     import_tasks(check_modules(tasks))
     _, voters = plan_voters(n, None)
-    ports = _free_ports(n) if first_port is None else list(range(first_port, first_port + n))
+    ports = free_ports(n) if first_port is None else list(range(first_port, first_port + n))
     places = [f"127.0.0.1:{port}" for port in ports]
     options = [part for module in tasks for part in ("--tasks", module)]
     options += ["--allow-pickle"] if allow_pickle else []
@@ -282,23 +270,6 @@ def _signal(pid: int, number: int) -> None:
         # A frozen node hears SIGTERM only when it goes on.
         os.kill(pid, number)
         os.kill(pid, signal.SIGCONT)
-
-
-def _free_ports(n: int) -> list[int]:
-    """Ports that are free now; the founders must know each other's before they start."""
-    free: list[int] = []
-    reason = ""
-    for port in random.sample(_PORTS, len(_PORTS)):
-        try:
-            with socket.socket() as probe:
-                probe.bind(("127.0.0.1", port))
-        except OSError as error:
-            reason = str(error)
-            continue
-        free.append(port)
-        if len(free) == n:
-            return free
-    raise BindError(f"no {n} free ports on 127.0.0.1: {reason}; name others: hustings up --port")
 
 
 def _last_line(log: str) -> str:

@@ -1,0 +1,1 @@
+"""Starts clusters on other machines, by SSH or Slurm, and finds them again."""

@@ -1,0 +1,233 @@
+"""Starts or finds a launched cluster, and keeps a client connected while its nodes move."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import sys
+import threading
+import time
+import warnings
+from typing import Any
+
+from .. import _core
+from ..errors import (
+    ConfigError,
+    HustingsError,
+    HustingsWarning,
+    LaunchError,
+    NoClusterError,
+    NoQuorumError,
+    WaitTimeoutError,
+)
+from .launcher import GONE, STOPPED, Launcher
+from .records import DEFAULT_NAME, Record
+from .slurm import SlurmLauncher
+from .ssh import SshLauncher
+
+_LAUNCHERS: dict[str, type[Launcher]] = {x.kind: x for x in (SshLauncher, SlurmLauncher)}
+_FOLLOW_S = 1.0
+"""Time between two looks at the addresses of the nodes."""
+_CONNECT_S = 2.0
+_POLL_S = 0.02
+_NOTICE_S = 10.0
+"""Wait for a start after which a notice is printed. It doubles each time."""
+
+
+def _say(text: str) -> None:
+    with contextlib.suppress(OSError, ValueError):  # nobody listens
+        print(f"hustings: {text}", file=sys.stderr, flush=True)
+
+
+class Attachment:
+    """The connection of this process to a launched cluster."""
+
+    def __init__(
+        self, launcher: Launcher, timeout: float, *, is_owner: bool, is_start: bool
+    ) -> None:
+        """Connects; at a start, also waits until the cluster is ready."""
+        self.launcher = launcher
+        self.is_owner = is_owner
+        """The cluster ends when this connection is closed."""
+        self.ended = ""
+        """Why the cluster has ended by itself."""
+        self._closed = threading.Event()
+        self._is_stopped = False
+        self._tls = launcher.record.client_certificate(launcher.authority)
+        self.client = self._connect(timeout, is_start)
+        self._follower = threading.Thread(target=self._follow, name="hustings-follow", daemon=True)
+        self._follower.start()
+
+    def _connect(self, timeout: float, is_start: bool) -> _core.Client:
+        began, notice_s = time.monotonic(), _NOTICE_S
+        client, is_lost = None, False
+        try:
+            while True:
+                addresses = self.launcher.addresses(is_lost=is_lost)
+                if addresses and client is None:
+                    with contextlib.suppress(NoQuorumError):
+                        client = _core.Client(
+                            addresses, allow_pickle=True, timeout=_CONNECT_S, tls=self._tls
+                        )
+                elif addresses and client is not None:
+                    client.set_addresses(addresses)
+                is_lost = client is None
+                awaited = self.launcher.waits_for(client) if is_start or is_lost else ""
+                if client is not None and not awaited:
+                    return client
+                waited = time.monotonic() - began
+                if waited > timeout:
+                    raise WaitTimeoutError(
+                        f"after {timeout:g} s, cluster {self.launcher.record.name!r} still waits "
+                        f"for {awaited}: {self.launcher.explain()}"
+                    )
+                if waited > notice_s:
+                    _say(f"waiting for {awaited}: {self.launcher.explain()}")
+                    notice_s *= 2
+                time.sleep(_POLL_S if waited < _NOTICE_S else _FOLLOW_S)
+        except BaseException:
+            if client is not None:
+                client.close()
+            raise
+
+    def _follow(self) -> None:
+        while not self._closed.wait(_FOLLOW_S):
+            try:
+                known = self.launcher.record.read()
+                if known is None or known["id"] != self.launcher.known["id"]:
+                    raise LaunchError("it was stopped")
+                if addresses := self.launcher.addresses(is_lost=not self.client.connected_to):
+                    self.client.set_addresses(addresses)
+            except LaunchError as error:
+                # Closing the client ends the waits for results that will never come.
+                self.ended = str(error)
+                _say(f"cluster {self.launcher.record.name!r} has ended: {error}")
+                self.client.close()
+                self.launcher.detach()
+                return
+            except (HustingsError, OSError):
+                continue  # a file system or the network may be back at the next look
+
+    def why_hopeless(self, leaderless_s: float) -> str:
+        """Return why it is useless to wait for the cluster's tasks; empty if it is not."""
+        is_late = leaderless_s > self.launcher.leaderless_s
+        return self.ended or (f"it had no leader for {leaderless_s:.0f} s" if is_late else "")
+
+    def stop_following(self) -> None:
+        """Look for the nodes no more."""
+        self._closed.set()
+        self._follower.join()
+
+    def shut_down(self, grace: float) -> dict[str, str]:
+        """Stop the cluster. Returns the nodes that may still run."""
+        self.stop_following()
+        self.is_owner = self._is_stopped = True
+        return left_of(stop(self.launcher, grace))
+
+    def close(self) -> None:
+        """Detach; an owner also stops the cluster."""
+        self.stop_following()
+        self.launcher.detach()
+        if self.is_owner and not self._is_stopped:
+            warn_of_left(self.shut_down(0.0))
+
+
+def launch(
+    kind: str, plan: dict[str, Any], name: str | None, *, keep: bool, timeout: float
+) -> Attachment:
+    """Start a cluster, or the missing nodes of the one with this name, and connect to it."""
+    identity = os.urandom(4).hex()
+    record = Record(name if name is not None else DEFAULT_NAME if keep else f"script-{identity}")
+    if not record.lock():
+        raise ConfigError(
+            f"cluster {record.name!r} belongs to another script that runs; choose another name, or "
+            "connect with Cluster.attach"
+        )
+    is_owner = False
+    try:
+        known = record.read()
+        is_new = known is None
+        if known is None:
+            record.remove()  # what a start has left that was killed
+            record.lock()
+            known = {"id": identity, "kind": kind, "plan": plan, "keep": keep}
+        elif (known["kind"], known["plan"]) != (kind, plan):
+            other = [name for name in plan if known["plan"].get(name) != plan[name]]
+            what = ", ".join(other) if known["kind"] == kind else known["kind"]
+            raise ConfigError(
+                f"cluster {record.name!r} exists with other options ({what}); connect with "
+                f"Cluster.attach, or end it with: hustings down {record.name}"
+            )
+        known["keep"] = known["keep"] or keep
+        is_owner = not known["keep"]
+        launcher = _LAUNCHERS[kind](record, known)
+        try:
+            launcher.start(timeout)
+            return Attachment(launcher, timeout, is_owner=is_owner, is_start=True)
+        except BaseException as error:
+            launcher.detach()
+            is_queued = isinstance(error, WaitTimeoutError) and launcher.leaderless_s == math.inf
+            if is_owner or (is_new and not is_queued):
+                warn_of_left(left_of(stop(launcher, 0.0)))
+            raise
+    finally:
+        if not is_owner:
+            record.unlock()
+
+
+def find(name: str) -> Launcher:
+    """Return the launcher of the cluster with this name. Raises ``NoClusterError``."""
+    record = Record(name)
+    known = record.read()
+    if known is None:
+        names = ", ".join(other.name for other in Record.all()) or "none"
+        raise NoClusterError(f"this machine has launched no cluster {name!r}; it knows: {names}")
+    return _LAUNCHERS[known["kind"]](record, known)
+
+
+def attach(name: str, timeout: float) -> Attachment:
+    """Connect to the cluster with this name, and start nothing."""
+    launcher = find(name)
+    try:
+        return Attachment(launcher, timeout, is_owner=False, is_start=False)
+    except BaseException:
+        launcher.detach()
+        raise
+
+
+def stop(launcher: Launcher, grace: float) -> dict[str, str]:
+    """End a cluster, and forget it if nothing of it is left. Returns what became of each node."""
+    record, known = launcher.record, launcher.record.read()
+    if known is not None and known["id"] != launcher.known["id"]:
+        record.unlock()
+        return {}  # it was stopped, and another one has its name
+    ended = launcher.stop(grace)
+    if left_of(ended) and known is not None:
+        record.set_aside(launcher.known)
+    else:
+        record.remove()
+    return ended
+
+
+def left_of(ended: dict[str, str]) -> dict[str, str]:
+    """Return the nodes that may still run after :func:`stop`, with the reasons."""
+    return {name: how for name, how in ended.items() if how not in (STOPPED, GONE)}
+
+
+def describe_left(left: dict[str, str]) -> str:
+    """Return a message about the result of :func:`left_of`."""
+    reasons = "; ".join(f"{name}: {how}" for name, how in left.items())
+    return f"some nodes may still run ({reasons}). Try again later with: hustings down"
+
+
+def warn_of_left(left: dict[str, str]) -> None:
+    """Warn if there are nodes that may still run."""
+    if left:
+        warnings.warn(describe_left(left), HustingsWarning, stacklevel=2)
+
+
+def abandoned() -> list[Launcher]:
+    """Return the clusters that should have ended with a script, or at an earlier stop."""
+    launchers = [find(record.name) for record in Record.all()]
+    return [x for x in launchers if not x.known["keep"] and x.record.lock()]

@@ -1,0 +1,294 @@
+"""Runs on a host at the other end of ``ssh``, and installs, starts and stops one node there.
+
+This file is sent as text, so it imports only the standard library. Each request is a line of JSON
+on standard input, with its ``size`` bytes of content after it. Each answer is a line that begins
+with ``MARK``, because the user's shell may print other lines.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import io
+import ipaddress
+import json
+import os
+import platform
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import sysconfig
+import tarfile
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+MARK = "hustings-answer "
+NODE_MODULE = "hustings._launch.ssh_node"
+READY = "ready"
+"""The file that a node makes in its folder once it listens."""
+_VARIABLE = "HUSTINGS_LAUNCHED"
+"""Has the node's folder, in the environment of the node and of all that it starts."""
+_PORTS = range(20_000, 32_000)
+_EXIT_S = 10.0
+"""How long a node may take to exit after its grace period."""
+_POLL_S = 0.01
+_TAIL_BYTES = 2_000
+
+
+class HostError(Exception):
+    """The host cannot be used; the text is the reason."""
+
+
+def this_platform() -> str:
+    """Return what must be equal on two machines that run the same extension module."""
+    return f"{sysconfig.get_config_var('SOABI')}-{platform.machine()}"
+
+
+def _base(variable: str, default: str) -> Path:
+    return Path(os.environ.get(variable) or Path.home() / default, "hustings")
+
+
+def _folder(node: str) -> Path:
+    return _base("XDG_STATE_HOME", ".local/state") / "nodes" / node
+
+
+def _cached(*key: object) -> Path:
+    """Return the place of an installation. Hosts of different kinds may share a home folder."""
+    text = json.dumps([*key, this_platform(), platform.libc_ver()])
+    return _base("XDG_CACHE_HOME", ".cache") / hashlib.sha256(text.encode()).hexdigest()[:24]
+
+
+def _install(place: Path, fill: Callable[[Path], None]) -> str:
+    """Fill an installation unless it exists, and return its entry for ``PYTHONPATH``."""
+    if not place.exists():
+        place.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        fresh = Path(tempfile.mkdtemp(dir=place.parent))
+        try:
+            fill(fresh / "site-packages")
+            with contextlib.suppress(OSError):  # another host with this home was faster
+                fresh.rename(place)
+        finally:
+            shutil.rmtree(fresh, ignore_errors=True)
+    return str(place / "site-packages")
+
+
+def _environment(path: list[str]) -> dict[str, str]:
+    entries = [*path, *filter(None, [os.environ.get("PYTHONPATH")])]
+    return {**os.environ, "PYTHONPATH": os.pathsep.join(entries)} if entries else dict(os.environ)
+
+
+def _run(command: list[str], path: list[str]) -> None:
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, env=_environment(path), cwd="/"
+    )
+    if done.returncode != 0:
+        raise HostError(_last_lines(done.stderr) or f"exit code {done.returncode}")
+
+
+def _last_lines(text: bytes) -> str:
+    lines = text[-_TAIL_BYTES:].decode("utf-8", "replace").strip().splitlines()
+    if any(line.startswith("Traceback") for line in lines):
+        lines = lines[-1:]
+    return " ".join(line.strip() for line in lines[-3:])
+
+
+def _own_address() -> str:
+    """Return the address at which ssh reached this host, or else that of its default route."""
+    words = os.environ.get("SSH_CONNECTION", "").split()
+    with contextlib.suppress(IndexError, ValueError):
+        address = ipaddress.ip_address(words[2])
+        if not (address.is_loopback or address.is_link_local):
+            return str(address)
+    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.connect(("192.0.2.1", 9))  # only selects a route, and sends nothing
+        return str(probe.getsockname()[0])
+    return "127.0.0.1"
+
+
+def _free_address(wanted: list[int]) -> str:
+    host, reason = _own_address(), ""
+    for port in wanted:
+        try:
+            with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind((host, port))
+        except OSError as error:
+            reason = f"port {port} of {host}: {error.strerror}"
+            continue
+        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    raise HostError(reason)
+
+
+def _has_mark(pid: int, folder: Path) -> bool:
+    with contextlib.suppress(OSError):
+        variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+        return os.fsencode(f"{_VARIABLE}={folder}") in variables
+    return False
+
+
+def _node_process(folder: Path) -> int | None:
+    with contextlib.suppress(OSError, ValueError):
+        pid = int((folder / "pid").read_text())
+        return pid if _has_mark(pid, folder) else None
+    return None
+
+
+def _write_private(path: Path, text: str) -> None:
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    descriptor, fresh = tempfile.mkstemp(dir=path.parent)
+    with open(descriptor, "w", encoding="utf-8") as file:
+        file.write(text)
+    os.replace(fresh, path)
+
+
+# --- requests -------------------------------------------------------------------------------------
+
+
+def describe(node: str, port: int | None, last_port: int | None) -> dict[str, Any]:
+    """Return the platform, and an address for the node unless it runs."""
+    if _node_process(_folder(node)) is not None:
+        return {"platform": this_platform(), "address": None}
+    ports = [port] if port else [*filter(None, [last_port]), *random.sample(_PORTS, 100)]
+    return {"platform": this_platform(), "address": _free_address(ports)}
+
+
+def find(key: list[str]) -> str | None:
+    """Return the entry for ``PYTHONPATH`` of an installation, if there is one."""
+    return str(_cached(*key) / "site-packages") if _cached(*key).exists() else None
+
+
+def check(path: list[str]) -> None:
+    """Raise ``HostError`` unless a node can start with these entries of ``PYTHONPATH``."""
+    _run([sys.executable, "-c", f"import {NODE_MODULE}"], path)
+
+
+def unpack(key: list[str], content: bytes) -> str:
+    """Install a copy of hustings, if it works here."""
+
+    def fill(folder: Path) -> None:
+        with tarfile.open(fileobj=io.BytesIO(content)) as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)
+            archive.extractall(folder)
+        check([str(folder)])
+
+    return _install(_cached(*key), fill)
+
+
+def install(
+    key: list[str], packages: list[str], wheels: list[tuple[str, int]], content: bytes
+) -> str:
+    """Install packages, and wheels of these names and sizes, by uv or else pip."""
+
+    def fill(folder: Path) -> None:
+        uv = shutil.which("uv") or shutil.which("uv", path=Path.home() / ".local/bin")
+        pip = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check"]
+        command = [uv, "pip", "install", "--python", sys.executable] if uv else pip
+        with tempfile.TemporaryDirectory() as given, io.BytesIO(content) as contents:
+            files = [Path(given, name) for name, _ in wheels]
+            for file, (_, size) in zip(files, wheels, strict=True):
+                file.write_bytes(contents.read(size))
+            _run(
+                [*command, "--quiet", "--target", str(folder), *packages, *map(Path.as_uri, files)],
+                [],
+            )
+
+    return _install(_cached(*key), fill)
+
+
+def renew(node: str, certificate: dict[str, str]) -> None:
+    """Write the files of the node's certificate."""
+    _folder(node).mkdir(mode=0o700, parents=True, exist_ok=True)
+    for name, text in certificate.items():
+        _write_private(_folder(node) / "tls" / name, text)
+
+
+def start(node: str, options: dict[str, Any], path: list[str]) -> None:
+    """Start the node in a session of its own, and wait until it listens."""
+    folder = _folder(node)
+    _write_private(folder / "node.json", json.dumps(options))
+    (folder / READY).unlink(missing_ok=True)
+    safe = ["-P"] if sys.version_info >= (3, 11) else []
+    with (folder / "node.log").open("ab") as file:
+        process = subprocess.Popen(
+            [sys.executable, *safe, "-m", NODE_MODULE, str(folder)],
+            stdin=subprocess.DEVNULL,
+            stdout=file,
+            stderr=file,
+            env={**_environment(path), _VARIABLE: str(folder)},
+            start_new_session=True,
+        )
+    _write_private(folder / "pid", str(process.pid))
+    while not (folder / READY).exists():
+        if process.poll() is not None:
+            raise HostError(f"its node ended at once: {log(node)}")
+        time.sleep(_POLL_S)
+
+
+def log(node: str) -> str:
+    """Return the end of the node's log."""
+    with contextlib.suppress(OSError), (_folder(node) / "node.log").open("rb") as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - _TAIL_BYTES))
+        return _last_lines(file.read())
+    return ""
+
+
+def stop(node: str, grace: float) -> bool:
+    """End the node and all that it has started, and remove its folder. Returns True if it ran."""
+    folder = _folder(node)
+    pid = _node_process(folder)
+    if pid is not None:
+        _write_private(folder / "grace", str(grace))
+        _signal(pid, signal.SIGTERM, signal.SIGCONT)
+        end = time.monotonic() + grace + _EXIT_S
+        while _has_mark(pid, folder) and time.monotonic() < end:
+            time.sleep(_POLL_S)
+    end = time.monotonic() + _EXIT_S
+    while left := [x for x in os.listdir("/proc") if x.isdigit() and _has_mark(int(x), folder)]:
+        if time.monotonic() > end:
+            raise HostError(f"the processes {', '.join(left)} do not end")
+        for other in left:
+            _signal(int(other), signal.SIGKILL)
+        time.sleep(_POLL_S)
+    shutil.rmtree(folder, ignore_errors=True)
+    return pid is not None
+
+
+def _signal(pid: int, *numbers: int) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        for number in numbers:
+            os.kill(pid, number)
+
+
+def serve() -> None:
+    """Answer requests until standard input ends."""
+    requests: list[Callable[..., Any]] = [
+        describe,
+        find,
+        check,
+        unpack,
+        install,
+        renew,
+        start,
+        log,
+        stop,
+    ]
+    by_name = {function.__name__: function for function in requests}
+    while line := sys.stdin.buffer.readline():
+        name, size, arguments = json.loads(line)
+        if size is not None:
+            arguments["content"] = sys.stdin.buffer.read(size)
+        try:
+            answer = {"value": by_name[name](**arguments)}
+        except (HostError, OSError, tarfile.TarError) as error:
+            answer = {"error": str(error)}
+        print(f"\n{MARK}{json.dumps(answer)}", flush=True)
+
+
+if __name__ == "__main__":
+    serve()

@@ -1,0 +1,91 @@
+"""The options that all nodes of a launched cluster have, in a form that JSON can hold."""
+
+from __future__ import annotations
+
+import operator
+import os
+import random
+import shlex
+import socket
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from .. import _core, loads
+from ..config import Config
+from ..errors import BindError, ConfigError
+from ..node import Node, check_slots
+from ..options import check_labels, check_resources
+from ..registry import check_modules
+
+PORTS = range(20_000, 32_000)
+"""Ports that no system, by default, gives to a program that asks for any port. So a node that stops
+finds its own free when it starts again."""
+
+
+def pack(
+    slots: int | None,
+    tasks: Sequence[str],
+    labels: Mapping[str, str] | None,
+    resources: Mapping[str, float] | None,
+    config: Config | None,
+) -> dict[str, Any]:
+    """Check the options, and return them as plain data. Raises ``ConfigError``."""
+    if config is not None and not isinstance(config, Config):
+        raise ConfigError(f"config={config!r}: give a hustings.Config")
+    config = config or Config()
+    if config.faults is not None or config.distances:
+        raise ConfigError("config: faults and distances are for local clusters and simulations")
+    defaults = _core.resolve_config(str(config.profile), {})
+    changed = [name for name, value in config.resolved().items() if value != defaults[name]]
+    return {
+        "slots": None if slots is None else check_slots(slots),
+        "tasks": list(check_modules(tasks)),
+        "labels": check_labels(labels),
+        "resources": check_resources(resources, cpu=False),
+        "profile": config.profile,
+        "settings": {name: operator.attrgetter(name)(config) for name in changed},
+    }
+
+
+def make_node(options: Mapping[str, Any], name: str, **own: Any) -> Node:
+    """Return the node of this process, with the result of :func:`pack` and its own arguments."""
+    _core.share_arenas()
+    return Node(
+        name,
+        slots=options["slots"],
+        tasks=options["tasks"],
+        labels=options["labels"],
+        resources=options["resources"],
+        config=Config(profile=options["profile"])._with(options["settings"]),
+        allow_pickle=True,
+        load=loads.measured(own_process=True),
+        **own,
+    )
+
+
+def check_words(field: str, given: object) -> list[str]:
+    """Return the words of a command line, given as a list or as one text."""
+    try:
+        words = shlex.split(given) if isinstance(given, str) else given
+    except ValueError as error:
+        raise ConfigError(f"{field}={given!r}: {error}") from None
+    if not isinstance(words, Sequence) or not all(isinstance(x, (str, os.PathLike)) for x in words):
+        raise ConfigError(f"{field}={given!r}: give a list of the words of a command line")
+    return [os.fspath(word) for word in words]
+
+
+def free_ports(count: int, host: str = "127.0.0.1") -> list[int]:
+    """Return ports that are free now. Raises ``BindError``."""
+    free: list[int] = []
+    reason = ""
+    for port in random.SystemRandom().sample(PORTS, len(PORTS)):
+        try:
+            with socket.socket() as probe:
+                probe.bind((host, port))
+        except OSError as error:
+            reason = str(error)
+            continue
+        free.append(port)
+        if len(free) == count:
+            return free
+    raise BindError(f"no {count} free ports on {host}: {reason}")

@@ -1,0 +1,114 @@
+"""What this machine remembers of the clusters that it has launched: one private folder each."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import re
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any
+
+from .. import certs
+from ..errors import ConfigError
+
+DEFAULT_NAME = "default"
+STOPPING = "stopping-"
+"""Begins the name of a cluster that could not be stopped everywhere."""
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_FILE = "cluster.json"
+
+
+def state_dir() -> Path:
+    """Return HUSTINGS_STATE_DIR, else a folder below XDG_STATE_HOME."""
+    given = os.environ.get("HUSTINGS_STATE_DIR")
+    if given:
+        return Path(given)
+    base = os.environ.get("XDG_STATE_HOME")
+    return (Path(base) if base else Path.home() / ".local" / "state") / "hustings"
+
+
+def write_private(path: Path, text: str) -> None:
+    """Replace a file in one step, by one that only this user can read."""
+    fresh = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    with open(
+        os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", -1, "utf-8"
+    ) as file:
+        file.write(text)
+    fresh.replace(path)
+
+
+class Record:
+    """The folder of one cluster. It need not exist."""
+
+    def __init__(self, name: object) -> None:
+        if not isinstance(name, str) or not _NAME.fullmatch(name):
+            raise ConfigError(f"name={name!r}: give up to 64 letters, digits, '.', '_' or '-'")
+        self.name = name
+        self.folder = state_dir().absolute() / "clusters" / name
+        self._lock: IO[bytes] | None = None
+
+    @staticmethod
+    def all() -> list[Record]:
+        """Return the records that exist, by name."""
+        return [
+            Record(path.parent.name) for path in sorted(state_dir().glob(f"clusters/*/{_FILE}"))
+        ]
+
+    def read(self) -> dict[str, Any] | None:
+        """Return what is known of the cluster, or ``None`` if there is none."""
+        try:
+            found: dict[str, Any] = json.loads((self.folder / _FILE).read_text("utf-8"))
+        except FileNotFoundError:
+            return None
+        except (OSError, ValueError) as error:
+            raise ConfigError(f"{self.folder / _FILE} cannot be read: {error}") from None
+        return found
+
+    def write(self, known: dict[str, Any]) -> None:
+        """Replace what is known of the cluster."""
+        write_private(self.folder / _FILE, json.dumps(known, indent=1))
+
+    def lock(self) -> bool:
+        """Take the cluster for this process. Returns False if another one starts or owns it."""
+        if self._lock is None:
+            self.folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self.folder.mkdir(mode=0o700, exist_ok=True)
+            file = (self.folder / "lock").open("ab")
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                file.close()
+                return False
+            except OSError:
+                pass  # some shared file systems have no locks
+            self._lock = file
+        return True
+
+    def unlock(self) -> None:
+        """Undo :meth:`lock`."""
+        if self._lock is not None:
+            self._lock.close()
+            self._lock = None
+
+    def client_certificate(self, authority: Path) -> Path:
+        """Return the folder with this machine's certificate, which is issued if necessary."""
+        folder = self.folder / "client"
+        if certs.needs_certificate(folder):
+            certs.issue("admin", "launcher", ca=authority, out=folder)
+        return folder
+
+    def set_aside(self, known: dict[str, Any]) -> None:
+        """Free the name of a cluster that could not be stopped everywhere."""
+        rest = Record(STOPPING + known["id"])
+        self.unlock()
+        with suppress(FileNotFoundError):
+            self.write(known | {"keep": False})
+            self.folder.rename(rest.folder)
+
+    def remove(self) -> None:
+        """Forget the cluster, with its keys."""
+        self.unlock()
+        shutil.rmtree(self.folder, ignore_errors=True)

@@ -1,0 +1,95 @@
+"""The private folder that the jobs of one Slurm cluster share.
+
+::
+
+    setup.json       the user's options and environment
+    ca/              the authority
+    v1/data, ...     the data directory of each voter; its jobs use it one after the other
+    v1/address       where that voter listens now
+    logs/            the output of each job
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from ..names import in_one_line
+from .records import write_private
+from .slurm_queue import Queue
+
+OWNER_LEASE_S = 600.0
+"""A cluster that is not kept ends when its script has given no sign for so long."""
+_TAIL_BYTES = 2_000
+
+
+class SharedFolder:
+    """An existing folder."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.setup: dict[str, Any] = json.loads((path / "setup.json").read_text("utf-8"))
+        self.queue = Queue(path, self.setup)
+        self.voters = [f"v{number + 1}" for number in range(self.setup["voters"])]
+
+    def addresses(self) -> list[str]:
+        """Return where the voters listen, or last did."""
+        found = []
+        for voter in self.voters:
+            with suppress(OSError):
+                found.append((self.path / voter / "address").read_text("utf-8"))
+        return list(dict.fromkeys(found))
+
+    def announce(self, voter: str, address: str) -> None:
+        """Say where a voter listens."""
+        write_private(self.path / voter / "address", address)
+
+    def must_found(self, voter: str) -> bool:
+        """Return True if the voter is the first that ever ran, and the cluster has no log yet."""
+        with suppress(FileExistsError):
+            os.symlink(voter, self.path / "founder")  # atomic also on NFS
+        return os.readlink(self.path / "founder") == voter and not (self.path / "founded").exists()
+
+    def note_founded(self) -> None:
+        """From now on no voter founds a cluster, even if it has lost its data."""
+        (self.path / "founded").touch()
+
+    def renew_lease(self, *, is_kept: bool) -> None:
+        """Give a sign of the script that owns the cluster, or say that none does."""
+        if is_kept:
+            (self.path / "owner").unlink(missing_ok=True)
+        else:
+            (self.path / "owner").touch()
+
+    def note_stop(self, grace: float) -> None:
+        """Tell all jobs to end within this time, and to order no others."""
+        write_private(self.path / "stop", str(grace))
+
+    def stop_grace(self) -> float | None:
+        """Return the seconds in which a job must end; ``None`` while the cluster goes on."""
+        with suppress(OSError):
+            return float((self.path / "stop").read_text("utf-8"))
+        with suppress(OSError):
+            if time.time() - (self.path / "owner").stat().st_mtime > OWNER_LEASE_S:
+                return 0.0
+        try:
+            (self.path / "setup.json").stat()
+        except FileNotFoundError:
+            return 0.0
+        except OSError:
+            pass  # the file system may be back later
+        return None
+
+    def last_words(self) -> str:
+        """Return the last line of the latest log."""
+        with suppress(OSError, ValueError, IndexError):
+            latest = max((self.path / "logs").iterdir(), key=lambda path: path.stat().st_mtime)
+            with latest.open("rb") as file:
+                file.seek(max(0, file.seek(0, os.SEEK_END) - _TAIL_BYTES))
+                lines = file.read().decode("utf-8", "replace").strip().splitlines()
+            return f"{latest.stem} said: {in_one_line(lines[-1])}"
+        return f"no job wrote a log; the compute nodes must be able to write to {self.path}"

@@ -1,0 +1,112 @@
+"""Tells a script how the node of its task differs from its own machine."""
+
+from __future__ import annotations
+
+import logging
+import operator
+import os
+import sys
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from .._shipping.packages import package_of
+from ..errors import HustingsWarning
+from .limits import here
+
+Packages = Mapping[str, tuple[str, str]]
+"""Name and version of the script's packages, by their top-level modules."""
+
+_logged: set[str] = set()
+_compared: tuple[Packages, int, list[str]] | None = None
+"""The last packages, the number of modules at that time, and the warnings about them."""
+
+
+def _node() -> str:
+    return str(here.seat.node) if here.seat else os.environ.get("HUSTINGS_NODE_NAME", "")
+
+
+def other_versions(packages: Packages) -> list[str]:
+    """Return a warning for each package that this process has imported in another version."""
+    global _compared
+    last = _compared
+    if last is None or last[0] is not packages or last[1] != len(sys.modules):
+        count, found = len(sys.modules), {}
+        for module, (name, version) in packages.items():
+            if (own := package_of(module)) is not None and own.version != version:
+                found[name] = (
+                    f"node {_node()} has {own.name} {own.version}, the script has {version}; "
+                    f"install {name}=={version} there if results must be the same"
+                )
+        last = _compared = packages, count, list(found.values())
+    return last[2]
+
+
+def other_sources(name: str, content: Any) -> list[str]:
+    """Return a warning if a task in a thread of its node may have used older modules."""
+    if _stale.get(name, (0, []))[0] != len(sys.modules):
+        from .._shipping.bundle import Bundle
+        from .shipped import stale_modules
+
+        stale = ", ".join(stale_modules(Bundle(memoryview(content))))
+        text = (
+            f"tasks with run_in='thread' use the code of node {_node()}, which has another version "
+            f"of {stale} than the script; install it there, or use run_in='process'"
+        )
+        _stale.clear()
+        _stale[name] = len(sys.modules), [text] if stale else []
+    return _stale.get(name, (0, []))[1]
+
+
+_stale: dict[str, tuple[int, list[str]]] = {}
+
+
+class _Call:
+    """Pickles as a call."""
+
+    def __init__(self, function: Callable[..., Any], *arguments: Any) -> None:
+        self._call = function, arguments
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self._call
+
+
+def with_warnings(value: Any, texts: Sequence[str], codec: str) -> Any:
+    """Return a result that warns whoever unpickles it, even if the rest then fails to load."""
+    for text in texts:
+        if text not in _logged:
+            _logged.add(text)
+            logging.getLogger("hustings").warning("%s", text)
+    if not texts or codec != "pickle":
+        return value
+    calls = [_Call(warnings.warn, text, HustingsWarning) for text in texts]
+    return _Call(operator.getitem, (*calls, value), -1)
+
+
+def explain(
+    error: BaseException, packages: Packages, relative_path: Callable[[str], str | None] | None
+) -> None:
+    """Add to an exception what the node lacks or has in another version, and the remedy."""
+    if isinstance(error, ModuleNotFoundError) and error.name and " on node " not in str(error):
+        if (known := packages.get(error.name)) is not None:
+            name, wanted = known[0], "==".join(known)
+            remedy = (
+                f"it lacks the package {name}. Run `pip install {wanted}` there, or give "
+                f"packages=[{wanted!r}] to Cluster.ssh"
+            )
+        else:
+            remedy = (
+                "install its package there, or give it in packages= of Cluster.ssh. A module of "
+                "your own travels if an import statement names it, or files= does"
+            )
+        error.msg = f"{error} on node {_node()}: {remedy}"
+        error.args = (error.msg,)
+    elif isinstance(error, FileNotFoundError) and relative_path is not None:
+        given = error.filename
+        if isinstance(given, str) and os.path.isabs(given) and (path := relative_path(given)):
+            error.strerror = f"{error.strerror} on node {_node()}; tasks have this file as {path!r}"
+            error.args = error.errno, error.strerror
+    if hasattr(error, "add_note"):  # Python 3.11
+        for text in other_versions(packages):
+            if text not in getattr(error, "__notes__", ()):
+                error.add_note(text)

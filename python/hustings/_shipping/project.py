@@ -1,0 +1,146 @@
+"""Finds the modules of a script's own project: those that it has imported, and those that an import
+statement in one of its functions names."""
+
+from __future__ import annotations
+
+import dis
+import importlib.util
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from pathlib import Path
+from types import CodeType
+
+from ..names import can_be_imported, is_installed_path
+from .packages import installed_in
+
+_NEVER = frozenset({"__main__", "__mp_main__", "hustings", "sitecustomize", "usercustomize"})
+_IMPORT = dis.opmap["IMPORT_NAME"]
+
+
+class Project:
+    """The source files of the project. Each is read once, when it is first found."""
+
+    def __init__(self) -> None:
+        self.version = 0
+        """Grows with each change."""
+        self._paths: dict[str, str] = {}
+        self._sources: dict[str, bytes] = {}
+        self._seen: set[str] = set()
+        self._compiled: set[str] = set()
+        """Top-level packages with an extension module. Their sources alone would not work."""
+
+    def modules(self) -> dict[str, tuple[str, bytes]]:
+        """Return the path and the source of each module, by its name."""
+        names = (name for name in self._paths if name.partition(".")[0] not in self._compiled)
+        return {name: (self._paths[name], self._sources[name]) for name in names}
+
+    def add_imported(self) -> None:
+        """Add the modules that were imported since the last call."""
+        for name in sorted(sys.modules.copy().keys() - self._seen):
+            self._seen.add(name)
+            spec = _spec_of(name)
+            if spec is not None and spec.name == name:
+                self._add(spec, is_imported=True)
+
+    def add_named_in(self, code: CodeType, package: str | None) -> None:
+        """Add the modules that the import statements of this code name, without importing them."""
+        for name in _imports_in(code, package):
+            parts = name.split(".")
+            spec = None
+            for count in range(1, len(parts) + 1):
+                spec = _find(".".join(parts[:count]), spec)
+                if spec is None or not self._add(spec, is_imported=False):
+                    break
+
+    def read_again(self, names: Iterable[str] | None = None) -> None:
+        """Take over the edits of these modules, or of all."""
+        for name in [name for name in names or self._paths if name in self._paths]:
+            self._read(name, self._paths[name])
+
+    def _add(self, spec: ModuleSpec, *, is_imported: bool) -> bool:
+        """Return False if nothing below this module can belong to the project."""
+        name, top = spec.name, spec.name.partition(".")[0]
+        if name in self._paths:
+            return True
+        if not spec.has_location or spec.origin is None:
+            return bool(spec.submodule_search_locations)  # a namespace package
+        # In a runner, the loader of a shipped module has another file than its `origin`.
+        path = os.path.abspath(getattr(spec.loader, "path", None) or spec.origin)
+        if top in _NEVER or is_installed_path(path) or _is_in_distribution(name, path):
+            return False
+        if is_imported and not can_be_imported(name):
+            return False  # its functions travel by value
+        if not (path.endswith(".py") and self._read(name, path)):
+            self.version += top not in self._compiled
+            self._compiled.add(top)
+            return False
+        return True
+
+    def _read(self, name: str, path: str) -> bool:
+        try:
+            source = Path(path).read_bytes()
+        except OSError:
+            return False
+        if self._sources.get(name) != source:
+            self._paths[name], self._sources[name] = path, source
+            self.version += 1
+            is_package = os.path.basename(path) == "__init__.py"
+            with suppress(SyntaxError, ValueError, OSError, ImportError):
+                code = SourceFileLoader(name, path).get_code(name)
+                assert code is not None
+                self.add_named_in(code, name if is_package else name.rpartition(".")[0])
+        return True
+
+
+def _spec_of(name: str) -> ModuleSpec | None:
+    try:
+        # An ordinary lookup would wake a module that is loaded lazily.
+        spec = object.__getattribute__(sys.modules.get(name), "__spec__")
+    except AttributeError:
+        return None
+    return spec if isinstance(spec, ModuleSpec) else None
+
+
+def _find(name: str, parent: ModuleSpec | None) -> ModuleSpec | None:
+    if name in sys.modules:
+        return _spec_of(name)
+    try:
+        if parent is None:
+            return importlib.util.find_spec(name)
+        folders = list(parent.submodule_search_locations or ())
+        # By its last name, because a namespace package would look for its parent in `sys.modules`.
+        spec = PathFinder.find_spec(name.rpartition(".")[2], folders)
+    except (ImportError, ValueError):
+        return None
+    if spec is not None:
+        spec.name = name
+        if not spec.has_location:
+            spec.submodule_search_locations = [
+                os.path.join(x, *name.split(".")[-1:]) for x in folders
+            ]
+    return spec
+
+
+def _is_in_distribution(name: str, path: str) -> bool:
+    """Return True if pip has put the module there, as with ``--target``."""
+    parents = Path(path).parents
+    depth = name.count(".") + (os.path.basename(path) == "__init__.py")
+    return depth < len(parents) and name.partition(".")[0] in installed_in(str(parents[depth]))
+
+
+def _imports_in(code: CodeType, package: str | None) -> Iterator[str]:
+    """Yield the full names that the import statements may refer to, also in nested functions."""
+    if _IMPORT in code.co_code[::2]:
+        steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+        for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
+            if step.opcode == _IMPORT and isinstance(level.argval, int):
+                with suppress(ImportError):
+                    base = importlib.util.resolve_name("." * level.argval + step.argval, package)
+                    yield base
+                    yield from (f"{base}.{name}" for name in names.argval or ())
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _imports_in(inner, package)

@@ -1,0 +1,126 @@
+"""``hustings up --ssh``, ``up --slurm``, and ``down`` for the clusters that they start."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from typing import Any
+
+from .._launch import attachment
+from .._launch.node_options import check_words
+from .._launch.records import DEFAULT_NAME, STOPPING, Record
+from ..cluster import Cluster
+from ..config import Config
+from ..errors import ConfigError, WaitTimeoutError
+
+_LOCAL = ("allow_threads", "data_dir", "metrics", "http")
+_SSH = ("package", "python", "wheel", "ssh_option", "port")
+_SLURM = ("max_nodes", "time", "sbatch", "idle_timeout", "folder")
+_BOTH = ("name", "slots", "voters")
+
+
+def check_options(arguments: argparse.Namespace) -> None:
+    """Raise ``ConfigError`` for an option that does not belong to this way of starting nodes."""
+    others: tuple[str, ...]
+    if arguments.slurm:
+        how, others = "--slurm", (*_LOCAL, *_SSH, "ssh")
+    elif arguments.ssh is not None:
+        how, others = "--ssh", (*_LOCAL, *_SLURM, "n")
+    else:
+        how, others = "nodes on this machine", (*_SSH[:-1], *_SLURM, *_BOTH)
+    for name in others:
+        if getattr(arguments, name) not in (None, False, []):
+            option = "N" if name == "n" else f"--{name.replace('_', '-')}"
+            raise ConfigError(f"{option} is no option for {how}")
+
+
+def up(arguments: argparse.Namespace) -> int:
+    """Start a cluster that outlives this command."""
+    name = DEFAULT_NAME if arguments.name is None else arguments.name
+    common: dict[str, Any] = {
+        "name": name,
+        "keep": True,
+        "voters": arguments.voters,
+        "slots": arguments.slots,
+        "tasks": arguments.tasks,
+        "config": Config(profile=arguments.profile),
+        "timeout": arguments.timeout,
+    }
+    try:
+        cluster = _slurm(arguments, common) if arguments.slurm else _ssh(arguments, common)
+    except WaitTimeoutError as error:
+        if not arguments.slurm:
+            raise
+        told: dict[str, Any] = {"name": name, "leader": None, "nodes": []}
+        print(
+            json.dumps(told) if arguments.json else f"{error}\nThe jobs stay queued. {_hints(name)}"
+        )
+        return 0
+    with cluster:
+        leader = cluster.wait_leader().name
+        nodes = [
+            {"name": x.name, "address": x.address, "voter": x.voter} for x in cluster.members()
+        ]
+    if arguments.json:
+        print(json.dumps({"name": name, "leader": leader, "nodes": nodes}))
+    else:
+        for node in nodes:
+            print(f"{node['name']}  {node['address']}  {'voter' if node['voter'] else 'worker'}")
+        print(f"leader: {leader}. {_hints(name)}")
+    return 0
+
+
+def _hints(name: str) -> str:
+    given, word = ("", "") if name == DEFAULT_NAME else (f'"{name}"', f" {name}")
+    return f"Scripts connect by hs.Cluster.attach({given}); stop it with: hustings down{word}"
+
+
+def _ssh(arguments: argparse.Namespace, common: dict[str, Any]) -> Cluster:
+    return Cluster.ssh(
+        arguments.ssh,
+        packages=arguments.package,
+        python=arguments.python,
+        wheel=arguments.wheel,
+        ssh_options=_words("--ssh-option", arguments.ssh_option),
+        port=arguments.port,
+        **common,
+    )
+
+
+def _slurm(arguments: argparse.Namespace, common: dict[str, Any]) -> Cluster:
+    given = {name: getattr(arguments, name) for name in _SLURM} | {"min_nodes": arguments.n}
+    given["sbatch"] = _words("--sbatch", arguments.sbatch)
+    return Cluster.slurm(**{name: x for name, x in given.items() if x is not None}, **common)
+
+
+def _words(option: str, texts: list[str]) -> list[str]:
+    return [word for text in texts for word in check_words(option, text)]
+
+
+def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str]]:
+    """Stop the cluster of this name; without one, the default cluster and all abandoned ones.
+
+    Returns what became of each node, and a sentence about each cluster that is left.
+    """
+    launchers = [attachment.find(name)] if name is not None else attachment.abandoned()
+    is_listed = any(launcher.record.name == DEFAULT_NAME for launcher in launchers)
+    if name is None and not is_listed and has_default():
+        launchers.append(attachment.find(DEFAULT_NAME))
+    ended: dict[str, str] = {}
+    notes = []
+    for launcher in launchers:
+        nodes = attachment.stop(launcher, grace)
+        ended |= {f"{launcher.record.name}/{node}": how for node, how in nodes.items()}
+    for record in Record.all():
+        if record.name.startswith(STOPPING):
+            notes.append(f"run this again when all hosts answer, or remove {record.folder}")
+        elif name is None:
+            notes.append(
+                f"cluster {record.name} goes on; stop it with: hustings down {record.name}"
+            )
+    return ended, notes
+
+
+def has_default() -> bool:
+    """Return True if this machine has launched a cluster with the default name."""
+    return Record(DEFAULT_NAME).read() is not None

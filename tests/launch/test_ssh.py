@@ -1,0 +1,224 @@
+"""``Cluster.ssh`` and ``hustings up --ssh`` against real sshd, on hosts without hustings."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import sys
+import time
+import zipfile
+from pathlib import Path
+
+import pytest
+
+import hustings as hs
+from harness import eventually, run_command, write_examples
+from hustings._launch import software
+from ssh_hosts import NAMES, SshHosts
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture
+def hosts(tmp_path, enter):
+    with SshHosts(tmp_path) as made:
+        enter(made.laptop, made.environment)
+        yield made
+
+
+def start_script(name: str) -> subprocess.Popen[str]:
+    command = [sys.executable, "-W", "error", name]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+
+def assert_nothing_left(hosts: SshHosts) -> None:
+    for name in NAMES:
+        eventually(lambda name=name: not hosts.processes(name), 5)
+        assert not list(hosts.home(name).glob(".local/state/hustings/nodes/*"))
+        assert not list(hosts.home(name).glob("tmp/hustings-code-*/*"))
+    assert not list(hosts.laptop.glob(".state/clusters/*"))
+
+
+def test_the_example_of_the_guide_runs(hosts):
+    absent = subprocess.run(["ssh", "a", "python3 -c 'import hustings'"], capture_output=True)
+    assert b"No module named 'hustings'" in absent.stderr
+    write_examples("ssh.md", hosts.laptop)
+    Path("words.txt").write_text("to be or not to be")
+    with start_script("count.py") as script:
+        assert (script.communicate()[0], script.returncode) == ("[2, 2, 1]\n", 0)
+    assert_nothing_left(hosts)
+    assert "PRIVATE KEY" not in (hosts.folder / "commands").read_text()
+
+
+SCRIPT = """
+import sys, threading, time
+import hustings as hs
+import helper
+
+LOCK = threading.Lock()
+
+def slowly(word):
+    with LOCK:
+        time.sleep(0.02)
+        return helper.count(word)
+
+if __name__ == "__main__":
+    with hs.Cluster.{start} as cluster:
+        futures = [cluster.submit(slowly, "be") for _ in range(600)]
+        futures[20].result()
+        print(cluster.wait_leader().name, flush=True)
+        sys.stdin.readline()
+        futures.append(cluster.submit(len, bytes(20 << 20)))
+        print(sum(future.result() for future in futures), flush=True)
+        sys.stdin.readline()
+"""
+
+
+@pytest.mark.parametrize("start", ["local(3)", "direct", "tunnels"])
+def test_a_script_moves_to_three_hosts_and_outlives_that_of_its_leader(hosts, start):
+    is_local = start == "local(3)"
+    for name in NAMES if start == "tunnels" else ():
+        hosts.allow_only_ssh(name)
+    write_examples("ssh.md", hosts.laptop)
+    Path("words.txt").write_text("to be or not to be")
+    call = start if is_local else 'ssh(["a", "b", "c"], files=["words.txt"])'
+    Path("script.py").write_text(SCRIPT.format(start=call))
+    with start_script("script.py") as script:
+        leader = script.stdout.readline().strip()
+        if not is_local:
+            hosts.kill(leader)
+        print(file=script.stdin, flush=True)
+        assert int(script.stdout.readline()) == 1_200 + (20 << 20)
+        if not is_local:
+            hosts.boot(leader)
+        script.communicate("\n")
+    assert script.returncode == 0
+    assert ("-L " in (hosts.folder / "commands").read_text() if not is_local else False) == (
+        start == "tunnels"
+    )
+    for name in NAMES:
+        assert not hosts.processes(name)
+
+
+def test_a_cluster_stays_while_the_laptop_is_away_and_hosts_reboot(hosts):
+    up = run_command("up", "--ssh", "a,b,c,c", "--slots", "1", "--json")
+    assert up.returncode == 0, up.stderr
+    nodes = {node["name"]: node["voter"] for node in json.loads(up.stdout)["nodes"]}
+    assert nodes == {"a": True, "b": True, "c": True, "c-2": False}
+    assert not list(hosts.folder.glob("*home*/**/ca.key"))
+    Path("helper.py").write_text("def twice(x):\n    return 2 * x\n")
+    Path("leave.py").write_text(
+        "import hustings as hs, helper\nwith hs.Cluster.attach() as c:\n"
+        "    print(c.options(delay=3, keep='1h').submit(helper.twice, 21).task_id)"
+    )
+    with start_script("leave.py") as script:
+        task = script.communicate()[0].strip()
+    Path("helper.py").unlink()
+    for name in NAMES:
+        hosts.kill(name)
+    hosts.boot("a")
+    hosts.boot("b")
+    again = run_command("up", "--ssh", "a,b,c,c", "--slots", "1")
+    assert again.returncode == 0, again.stderr
+    assert "c: ssh: connect to host" in again.stderr
+    assert "2 of 3" in run_command("status").stdout
+    assert "other options (nodes)" in run_command("up", "--ssh", "a,b,c,c").stderr
+    with hs.Cluster.attach(ship_code=False) as cluster:
+        assert cluster.future(task).result(60) == 42
+        cluster.submit(subprocess.call, ["setsid", "--fork", "sleep", "600"]).result(60)
+    down = run_command("down")
+    assert down.returncode == 1
+    assert "default/a: stopped" in down.stdout
+    assert "default/c: ssh: connect to host" in down.stdout
+    hosts.boot("c")
+    assert run_command("down").returncode == 0
+    assert_nothing_left(hosts)
+
+
+def test_a_broken_tunnel_is_opened_again(hosts):
+    hosts.allow_only_ssh("a")
+    with hs.Cluster.ssh(["a"], ship_code=False) as cluster:
+        waiting = cluster.options(delay=1).submit(socket.gethostname)
+        waiting.accepted(30)
+        cluster._launched.launcher._tunnels["a"]._process.kill()
+        assert waiting.result(60) == "a"
+    assert_nothing_left(hosts)
+
+
+def test_down_ends_the_cluster_of_a_killed_script_but_not_that_of_a_running_one(hosts):
+    Path("script.py").write_text(
+        "import hustings as hs\nc = hs.Cluster.ssh('a,b')\nprint(flush=True)\ninput()"
+    )
+    with start_script("script.py") as script:
+        script.stdout.readline()
+        assert "goes on" in run_command("down").stdout
+        assert hosts.processes("b")
+        script.kill()
+    assert run_command("down").returncode == 0
+    assert_nothing_left(hosts)
+
+
+def test_a_script_that_waits_learns_that_its_cluster_was_stopped(hosts):
+    with hs.Cluster.ssh(["a"], name="lab", keep=True, ship_code=False) as cluster:
+        waiting = cluster.submit(time.sleep, 600)
+        waiting.accepted(30)
+        assert run_command("down", "lab", "--grace", "0.1").returncode == 0
+        with pytest.raises(hs.StoppedError):
+            waiting.result(30)
+    assert_nothing_left(hosts)
+
+
+def test_hosts_that_cannot_be_used_are_named_with_their_reasons(hosts):
+    hosts.kill("b")
+    with pytest.raises(hs.LaunchError, match=r"2 of 3 .* b: .*refused.* nobody@c: .*denied"):
+        hs.Cluster.ssh(["a", "b", "nobody@c"])
+    with pytest.raises(
+        hs.LaunchError, match=r"a: it has no Python 3\.\d+ \(tried /no such; \$\(id\)\)"
+    ):
+        hs.Cluster.ssh(["a"], python="/no such; $(id)")
+    with pytest.raises(
+        hs.LaunchError, match=r"a: its node ended at once: .*No module named 'absent'"
+    ):
+        hs.Cluster.ssh(["a", "c"], tasks=["absent"])
+    with pytest.raises(hs.LaunchError, match=r"a: port 22 of .* in use"):
+        hs.Cluster.ssh(["a"], port=22)
+    hosts.boot("b")
+    hosts.network.ignore(0, hosts.address("b"))
+    hosts.network.ignore(2, hosts.address("b"))
+    with pytest.raises(
+        hs.WaitTimeoutError, match=r"still waits for a, b, c: .*no member of a cluster"
+    ):
+        hs.Cluster.ssh(["a", "b", "c"], timeout=8)
+    assert_nothing_left(hosts)
+
+
+def make_wheel(name: str, version: str, files: dict[str, bytes]) -> Path:
+    path, info = Path(f"{name}-{version}-py3-none-any.whl"), f"{name}-{version}.dist-info"
+    with zipfile.ZipFile(path, "w") as wheel:
+        for file, content in files.items():
+            wheel.writestr(file, content)
+        wheel.writestr(
+            f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+        )
+        wheel.writestr(
+            f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+        )
+        wheel.writestr(f"{info}/RECORD", "".join(f"{file},,\n" for file in files))
+    return path
+
+
+def test_packages_are_installed_and_another_platform_needs_a_wheel(hosts, monkeypatch):
+    monkeypatch.setattr(software, "this_platform", lambda: "another")
+    with pytest.raises(hs.LaunchError, match=r"a: it is .*this machine is another; .* wheel="):
+        hs.Cluster.ssh(["a"])
+    own = {name: path.read_bytes() for name, path in software._own_files().items()}
+    wheel = make_wheel("hustings", "0.1.0", own)
+    package = make_wheel("answers", "1.0", {"answers.py": b"ANSWER = 42"})
+    with hs.Cluster.ssh(["a"], wheel=wheel, packages=[package], ship_code=False) as cluster:
+        assert cluster.submit(eval, "__import__('answers').ANSWER").result(60) == 42
+    with pytest.raises(
+        hs.LaunchError, match=r"a: packages= cannot be installed: .*Invalid requirement"
+    ):
+        hs.Cluster.ssh(["a"], wheel=wheel, packages=["no; such $(thing)"])
+    assert_nothing_left(hosts)
