@@ -43,6 +43,10 @@ class SlurmHosts:
             "SchedulerType=sched/builtin\nSchedulerParameters=sched_interval=1\nMinJobAge=3600\n"
             f"{nodes}PartitionName=all Nodes=ALL Default=YES State=UP\n"
         )
+        # No plugin here uses control groups, and with this one slurmd starts without any.
+        (folder / "cgroup.conf").write_text("CgroupPlugin=cgroup/v1\n")
+        for i in range(self.count):
+            (folder / f"spool-n{i}").mkdir()
         subprocess.run(["/usr/sbin/mungekey", "-c", "-k", f"{folder}/munge.key"], check=True)
         self.network.__enter__()
         try:

@@ -1,0 +1,309 @@
+"""A script's modules and data files reach nodes that lack them, or have other versions."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import subprocess
+import sys
+import textwrap
+import zipfile
+from pathlib import Path
+
+import pytest
+
+import hustings as hs
+from harness import eventually, running_node
+from hustings._launch.node_options import free_ports
+from hustings._shipping import bundle
+
+ON_THE_NODE = {
+    "helper.py": "VERSION = 'node'\ndef version():\n    return VERSION\n",
+    "app.py": """
+        import hustings as hs, helper
+        @hs.task
+        def registered(_=None):
+            return helper.version()
+        """,
+    "shop/__init__.py": "",
+    "shop/template.txt": "of the node",
+    "site/fruit/__init__.py": "",
+    "site/fresh_fruit-1.0.dist-info/top_level.txt": "fruit",
+}
+PRELUDE = """
+import os, sys, warnings
+import hustings as hs
+def connect(**options):
+    return hs.Cluster.connect(sys.argv[1], allow_pickle=True, **options)
+"""
+
+
+def write(folder: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(textwrap.dedent(text))
+
+
+def helper(version: str) -> dict[str, str]:
+    return {"helper.py": ON_THE_NODE["helper.py"].replace("node", version)}
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    folder, address = tmp_path_factory.mktemp("node"), f"127.0.0.1:{free_ports(1)[0]}"
+    write(folder, ON_THE_NODE)
+    options = (
+        "--name",
+        "n1",
+        "--slots",
+        "1",
+        "--allow-pickle",
+        "--allow-threads",
+        "--tasks",
+        "app",
+    )
+    with running_node(
+        folder, address, *options, TMPDIR=str(folder), PYTHONPATH=str(folder / "site")
+    ):
+        yield address
+    assert not list(folder.glob("hustings-code-*/*")), "a node that stops leaves no copies"
+
+
+def run(folder: Path, address: str, script: str) -> str:
+    write(folder, {"script.py": PRELUDE + textwrap.dedent(script)})
+    command = [sys.executable, "-W", "error", "script.py", address]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=90)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+def test_tasks_use_the_scripts_modules_and_registered_tasks_those_of_the_node(address, tmp_path):
+    write(
+        tmp_path,
+        helper("script")
+        | {
+            "app.py": ON_THE_NODE["app.py"],
+            "shop/__init__.py": """
+            from importlib import resources
+            def read():
+                from . import later
+                from spread.out import deep
+                template = resources.files(__name__) / "template.txt"
+                return template.read_text(), later.X, deep.X
+            """,
+            "shop/later.py": "X = 1",
+            "spread/out/deep.py": "X = 2",
+            "secret.py": "",
+        },
+    )
+    run(
+        tmp_path,
+        address,
+        """
+        import importlib, importlib.util, app, helper, shop
+        def parent():
+            return hs.current_cluster().submit(helper.version).result()
+        def items():
+            yield helper.version()
+        with connect(ship_code=False) as c:
+            assert c.submit(helper.version).result() == "node"
+        with connect() as c:
+            assert c.submit(helper.version).result() == "script"
+            assert c.options(codec="json").submit(helper.version).result() == "script"
+            assert c.submit(parent).result() == "script"
+            assert list(c.stream(items)) == ["script"]
+            assert c.submit(lambda _: helper.version(), bytes(3 << 20)).result() == "script"
+            assert c.submit(shop.read).result() == ("of the node", 1, 2)
+            assert c.submit(importlib.util.find_spec, "secret").result() is None
+            assert app.registered.submit().result() == "node"
+            assert list(c.map(app.registered, range(2), chunksize=2)) == ["node"] * 2
+            with warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                assert c.options(run_in="thread").submit(helper.version).result() == "node"
+            assert "n1, which has another version of helper" in str(caught[0].message)
+            with open("helper.py", "a") as file:
+                file.write("VERSION = 'edited'")
+            assert c.submit(helper.version).result() == "script"
+            importlib.reload(helper)
+            assert c.submit(helper.version).result() == "edited"
+        """,
+    )
+
+
+def test_waiting_tasks_keep_their_code_and_versions_never_share_a_runner(address, tmp_path):
+    leave = """
+        import helper
+        def both(_):
+            return helper.version(), os.getpid()
+        with connect() as c:
+            print(*(c.options(keep=600).submit(both, i).task_id for i in range(150)))
+        """
+    gate = tmp_path / "open"
+    with hs.Cluster.connect(address, allow_pickle=True, ship_code=False) as cluster:
+        cluster.submit(subprocess.call, ["sh", "-c", f"until test -e {gate}; do sleep 0.05; done"])
+        cluster.flush()
+        tasks = {}
+        for version in ("first", "second"):
+            write(tmp_path, helper(version))
+            tasks[version] = run(tmp_path, address, leave).split()
+        gate.touch()
+        seen = {name: {cluster.future(x).result(60) for x in ids} for name, ids in tasks.items()}
+    ((first, one),), ((second, other),) = seen.values()
+    assert (first, second, one != other) == ("first", "second", True)
+
+
+def test_data_files_keep_their_relative_places(address, tmp_path):
+    write(
+        tmp_path,
+        {
+            "work/lib/reader.py": """
+            import pathlib
+            def beside():
+                return pathlib.Path(__file__).with_name("beside.txt").read_text()
+            """,
+            "work/lib/beside.txt": "beside",
+            "work/plugins/named.py": "X = 3",
+            "data/ü b.csv": "1,2",
+            "data/.git/HEAD": "",
+        },
+    )
+    (tmp_path / "data" / "circle").symlink_to(tmp_path / "data")
+    (tmp_path / "data" / "empty").mkdir()
+    run(
+        tmp_path / "work",
+        address,
+        """
+        import importlib, pathlib, shutil
+        from lib import reader
+        read = pathlib.Path.read_text
+        with connect(files=["../data", "lib/beside.txt", "plugins"]) as c:
+            absolute = pathlib.Path("../data/ü b.csv").resolve()
+            shutil.rmtree("../data")
+            assert c.submit(read, pathlib.Path("../data/ü b.csv")).result() == "1,2"
+            assert sorted(c.submit(os.listdir, "../data").result()) == ["empty", "ü b.csv"]
+            assert c.submit(reader.beside).result() == "beside"
+            assert c.submit(lambda: importlib.import_module("plugins.named").X).result() == 3
+            error = c.submit(read, absolute).exception()
+            assert "tasks have this file as '../data/ü b.csv'" in str(error), error
+        """,
+    )
+
+
+def test_a_missing_package_is_an_error_and_another_version_a_warning(address, tmp_path):
+    write(
+        tmp_path,
+        {
+            "site/fruit/__init__.py": "",
+            "site/fresh_fruit-2.0.dist-info/top_level.txt": "fruit",
+            "site/veg.py": "def grow(): pass",
+            "site/vegetables-3.1.dist-info/RECORD": "veg.py,,",
+        },
+    )
+    run(
+        tmp_path,
+        address,
+        """
+        sys.path.append("site")
+        import fruit, veg
+        with connect() as c:
+            assert c.submit(abs, -1).result() == 1
+            for fn in (veg.grow, lambda: veg.grow()):
+                error = c.submit(fn).exception()
+                assert isinstance(error, ModuleNotFoundError), error
+                assert "on node n1: it lacks the package vegetables" in str(error), error
+                assert "pip install vegetables==3.1" in str(error), error
+            with warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                assert c.submit(lambda: fruit.__name__).result() == "fruit"
+            assert "node n1 has fresh-fruit 1.0, the script has 2.0" in str(caught[0].message)
+        """,
+    )
+
+
+def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(tmp_path):
+    write(tmp_path, helper("script"))
+    config = hs.Config(limits=hs.Limits(feature_level=5))
+    with hs.Node.start_all([hs.Node(allow_pickle=True, config=config)]) as (node,):
+        run(
+            tmp_path,
+            node.address,
+            """
+            import helper
+            with connect() as c, warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                assert c.submit(abs, -1).result() == 1
+            assert "needs feature level 6" in str(caught[0].message)
+            """,
+        )
+        cluster = hs.Cluster.connect(node.address, allow_pickle=True, files=[tmp_path])
+        with cluster, pytest.raises(hs.ConfigError, match="files= cannot be sent"):
+            cluster.submit(abs, -1)
+    with (
+        hs.Node.start_all([hs.Node()]) as (node,),
+        hs.Cluster.connect(node.address, allow_pickle=True, files=[tmp_path]) as cluster,
+    ):
+        assert isinstance(cluster.submit(abs, -1).exception(30), hs.HustingsError)
+        assert cluster._client.status()["store"]["values"] == 0
+
+
+def test_a_bundle_reaches_the_next_leader_and_is_dropped_with_its_last_task(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("data.bin").write_bytes(os.urandom(3 << 20))
+    with hs.Cluster.local(3, config=hs.Config.ci(), slots=1) as local:
+        addresses = [node.address for node in local.nodes]
+        with hs.Cluster.connect(
+            *addresses, allow_pickle=True, files="data.bin", ship_code=False
+        ) as c:
+            Path("data.bin").unlink()
+            waiting = c.options(delay=0.5).submit(os.path.getsize, "data.bin")
+            waiting.accepted(30)
+            local.kill(local.wait_leader())
+            assert waiting.result(60) == 3 << 20
+        eventually(lambda: local._client.status()["store"]["values"] == 0)
+
+
+def test_files_that_cannot_be_sent_are_refused_before_connecting(tmp_path, monkeypatch):
+    def connect(files, **options):
+        return hs.Cluster.connect("127.0.0.1:1", files=files, **{"allow_pickle": True} | options)
+
+    os.mkfifo(tmp_path / "pipe")
+    for files, text in (
+        ([tmp_path / "absent"], "absent: No such"),
+        ([tmp_path], "neither a file"),
+        ([3], "give a list"),
+    ):
+        with pytest.raises(hs.ConfigError, match=text):
+            connect(files)
+    with pytest.raises(hs.ConfigError, match="allow_pickle=True"):
+        connect([tmp_path], allow_pickle=False)
+    write(tmp_path, {"two/a": "12345", "two/b": "12345"})
+    for name, limit in (("MAX_FILES", 3), ("MAX_BYTES", 10)):
+        monkeypatch.setattr(bundle, name, limit)
+        assert len(bundle.DataFiles(tmp_path / "two").contents) == 3
+        with monkeypatch.context() as lower:
+            lower.setattr(bundle, name, limit - 1)
+            with pytest.raises(hs.PayloadTooLargeError, match="the limit"):
+                connect([tmp_path / "two"])
+
+
+def archive(entries: dict[str, bytes], **manifest: object) -> memoryview:
+    usual = {"modules": {}, "namespaces": {}, "search_path": [], "folder": None, "origin": None}
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as made:
+        made.writestr("manifest.json", json.dumps(usual | manifest))
+        for name, content in entries.items():
+            made.writestr(name, content)
+    return file.getbuffer()
+
+
+def test_unpacking_stays_inside_its_folder_and_its_limits(monkeypatch):
+    outside = [
+        archive({name: b""}) for name in ("tree/../x", "tree//etc/x", "/x", "tree/a/../../x")
+    ]
+    for content in [*outside, archive({}, folder=".."), archive({}, modules={"m": "/etc/m.py"})]:
+        with pytest.raises(ValueError, match="outside of them"):
+            bundle.Bundle(content)
+    monkeypatch.setattr(bundle, "MAX_BYTES", 1 << 20)
+    with pytest.raises(hs.PayloadTooLargeError):
+        bundle.Bundle(archive({"tree/zeros": bytes(2 << 20)}))
