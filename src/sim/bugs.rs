@@ -85,6 +85,8 @@ pub enum Bug {
     CopyLeaked,
     /// Read results stay in a full store.
     StoreUnbounded,
+    /// The log does not keep the bundle of a task.
+    BundleDropped,
 }
 
 /// Bugs of elections and of the log, with the names for tests and scripts.
@@ -123,6 +125,7 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
     ("repair_skipped", Bug::RepairSkipped),
     ("copy_leaked", Bug::CopyLeaked),
     ("store_unbounded", Bug::StoreUnbounded),
+    ("bundle_dropped", Bug::BundleDropped),
 ];
 
 /// Bugs that only the simulation of many hours can show.

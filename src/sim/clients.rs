@@ -71,7 +71,7 @@ struct Entry {
     stage: Stage,
     /// The id was submitted before, by an earlier entry.
     again: bool,
-    /// Its large argument must be uploaded before it is sent.
+    /// Its large value must be uploaded before it is sent.
     needs_upload: bool,
 }
 
@@ -114,7 +114,8 @@ impl Connection {
             if !upload(&world, &place, blob).await {
                 let _ = tell.send(Some(Answer::MissingValue(spec.id)));
             } else if let Some(says) = says.upgrade() {
-                let (session, functions, tasks) = (spec.session, Vec::new(), vec![spec]);
+                let (session, tasks) = (spec.session, vec![spec]);
+                let functions = work::functions_of(&tasks);
                 let _ = says.send(Input::Core(Event::FromClient {
                     session,
                     message: FromClient::Submit { functions, tasks },
@@ -369,7 +370,7 @@ impl Client {
         for (id, entry) in self.table.iter_mut().filter(|(_, entry)| entry.stage == Stage::New) {
             entry.stage = Stage::Sent;
             let needs_upload = std::mem::take(&mut entry.needs_upload);
-            match entry.spec.blob.filter(|_| needs_upload || !is_checked()) {
+            match work::upload_of(&entry.spec).filter(|_| needs_upload || !is_checked()) {
                 Some(blob) => connection.upload_and_submit(&self.world, entry.spec.clone(), blob),
                 None => tasks.push(entry.spec.clone()),
             }
@@ -378,7 +379,7 @@ impl Client {
         if tasks.is_empty() {
             return;
         }
-        let (session, functions) = (self.session, Vec::new());
+        let (session, functions) = (self.session, work::functions_of(&tasks));
         let submitted =
             Event::FromClient { session, message: FromClient::Submit { functions, tasks } };
         let _ = connection.says.send(Input::Core(submitted));

@@ -3,7 +3,7 @@
 
 use crate::invariants::{Fact, TaskFact, ValueFact};
 use crate::total_queue::Kind;
-use crate::work::{Work, is_intact};
+use crate::work::{Work, has_its_bundle, is_intact};
 use crate::world::{Incarnation, World};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Assignment, Ended};
@@ -55,6 +55,9 @@ impl Runners {
                 task,
                 is_intact: is_intact(blob, content),
             }));
+        }
+        if !has_its_bundle(&assignment.spec) {
+            self.world.note(Fact::Value(ValueFact::OtherBundle { task }));
         }
         let killed = Arc::new(Notify::new());
         self.busy().insert((task, token), killed.clone());

@@ -29,7 +29,8 @@ pub(super) fn between(
             | B::InputsIgnored
             | B::FailedInputIgnored
             | B::CopyLeaked
-            | B::StoreUnbounded),
+            | B::StoreUnbounded
+            | B::BundleDropped),
         ) => Arc::new(Tampering { bug, world: world.clone(), commit, consensus }),
         _ => commit,
     }
@@ -91,6 +92,9 @@ impl Tampering {
             }
             (Bug::StoreUnbounded, Command::Adopt(rules)) => {
                 Command::Adopt(Rules { blobs_bytes: rules.blobs_bytes * 1_000, ..rules })
+            }
+            (Bug::BundleDropped, Command::Submit { spec, to }) => {
+                Command::Submit { spec: Arc::new(TaskSpec { bundle: None, ..(*spec).clone() }), to }
             }
             (_, command) => command,
         })

@@ -8,10 +8,10 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::{BlobRef, FencingToken, FunctionHash, SessionId, TaskId};
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::{
-    Codec, Failure, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,
+    Codec, Failure, Function, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,
 };
 use hustings_core::state::inputs::BECAUSE;
-use hustings_core::task::Input;
+use hustings_core::task::{Input, SharedPart};
 use hustings_node::content::naming::{Naming, name};
 use hustings_node::registry::OwnFunctions;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ pub(crate) const MAX_WORKERS: usize = 10_000;
 const MAX_ARGUMENTS: usize = 64;
 /// Large values have 1 to [`SIZES`] times this many bytes. So few sizes make equal arguments common.
 pub const LARGE: u64 = 128;
+/// One in this many sizes of large arguments is that of a bundle instead.
+const BUNDLED: u64 = 5;
 const SIZES: usize = 40;
 /// One in this many tasks is idempotent.
 const IDEMPOTENT: usize = 4;
@@ -148,10 +150,10 @@ impl Work {
     }
 }
 
-/// The only function of simulated clients, as every node registers it.
+/// The usual function of simulated clients, as every node registers it.
 pub fn registered() -> Arc<OwnFunctions> {
-    let source = FunctionSource::Reference("imagined:work".to_owned());
-    let own = OwnFunctions::new(false, 0);
+    let source = FunctionSource::Reference("simulated:work".to_owned());
+    let own = OwnFunctions::new(true, 0);
     // One short name is within every limit.
     let _ = own.register("work".to_owned(), source, &Limits::default());
     Arc::new(own)
@@ -186,9 +188,40 @@ pub fn argument(size: u64) -> Bytes {
     size.to_le_bytes().into_iter().cycle().take(size as usize).collect()
 }
 
-/// The task with large arguments in place of its own.
+/// The function of tasks with a bundle. No node registers it.
+fn shipped() -> Function {
+    Function::new("shipped".to_owned(), FunctionSource::Reference("simulated:shipped".to_owned()))
+}
+
+/// The functions that a client sends with `tasks`.
+pub(crate) fn functions_of(tasks: &[Arc<TaskSpec>]) -> Vec<Arc<Function>> {
+    let has_bundle = tasks.iter().any(|spec| spec.bundle.is_some());
+    has_bundle.then(|| Arc::new(shipped())).into_iter().collect()
+}
+
+/// The task with a large value: as its arguments, or as a bundle whose size is its argument.
 pub(crate) fn enlarged(spec: &TaskSpec, size: u64) -> Arc<TaskSpec> {
-    Arc::new(TaskSpec { payload: Bytes::new(), blob: Some(name(&argument(size))), ..spec.clone() })
+    let (blob, spec) = (name(&argument(size)), spec.clone());
+    if !(size / LARGE).is_multiple_of(BUNDLED) {
+        return Arc::new(TaskSpec { payload: Bytes::new(), blob: Some(blob), ..spec });
+    }
+    Arc::new(TaskSpec {
+        function: shipped().to_ref(),
+        payload: Bytes::copy_from_slice(&size.to_le_bytes()),
+        bundle: Some(Box::new(SharedPart { blob, content: Bytes::new() })),
+        ..spec
+    })
+}
+
+/// The large value that a client uploads for the task.
+pub(crate) fn upload_of(spec: &TaskSpec) -> Option<BlobRef> {
+    spec.blob.or(spec.bundle_blob())
+}
+
+/// True if the task has the bundle that its client gave it, or none if it gave none.
+pub(crate) fn has_its_bundle(spec: &TaskSpec) -> bool {
+    let size = spec.payload.first_chunk().filter(|_| spec.function.name == shipped().name);
+    spec.bundle_blob() == size.map(|size| name(&argument(u64::from_le_bytes(*size))))
 }
 
 pub(crate) fn is_intact(blob: BlobRef, content: &[u8]) -> bool {

@@ -70,11 +70,9 @@ def test_a_workload_outlasts_three_time_limits_a_cancelled_job_and_a_full_queue(
         steps = collections.deque([(20, "scancel"), (70, "fill")])
         while (elapsed := time.monotonic() - began) < 3 * LIMIT_S:
             if sum(not future.done() for future in futures) < 12:
-                # A large argument waits for a leader, so the pause is seen before the submit.
                 data = os.urandom(2 << 20)
-                with contextlib.suppress(hs.NoQuorumError):
-                    future = cluster.options(timeout=10).submit(digest, data, 1)
-                    futures[future] = hashlib.sha256(data).hexdigest()
+                future = cluster.options(timeout=10).submit(digest, data, 1)
+                futures[future] = hashlib.sha256(data).hexdigest()
             else:
                 time.sleep(0.1)  # paces the workload
             if steps and elapsed > steps[0][0]:
@@ -111,7 +109,7 @@ def status(cluster: hs.Cluster) -> dict[str, int] | None:
 def test_it_grows_with_the_backlog_under_changing_leaders_and_shrinks_when_idle(slurm):
     gate = slurm.login / "open"
     wait = ["sh", "-c", f"until test -e {gate}; do sleep 0.1; done"]
-    with hs.Cluster.slurm(3, 7, time="20m", idle_timeout=2, ship_code=False) as cluster:
+    with hs.Cluster.slurm(3, 7, time="20m", idle_timeout=5, ship_code=False) as cluster:
         eventually(lambda: cluster.quorum.startswith("3 of 3"), 60)
         cluster.options(labels={"no": "node"}, queue_timeout=8).submit(abs, 1).exception(60)
         assert [node for _, node in slurm.jobs("all") if node.startswith("w")] == []

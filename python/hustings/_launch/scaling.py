@@ -36,6 +36,8 @@ def decide(
     idle: Collection[str],
     backlog: int,
     bounds: Bounds,
+    *,
+    may_cancel: bool = True,
 ) -> Decision:
     """Return the next requests.
 
@@ -45,6 +47,7 @@ def decide(
         idle: The workers that had no task for the idle timeout.
         backlog: Tasks that wait for a node.
         bounds: See :class:`Bounds`.
+        may_cancel: False keeps all queued jobs, also those that the backlog does not need.
     """
     open_jobs = {job.node: job for job in jobs if not job.is_ending}
     running = [name for name in requests if name in open_jobs and not open_jobs[name].is_pending]
@@ -54,7 +57,7 @@ def decide(
     leaving = [name for name in running if name in idle][: max(spare, 0)]
     running = [name for name in running if name not in leaving]
     wanted = min(max(len(running) + math.ceil(backlog / bounds.slots), bounds.least), bounds.most)
-    kept = running + pending[: max(wanted - len(running), 0)]
+    kept = running + (pending[: max(wanted - len(running), 0)] if may_cancel else pending)
     # Jobs that are about to end count until they have.
     others = sum(is_worker(name) and name not in kept for name in open_jobs)
     return Decision(kept, max(min(wanted, bounds.most - others) - len(kept), 0))

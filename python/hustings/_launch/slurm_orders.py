@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from functools import partial
 from typing import Any
 
 from ..node import Node
@@ -29,6 +30,8 @@ class Orders:
         self._looked_at = -math.inf
         self._has_successor = False
         self._last_backlog = 0
+        self._needed_at = time.monotonic()
+        """When all queued jobs were last needed, as far as this node knows."""
         self._busy: dict[str, tuple[int, float]] = {}
         """For each worker, the number of its assignments and when it last had work."""
         self._unproven: set[str] = set()
@@ -42,6 +45,7 @@ class Orders:
         is_changing = not self._has_successor
         if view is None:
             self._busy.clear()
+            self._needed_at = time.monotonic()
         else:
             members = [x for x in self._node._node.status()["members"] if x["alive"]]
             idle = self._idle_workers(members)
@@ -50,9 +54,9 @@ class Orders:
             slots = max((member["slots"] for member in members), default=1)
             least, most = self._folder.setup["workers"]
             bounds = scaling.Bounds(least, most, max(slots, 1))
-            decision = scaling.decide(view[1], self._jobs, idle, backlog, bounds)
+            decide = partial(self._decide, view[1], idle, backlog, bounds)
             running = {job.node for job in self._jobs if not job.is_pending}
-            is_changing |= decision != (view[1], 0) or running != {x["name"] for x in members}
+            is_changing |= decide() != (view[1], 0) or running != {x["name"] for x in members}
             is_changing |= bool(scaling.unwanted(view[0], view[1], self._jobs))
         if time.monotonic() < self._looked_at + LOOK_S[0 if is_changing else 1]:
             return
@@ -62,9 +66,19 @@ class Orders:
             self._order_voters(is_leader=view is not None)
         finally:
             if view is not None:
-                self._scale(
-                    view[0], view[1], scaling.decide(view[1], self._jobs, idle, backlog, bounds)
-                )
+                self._scale(view[0], view[1], decide())
+
+    def _decide(
+        self, requests: list[str], idle: set[str], backlog: int, bounds: scaling.Bounds
+    ) -> scaling.Decision:
+        """A job keeps its place in the queue until it was not needed for the idle timeout: the
+        backlog is briefly empty between two batches, and for a new leader."""
+        decide = partial(scaling.decide, requests, self._jobs, idle, backlog, bounds)
+        keeping, cancelling = decide(may_cancel=False), decide()
+        if keeping == cancelling:
+            self._needed_at = time.monotonic()
+        is_due = time.monotonic() - self._needed_at > self._folder.setup["idle_s"]
+        return cancelling if is_due else keeping
 
     def _idle_workers(self, members: list[dict[str, Any]]) -> set[str]:
         now, before, self._busy = time.monotonic(), self._busy, {}

@@ -14,6 +14,8 @@ pub enum ValueFact {
     Needed { value: BlobId, without: usize, voters: usize },
     /// An attempt got an argument, or a client got a result.
     Received { task: TaskId, is_intact: bool },
+    /// An attempt began without the bundle that its client sent.
+    OtherBundle { task: TaskId },
     /// A client was told that the result that it downloads does not exist.
     Gone { task: TaskId },
     /// The bytes of all listed values in the state of a voter.
@@ -49,6 +51,7 @@ impl Promise for Values {
             ValueFact::Received { task, is_intact } => {
                 (!is_intact).then(|| format!("a value of {task} arrived damaged"))
             }
+            ValueFact::OtherBundle { task } => Some(format!("{task} runs with other code")),
             ValueFact::Gone { task } => Some(format!("the result of {task} is gone unread")),
             // Results have headroom above the limit, and unread ones take up to half of it.
             ValueFact::Listed { node, bytes } => (bytes > 2 * self.limit).then(|| {

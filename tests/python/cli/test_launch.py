@@ -120,6 +120,12 @@ def test_workers_stay_within_their_bounds_and_each_request_has_at_most_one_job()
         assert (len(jobs), len(set(ordered))) == (bounds.least, len(ordered))
 
 
+def test_queued_jobs_keep_their_place_while_the_backlog_is_briefly_empty():
+    jobs, bounds = [Job("", "w1-a", "PENDING", "")], scaling.Bounds(0, 4, 1)
+    assert scaling.decide(["w1-a"], jobs, [], 0, bounds, may_cancel=False) == (["w1-a"], 0)
+    assert scaling.decide(["w1-a"], jobs, [], 0, bounds) == ([], 0)
+
+
 def test_a_leader_that_was_replaced_ends_no_job_of_its_successor():
     jobs = [Job("", name, "PENDING", "") for name in ("v1", "w4-a", "w5-b", "w6-c")]
     assert [job.node for job in scaling.unwanted(5, ["w5-b"], jobs)] == ["w4-a"]
