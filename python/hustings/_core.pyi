@@ -241,9 +241,7 @@ def end_programs(seconds: float, found: list[tuple[int, int]]) -> None:
     """Ends the same, and those ``found`` before with all below them."""
 
 def run_runner(
-    load_function: Callable[
-        [str, str | None, bytes | None, tuple[str, Any] | None], Callable[..., Any]
-    ],
+    load_function: Callable[[str, str | None, bytes | None], Callable[..., Any]],
     call: Callable[[Callable[..., Any], str, Any, dict[str, Any]], _Answer],
     set_up: Callable[[], None],
 ) -> None:

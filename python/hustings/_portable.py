@@ -16,6 +16,7 @@ import os
 import pickle
 import sys
 import threading
+import weakref
 import zlib
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -151,6 +152,21 @@ class MainModule:
         finally:
             _importing.is_on = False
             sys.modules["__main__"], sys.argv = before, arguments
+
+    def provide_file(self) -> None:
+        """Give the module a file if this node lacks the script's. Children of ``multiprocessing``
+        run that file first, and a pool replaces them for ever if they cannot."""
+        script = self.script
+        if script.file is not None and not os.path.isfile(script.file):
+            import tempfile
+
+            with suppress(OSError):
+                file = tempfile.TemporaryFile()  # noqa: SIM115
+                weakref.finalize(self.module, file.close)
+                if self.is_imported and script.source is not None:
+                    file.write(zlib.decompress(script.source))
+                    file.flush()
+                self.module.__file__ = f"/proc/{os.getpid()}/fd/{file.fileno()}"
 
     def install(self, function: PortableFunction, shared: Shared) -> None:
         """Sets the globals of a function to their values when it was submitted.
@@ -293,6 +309,7 @@ def _main_module_of(script: Script) -> MainModule:
         main = _main_modules[key] = MainModule(script)
         with _working_for(main), ignoring_seeds():
             main.import_script()
+        main.provide_file()
     _main_modules.move_to_end(key)
     return main
 

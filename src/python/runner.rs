@@ -11,7 +11,7 @@ use super::outlet::{Line, Outlet};
 use super::runner_values;
 use bytes::Bytes;
 use hustings_core::config::Config;
-use hustings_core::ids::{BlobRef, FunctionHash};
+use hustings_core::ids::{BlobRef, FunctionHash, SessionId};
 use hustings_core::task::{Assignment, Codec, Retry, TaskSpec};
 use hustings_node::content::region::LEAST;
 use hustings_node::platform::lock;
@@ -68,6 +68,7 @@ pub(crate) fn run_runner(
         batch,
         next: None,
         bundle: None,
+        client: None,
         slots: 1,
         home: Home::here(),
     };
@@ -318,6 +319,8 @@ struct RunnerLoop<'py> {
     next: Option<Vec<u8>>,
     /// The name and the content of the bundle that all attempts of this runner have.
     bundle: Option<(String, Bound<'py, PyAny>)>,
+    /// The client for which the files of the bundle were last prepared.
+    client: Option<SessionId>,
     /// The number of slots of the last attempt, which sets the number of threads for libraries.
     slots: u32,
     home: Home,
@@ -363,7 +366,7 @@ impl<'py> RunnerLoop<'py> {
             py.import("hustings._runner.process")?.call_method1("provide", given)?;
             self.slots = attempt.slots;
         }
-        let (answer, loaded) = match self.function(py, seq, hash, spec.timeout_ms > 0) {
+        let (answer, loaded) = match self.function(py, seq, hash, spec) {
             Ok(function) => (self.call(py, function, seq, attempt), true),
             Err(error) => (Err(error), false),
         };
@@ -410,21 +413,32 @@ impl<'py> RunnerLoop<'py> {
         py: Python<'py>,
         seq: u64,
         hash: FunctionHash,
-        has_timeout: bool,
+        spec: &TaskSpec,
     ) -> PyResult<Py<PyAny>> {
         let Some(function) = self.functions.get_mut(&hash) else {
             return Err(PyRuntimeError::new_err("the node did not send the function it wants run"));
         };
-        let (name, reference, pickled) = match function {
-            Function::Callable(callable) => return Ok(callable.clone_ref(py)),
-            Function::Source { name, reference, pickled } => (name, reference, pickled),
-        };
-        let pickled = pickled.as_ref().map(|blob| PyBytes::new(py, blob));
+        // A task that a task has submitted finds the files as that one has left them.
+        let client = if spec.parent.is_none() { spec.session } else { SessionId(0) };
+        let unprepared = self.bundle.as_ref().filter(|_| self.client != Some(client));
+        if let (Function::Callable(callable), None) = (&*function, unprepared) {
+            return Ok(callable.clone_ref(py));
+        }
+        let has_timeout = spec.timeout_ms > 0;
         if has_timeout {
             self.line.send(py, &Frame::Loading { seq, is_over: false })?;
         }
-        let source = (&*name, &*reference, pickled, self.bundle.clone());
-        let callable = self.load_function.call1(source)?.unbind();
+        if let Some((name, content)) = unprepared {
+            py.import("hustings._runner")?.call_method1("use_bundle", (name, content, client.0))?;
+            self.client = Some(client);
+        }
+        let callable = match function {
+            Function::Callable(callable) => callable.clone_ref(py),
+            Function::Source { name, reference, pickled } => {
+                let pickled = pickled.as_ref().map(|blob| PyBytes::new(py, blob));
+                self.load_function.call1((&*name, &*reference, pickled))?.unbind()
+            }
+        };
         // Keep changes that modules made during import, since they are imported only once.
         self.home = Home::here();
         if has_timeout {

@@ -123,7 +123,7 @@ def test_a_cluster_stays_while_the_laptop_is_away_and_hosts_reboot(hosts):
     assert again.returncode == 0, again.stderr
     assert "c: ssh: connect to host" in again.stderr
     assert "2 of 3" in run_command("status").stdout
-    assert "other options (nodes)" in run_command("up", "--ssh", "a,b,c,c").stderr
+    assert "other options (slots)" in run_command("up", "--ssh", "a,b,c,c").stderr
     with hs.Cluster.attach(ship_code=False) as cluster:
         assert cluster.future(task).result(60) == 42
         cluster.submit(subprocess.call, ["setsid", "--fork", "sleep", "600"]).result(60)
@@ -134,6 +134,31 @@ def test_a_cluster_stays_while_the_laptop_is_away_and_hosts_reboot(hosts):
     hosts.boot("c")
     assert run_command("down").returncode == 0
     assert_nothing_left(hosts)
+
+
+POOLS = """
+import multiprocessing
+import hustings as hs
+
+def seven():
+    return 7
+
+def in_a_pool(method):
+    with multiprocessing.get_context(method).Pool(1) as pool:
+        return pool.apply(seven)
+
+if __name__ == "__main__":
+    with hs.Cluster.ssh(["a"]) as cluster:
+        print(*cluster.map(in_a_pool, ["fork", "spawn", "forkserver"], timeout=60))
+"""
+
+
+@pytest.mark.parametrize("how", ["pools/main.py", "-mpools.main"])
+def test_children_of_multiprocessing_have_the_functions_of_the_script(hosts, how):
+    Path("pools").mkdir()
+    Path("pools/main.py").write_text(POOLS)
+    with start_script(how) as script:
+        assert script.communicate()[0] == "7 7 7\n"
 
 
 def test_a_broken_tunnel_is_opened_again(hosts):

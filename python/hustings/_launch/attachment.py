@@ -153,7 +153,8 @@ def launch(
             record.lock()
             known = {"id": identity, "kind": kind, "plan": plan, "keep": keep}
         elif (known["kind"], known["plan"]) != (kind, plan):
-            other = [name for name in plan if known["plan"].get(name) != plan[name]]
+            old, new = (x | x["nodes"] | {"nodes": None} for x in (known["plan"], plan))
+            other = [name for name in new if old.get(name) != new[name]]
             what = ", ".join(other) if known["kind"] == kind else known["kind"]
             raise ConfigError(
                 f"cluster {record.name!r} exists with other options ({what}); connect with "

@@ -152,7 +152,7 @@ def _write_private(path: Path, text: str) -> None:
 
 def describe(node: str, port: int | None, last_port: int | None) -> dict[str, Any]:
     """Return the platform, and an address for the node unless it runs."""
-    if _node_process(_folder(node)) is not None:
+    if runs(node):
         return {"platform": this_platform(), "address": None}
     ports = [port] if port else [*filter(None, [last_port]), *random.sample(_PORTS, 100)]
     return {"platform": this_platform(), "address": _free_address(ports)}
@@ -238,6 +238,11 @@ def log(node: str) -> str:
     return ""
 
 
+def runs(node: str) -> bool:
+    """Return True if the node's process exists."""
+    return _node_process(_folder(node)) is not None
+
+
 def stop(node: str, grace: float) -> bool:
     """End the node and all that it has started, and remove its folder. Returns True if it ran."""
     folder = _folder(node)
@@ -267,18 +272,8 @@ def _signal(pid: int, *numbers: int) -> None:
 
 def serve() -> None:
     """Answer requests until standard input ends."""
-    requests: list[Callable[..., Any]] = [
-        describe,
-        find,
-        check,
-        unpack,
-        install,
-        renew,
-        start,
-        log,
-        stop,
-    ]
-    by_name = {function.__name__: function for function in requests}
+    requests = describe, find, check, unpack, install, renew, start, log, runs, stop
+    by_name: dict[str, Callable[..., Any]] = {function.__name__: function for function in requests}
     while line := sys.stdin.buffer.readline():
         name, size, arguments = json.loads(line)
         if size is not None:

@@ -273,15 +273,18 @@ class SshLauncher(Launcher):
 
     def explain(self) -> str:
         """Return the last words of the nodes that are no members yet."""
+
+        def examine(name: str) -> str:
+            said = self._ask(name, "log", _ANSWER_S)
+            if not self._ask(name, "runs", _ANSWER_S):
+                return f"its node does not run; `hustings up --ssh` starts it again. {said}".strip()
+            silent = "its node said nothing; the voters must reach each other"
+            return str(said or f"{silent}, this one at {self._addresses[name]}")
+
         try:
-            logs, failures = self._on_each(self._missing, lambda x: self._ask(x, "log", _ANSWER_S))
+            said, failures = self._on_each(self._missing, examine)
         finally:
             self._close_sessions()
-        silent = "its node said nothing; the voters must reach each other"
-        said = {
-            name: text or f"{silent}, this one at {self._addresses[name]}"
-            for name, text in logs.items()
-        }
         return self._describe(said | failures)
 
     def stop(self, grace: float) -> dict[str, str]:

@@ -9,7 +9,7 @@ from typing import Any
 
 def __getattr__(name: str) -> Any:
     # The native half asks this package for them.
-    if name in ("describe_failure", "load_function"):
+    if name in ("describe_failure", "load_function", "use_bundle"):
         from . import execution
 
         return getattr(execution, name)

@@ -8,11 +8,14 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._shipping.packages import package_of
 from ..errors import HustingsWarning
 from .limits import here
+
+if TYPE_CHECKING:
+    from .shipped import Finder
 
 Packages = Mapping[str, tuple[str, str]]
 """Name and version of the script's packages, by their top-level modules."""
@@ -20,6 +23,8 @@ Packages = Mapping[str, tuple[str, str]]
 _logged: set[str] = set()
 _compared: tuple[Packages, int, list[str]] | None = None
 """The last packages, the number of modules at that time, and the warnings about them."""
+_stale: dict[str, tuple[int, list[str]]] = {}
+"""The same for the last bundle, by its name."""
 
 
 def _node() -> str:
@@ -58,9 +63,6 @@ def other_sources(name: str, content: Any) -> list[str]:
     return _stale.get(name, (0, []))[1]
 
 
-_stale: dict[str, tuple[int, list[str]]] = {}
-
-
 class _Call:
     """Pickles as a call."""
 
@@ -83,9 +85,7 @@ def with_warnings(value: Any, texts: Sequence[str], codec: str) -> Any:
     return _Call(operator.getitem, (*calls, value), -1)
 
 
-def explain(
-    error: BaseException, packages: Packages, relative_path: Callable[[str], str | None] | None
-) -> None:
+def explain(error: BaseException, packages: Packages, shipped: Finder | None) -> None:
     """Add to an exception what the node lacks or has in another version, and the remedy."""
     if isinstance(error, ModuleNotFoundError) and error.name and " on node " not in str(error):
         if (known := packages.get(error.name)) is not None:
@@ -96,17 +96,24 @@ def explain(
             )
         else:
             remedy = (
-                "install its package there, or give it in packages= of Cluster.ssh. A module of "
-                "your own travels if an import statement names it, or files= does"
+                "install its package there, or give it in packages= of Cluster.ssh. For a source "
+                "file of your own, import it in the script and leave ship_code on, or name it in "
+                "files="
             )
         error.msg = f"{error} on node {_node()}: {remedy}"
         error.args = (error.msg,)
-    elif isinstance(error, FileNotFoundError) and relative_path is not None:
-        given = error.filename
-        if isinstance(given, str) and os.path.isabs(given) and (path := relative_path(given)):
+    elif isinstance(error, FileNotFoundError) and isinstance(error.filename, str):
+        is_absolute = os.path.isabs(error.filename)
+        path = shipped.relative_path(error.filename) if shipped and is_absolute else None
+        if path is not None:
             error.strerror = f"{error.strerror} on node {_node()}; tasks have this file as {path!r}"
             error.args = error.errno, error.strerror
-    if hasattr(error, "add_note"):  # Python 3.11
-        for text in other_versions(packages):
-            if text not in getattr(error, "__notes__", ()):
-                error.add_note(text)
+        else:
+            _note(error, f"on node {_node()}; data files of the script travel only by files=")
+    for text in other_versions(packages):
+        _note(error, text)
+
+
+def _note(error: BaseException, text: str) -> None:
+    if hasattr(error, "add_note") and text not in getattr(error, "__notes__", ()):  # Python 3.11
+        error.add_note(text)

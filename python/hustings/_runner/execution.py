@@ -30,7 +30,7 @@ from types import (
     GeneratorType,
     TracebackType,
 )
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from .. import _core, _inputs, _mapped_pickle, exceptions, tracing
 from .._portable import PortableFunction, load
@@ -41,6 +41,9 @@ from ..imports import asyncio
 from ..names import class_names, find, unwrap
 from . import alarm, coroutine, messages, process
 from .limits import here, payload_limit, pickle_allowed, require_pickle, too_large
+
+if TYPE_CHECKING:
+    from .shipped import Finder
 
 MAX_MESSAGE_BYTES = 4 << 10
 """Most bytes of an exception's text that travel."""
@@ -72,7 +75,7 @@ cluster: Any = None
 """The cluster that tasks of this process submit to, once ``nested`` has connected to it."""
 bundle: Any = None
 """The content of the bundle that this process uses. The tasks that it submits get it too."""
-_relative_path: Callable[[str], str | None] | None = None
+_shipped: Finder | None = None
 _began_at = time.time()
 _initializer = ""
 """The initializer of this process, as ``pack_initializer`` has written it."""
@@ -107,29 +110,27 @@ def _read_initializer() -> bytes:
         return file.read()
 
 
-def load_function(
-    name: str, reference: str | None, pickled: bytes | None, files: tuple[str, Any] | None = None
-) -> Callable[..., Any]:
-    """The function called ``name``: imported by ``module:qualname``, or unpickled. ``files``: name
-    and content of the bundle that all tasks of this process have."""
+def load_function(name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
+    """The function called ``name``: imported by ``module:qualname``, or unpickled."""
+    set_up()
     try:
-        if files is not None and bundle is None:
-            _install_bundle(*files)
-        set_up()
         with ignoring_seeds() if messages.is_runner() else contextlib.nullcontext():
             return _load_function(name, reference, pickled)
     finally:
         process.keep()
 
 
-def _install_bundle(name: str, content: Any) -> None:
-    global bundle, _relative_path
-    from . import shipped
+def use_bundle(name: str, content: Any, client: int) -> None:
+    """Prepare the bundle that all tasks of this process have for a task of this client."""
+    global bundle, _shipped
+    if _shipped is None:
+        from . import shipped
 
-    finder, has_dropped = shipped.install(name, content, _began_at)
-    bundle, _relative_path = content, finder.relative_path
-    if has_dropped:
-        set_up.cache_clear()
+        _shipped, has_dropped = shipped.install(name, content, client, _began_at)
+        bundle = content
+        if has_dropped:
+            set_up.cache_clear()
+    _shipped.enter(client)
 
 
 def _load_function(name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
@@ -162,7 +163,7 @@ def explain(error: BaseException, packages: Mapping[str, tuple[str, str]] | None
         from . import differences
 
         with contextlib.suppress(Exception):  # its class may refuse attributes
-            differences.explain(error, packages, _relative_path)
+            differences.explain(error, packages, _shipped)
 
 
 def _import_reference(name: str, reference: str) -> Any:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from .._shipping.bundle import Bundle, Manifest
-from . import unpacked
+from .unpacked import UnpackedCopy
 
 
 class _Loader(SourceFileLoader):
@@ -36,9 +36,15 @@ class Finder:
     finds its templates and the submodules that did not travel.
     """
 
-    def __init__(self, root: Path, manifest: Manifest) -> None:
-        self.root, self.manifest = root, manifest
+    def __init__(self, copy: UnpackedCopy, manifest: Manifest) -> None:
+        self._copy, self.root, self.manifest = copy, copy.root, manifest
         self._own_path = list(sys.path)
+
+    def enter(self, client: int) -> None:
+        """Give a client the files as it has shipped them, and go to the working folder."""
+        self._copy.prepare(client)
+        if self.manifest.folder is not None:
+            os.chdir(self.root / self.manifest.folder)
 
     def find_spec(self, name: str, path: Sequence[str] | None, _: Any = None) -> ModuleSpec | None:
         """Part of the import protocol."""
@@ -79,26 +85,25 @@ class Finder:
         return os.path.relpath(here, self.root / self.manifest.folder) if is_shipped else None
 
 
-def install(name: str, content: Any, imported_at: float) -> tuple[Finder, bool]:
+def install(name: str, content: Any, client: int, imported_at: float) -> tuple[Finder, bool]:
     """Unpack a bundle and use it from now on.
 
     Also returns True if modules were dropped that this process has imported since ``imported_at``,
     because the script has other versions of them.
     """
     bundle = Bundle(memoryview(content))
-    manifest, root = bundle.manifest, unpacked.hold(name, bundle)
+    manifest, copy = bundle.manifest, UnpackedCopy(name, bundle)
+    copy.prepare(client)
     tops = {module.partition(".")[0] for module in manifest.modules} - manifest.namespaces.keys()
     loaded = [x for x in sys.modules if x in manifest.modules or x.partition(".")[0] in tops]
     # All go, since one may hold objects of another. With data files, they must lie beside these.
     is_dropped = manifest.folder is not None or any(stale_modules(bundle, imported_at))
     for module in loaded if is_dropped else ():
         _forget(module)
-    finder = Finder(root, manifest)
+    finder = Finder(copy, manifest)
     sys.meta_path.insert(0, finder)
-    sys.path[:0] = [os.path.normpath(root / entry) for entry in manifest.search_path]
+    sys.path[:0] = [os.path.normpath(copy.root / entry) for entry in manifest.search_path]
     importlib.invalidate_caches()
-    if manifest.folder is not None:
-        os.chdir(root / manifest.folder)
     return finder, is_dropped and bool(loaded)
 
 
@@ -117,8 +122,7 @@ def stale_modules(bundle: Bundle, imported_at: float = math.inf) -> Iterator[str
         is_same = False
         with suppress(OSError, TypeError):
             path = Path(getattr(sys.modules[name], "__file__", None))  # type: ignore[arg-type]
-            is_same = path.stat().st_ctime < imported_at and path.read_bytes() == bundle.source_of(
-                name
-            )
+            is_old = path.stat().st_ctime < imported_at
+            is_same = is_old and path.read_bytes() == bundle.source_of(name)
         if not is_same:
             yield name

@@ -18,26 +18,51 @@ from pathlib import Path
 
 from .._shipping.bundle import Bundle
 
+_EARLIER_S = 2
+"""Unpacked files are dated back, so that a change in the same second shows."""
 
-def hold(name: str, bundle: Bundle) -> Path:
-    """Return the folder with the files of a bundle. It stays as long as this process."""
-    parent = _private_folder()
-    folder = parent / name
-    with _locked(parent, fcntl.LOCK_EX):
-        # An unused folder is made anew, because tasks may have changed its files.
-        _remove_unused(parent)
-        if not folder.exists():
-            fresh = Path(tempfile.mkdtemp(dir=parent))
-            try:
-                bundle.unpack(fresh)
-            except BaseException:
-                shutil.rmtree(fresh, ignore_errors=True)
-                raise
-            fresh.rename(folder)
-        descriptor = os.open(folder, os.O_RDONLY)
-        fcntl.flock(descriptor, fcntl.LOCK_SH)
-    atexit.register(_release, parent, descriptor, os.getpid())
-    return folder
+
+class UnpackedCopy:
+    """The folder with the files of a bundle. It stays as long as this process."""
+
+    def __init__(self, name: str, bundle: Bundle) -> None:
+        self._bundle, self._folder = bundle, _private_folder() / name
+        self.root = self._folder / "tree"
+        self._held: int | None = None
+        self._clients: set[int] = set()
+        atexit.register(self._release, os.getpid())
+
+    def prepare(self, client: int) -> None:
+        """Before a client's first task on this machine, write the files that are missing or that
+        tasks of other clients have changed."""
+        if client in self._clients:
+            return
+        with _locked(_private_folder(), fcntl.LOCK_EX):
+            self._hold()
+            done = self._folder / f"client-{client:x}"
+            if not done.exists():
+                with (self._folder / "began").open("ab") as file:
+                    began = int(os.fstat(file.fileno()).st_mtime)
+                # Client 0 stands for tasks that other tasks submit. They keep the changes of these.
+                if client != 0 or not any(self._folder.glob("client-*")):
+                    self._bundle.unpack(self.root, began - _EARLIER_S)
+                done.touch()
+        self._clients.add(client)
+
+    def _hold(self) -> None:
+        with suppress(FileNotFoundError):
+            if self._held is not None and os.path.samefile(self._held, self._folder):
+                return
+        _remove_unused(self._folder.parent)
+        self._folder.mkdir(exist_ok=True)
+        self._held = os.open(self._folder, os.O_RDONLY)
+        fcntl.flock(self._held, fcntl.LOCK_SH)
+
+    def _release(self, process: int) -> None:
+        if os.getpid() == process and self._held is not None:
+            os.close(self._held)
+            with suppress(OSError), _locked(self._folder.parent, fcntl.LOCK_EX):
+                _remove_unused(self._folder.parent)
 
 
 def _private_folder() -> Path:
@@ -65,10 +90,3 @@ def _remove_unused(parent: Path) -> None:
         with suppress(OSError), _locked(folder, fcntl.LOCK_EX | fcntl.LOCK_NB):
             # Renamed first, so that nobody takes what is left after a kill for the whole.
             shutil.rmtree(folder.rename(parent / os.urandom(8).hex()), ignore_errors=True)
-
-
-def _release(parent: Path, descriptor: int, process: int) -> None:
-    if os.getpid() == process:
-        os.close(descriptor)
-        with suppress(OSError), _locked(parent, fcntl.LOCK_EX):
-            _remove_unused(parent)

@@ -14,6 +14,7 @@ import stat
 import sys
 import zipfile
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO
@@ -190,17 +191,27 @@ class Bundle:
         """Return the source of one of its modules."""
         return self._archive.read(_TREE + self.manifest.modules[module])
 
-    def unpack(self, root: Path) -> None:
-        """Write its files and folders below ``root``. Makes no links."""
+    def unpack(self, root: Path, time: int) -> None:
+        """Write its files and folders below ``root``, and make no links. The files get this time of
+        modification; one that has it already is left alone."""
         (root / (self.manifest.folder or "")).mkdir(parents=True, exist_ok=True)
         for entry in self._entries:
             path = root / _path_of(entry)
             (path if entry.is_dir() else path.parent).mkdir(parents=True, exist_ok=True)
-            if not entry.is_dir():
-                with self._archive.open(entry) as source, path.open("xb") as target:
-                    shutil.copyfileobj(source, target, 1 << 20)
-                if entry.external_attr >> 16 & stat.S_IXUSR:
-                    path.chmod(0o700)
+            if entry.is_dir():
+                continue
+            with suppress(FileNotFoundError):
+                found = path.lstat()
+                if (found.st_size, found.st_mtime) == (entry.file_size, time):
+                    continue
+            # Tasks of other clients may be reading the file.
+            fresh = path.with_name(f".{os.urandom(8).hex()}")
+            with self._archive.open(entry) as source, fresh.open("xb") as target:
+                shutil.copyfileobj(source, target, 1 << 20)
+            if entry.external_attr >> 16 & stat.S_IXUSR:
+                fresh.chmod(0o700)
+            os.utime(fresh, (time, time))
+            fresh.replace(path)
 
 
 def _path_of(entry: zipfile.ZipInfo) -> str:

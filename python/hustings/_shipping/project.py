@@ -6,6 +6,7 @@ from __future__ import annotations
 import dis
 import importlib.util
 import os
+import struct
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -21,14 +22,17 @@ _IMPORT = dis.opmap["IMPORT_NAME"]
 
 
 class Project:
-    """The source files of the project. Each is read once, when it is first found."""
+    """The source files of the project. Each is read when it is found, and after each import."""
 
     def __init__(self) -> None:
         self.version = 0
         """Grows with each change."""
         self._paths: dict[str, str] = {}
         self._sources: dict[str, bytes] = {}
-        self._seen: set[str] = set()
+        self._seen: dict[str, ModuleSpec | None] = {}
+        """Each import and reload gives a module a new spec."""
+        self.edited: list[str] = []
+        """Modules whose files had changed since the import when they were read."""
         self._compiled: set[str] = set()
         """Top-level packages with an extension module. Their sources alone would not work."""
 
@@ -39,31 +43,37 @@ class Project:
 
     def add_imported(self) -> None:
         """Add the modules that were imported since the last call."""
-        for name in sorted(sys.modules.copy().keys() - self._seen):
-            self._seen.add(name)
+        for name in sorted(sys.modules.copy()):
             spec = _spec_of(name)
-            if spec is not None and spec.name == name:
-                self._add(spec, is_imported=True)
+            if spec is not None and spec is not self._seen.get(name) and spec.name == name:
+                self._seen[name] = spec
+                if not self._add(spec, is_imported=True):
+                    self.version += self._paths.pop(name, None) is not None
+                elif name in self._paths and _is_edited(spec):
+                    self.edited.append(name)
 
     def add_named_in(self, code: CodeType, package: str | None) -> None:
         """Add the modules that the import statements of this code name, without importing them."""
         for name in _imports_in(code, package):
-            parts = name.split(".")
-            spec = None
-            for count in range(1, len(parts) + 1):
-                spec = _find(".".join(parts[:count]), spec)
-                if spec is None or not self._add(spec, is_imported=False):
-                    break
+            self.add_named(name)
 
-    def read_again(self, names: Iterable[str] | None = None) -> None:
-        """Take over the edits of these modules, or of all."""
-        for name in [name for name in names or self._paths if name in self._paths]:
+    def add_named(self, name: str) -> None:
+        """Add a module and its packages, without importing them."""
+        parts, spec = name.split("."), None
+        for count in range(1, len(parts) + 1):
+            spec = _find(".".join(parts[:count]), spec)
+            if spec is None or not self._add(spec, is_imported=False):
+                break
+
+    def read_again(self, names: Iterable[str]) -> None:
+        """Take over the edits of these modules."""
+        for name in [name for name in names if name in self._paths]:
             self._read(name, self._paths[name])
 
     def _add(self, spec: ModuleSpec, *, is_imported: bool) -> bool:
         """Return False if nothing below this module can belong to the project."""
         name, top = spec.name, spec.name.partition(".")[0]
-        if name in self._paths:
+        if name in self._paths and not is_imported:
             return True
         if not spec.has_location or spec.origin is None:
             return bool(spec.submodule_search_locations)  # a namespace package
@@ -84,15 +94,32 @@ class Project:
             source = Path(path).read_bytes()
         except OSError:
             return False
-        if self._sources.get(name) != source:
+        if (self._paths.get(name), self._sources.get(name)) != (path, source):
             self._paths[name], self._sources[name] = path, source
             self.version += 1
             is_package = os.path.basename(path) == "__init__.py"
             with suppress(SyntaxError, ValueError, OSError, ImportError):
-                code = SourceFileLoader(name, path).get_code(name)
+                code = _ReadingLoader(name, path).get_code(name)
                 assert code is not None
                 self.add_named_in(code, name if is_package else name.rpartition(".")[0])
         return True
+
+
+class _ReadingLoader(SourceFileLoader):
+    def set_data(self, *_: object, **__: object) -> None:
+        """Writes no bytecode, because :func:`_is_edited` takes that for an import."""
+
+
+def _is_edited(spec: ModuleSpec) -> bool:
+    """Return True if the bytecode that the import has left is that of another source."""
+    if type(spec.loader) is not SourceFileLoader or not spec.cached or sys.dont_write_bytecode:
+        return False
+    with suppress(OSError, struct.error), open(spec.cached, "rb") as file:
+        flags, *compiled = struct.unpack("<4x3I", file.read(16))  # PEP 552
+        source = os.stat(spec.loader.path)
+        differs = compiled != [int(source.st_mtime) & 0xFFFF_FFFF, source.st_size]
+        return flags == 0 and differs and os.access(os.path.dirname(spec.cached), os.W_OK)
+    return False
 
 
 def _spec_of(name: str) -> ModuleSpec | None:

@@ -39,18 +39,34 @@ class Shipment:
         self._ships_code = ship_code
         self._has_script = has_script and ship_code
         self._lock = threading.RLock()
-        self._looked: tuple[int, int] | None = None
-        """The numbers of modules and reloads at the last look."""
+        self._looked: tuple[int, int, object] | None = None
+        """The result of :func:`_imports` at the last look."""
         self._reloads = reloads.names()
         self._packed = -1
         """The version of the project in ``_part``."""
         self._part: _core.SharedPart | None = None
         if ship_code:
-            self._project.add_imported()
+            self._add_imported()
+            main = vars(sys.modules["__main__"])
             if (code := script_code()) is not None:
-                self._project.add_named_in(
-                    code, getattr(sys.modules["__main__"], "__package__", "")
-                )
+                self._project.add_named_in(code, main.get("__package__"))
+            if has_script and main.get("__spec__") is not None:
+                # Started by `python -m`. Children of `multiprocessing` import it by that name.
+                self._project.add_named(main["__spec__"].name)
+
+    def _add_imported(self) -> None:
+        project = self._project
+        project.add_imported()
+        # Those that `%autoreload` has patched, too.
+        before, self._reloads = self._reloads, reloads.names()
+        project.read_again(dict(self._reloads.items() - before.items()))
+        edited, project.edited = [x for x in project.edited if x not in self._reloads], []
+        if edited:
+            text = (
+                f"{', '.join(edited)}: edited since this script imported it. Tasks run the new "
+                "version; importlib.reload gives it to the script too"
+            )
+            warnings.warn(text, HustingsWarning, stacklevel=2)
 
     def note(self, fn: Callable[..., Any] | None) -> None:
         """Add the modules that a function imports, and the others of a notebook."""
@@ -64,22 +80,19 @@ class Shipment:
             self._looked = None
 
     def read_again(self) -> None:
-        """Take over the edits of all modules."""
+        """Take over the edits of all modules but the reloaded ones, which functions carry."""
         with self._lock:
-            self._project.read_again()
+            self._project.read_again(self._project.modules().keys() - reloads.names().keys())
             self._looked = None
 
     def part_at(self, client: _core.Client) -> _core.SharedPart | None:
         """Return the bundle for the next task; ``None`` if it needs none."""
-        if self._looked == (len(sys.modules), reloads.count):
+        if self._looked == _imports():
             return self._part
         with self._lock:
-            looked = len(sys.modules), reloads.count
+            looked = _imports()
             if self._ships_code:
-                self._project.add_imported()
-                before, self._reloads = self._reloads, reloads.names()
-                if reloaded := dict(self._reloads.items() - before.items()):
-                    self._project.read_again(reloaded)
+                self._add_imported()
             if self._packed != self._project.version:
                 self._part, self._packed = self._send(client), self._project.version
             self._looked = looked
@@ -121,6 +134,15 @@ class Shipment:
         if self._has_script and function.script is not None:
             described.script = dataclasses.replace(function.script, is_shipped=True)
         return described
+
+
+def _imports() -> tuple[int, int, object]:
+    """Return what each import changes, also that of a module that was removed before."""
+    try:
+        last: object = next(reversed(sys.modules.values()))
+    except RuntimeError:  # another thread imports
+        last = object()
+    return len(sys.modules), reloads.count, last
 
 
 def _known_level(status: dict[str, Any]) -> int:

@@ -361,6 +361,8 @@ def _connect(arguments: argparse.Namespace, allow_pickle: bool = False) -> Any:
         addresses = up.addresses()
         if not addresses and launch.has_default():
             return Cluster.attach(ship_code=False, timeout=arguments.timeout)
+        if not addresses and (names := launch.names()):
+            raise Usage(f"no default cluster: give --cluster with one of {', '.join(names)}")
         if not addresses:
             raise Usage(
                 "no cluster: give --connect HOST:PORT, set HUSTINGS_CONNECT, or start one with: "

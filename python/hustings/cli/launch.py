@@ -124,3 +124,8 @@ def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str]]:
 def has_default() -> bool:
     """Return True if this machine has launched a cluster with the default name."""
     return Record(DEFAULT_NAME).read() is not None
+
+
+def names() -> list[str]:
+    """Return the names of the clusters that this machine has launched and not stopped."""
+    return [record.name for record in Record.all() if not record.name.startswith(STOPPING)]

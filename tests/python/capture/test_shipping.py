@@ -131,6 +131,75 @@ def test_tasks_use_the_scripts_modules_and_registered_tasks_those_of_the_node(ad
     )
 
 
+def test_tasks_have_each_module_as_the_script_has_imported_it(address, tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    write(tmp_path, helper("first") | {"other/helper.py": helper("other")["helper.py"]})
+    run(
+        tmp_path,
+        address,
+        """
+        def edit(module, version):
+            with open(module, "a") as file:
+                print(f"VERSION = {version!r}", file=file)
+        def lazily():
+            import helper
+            return helper.version()
+        with connect() as c:
+            assert c.submit(lazily).result() == "first"
+            edit("helper.py", "second")
+            assert lazily() == c.submit(lazily).result() == "second"
+            del sys.modules["helper"]
+            sys.path.insert(0, "other")
+            assert lazily() == c.submit(lazily).result() == "other"
+        edit("other/helper.py", "third")
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            connect().close()
+        assert "helper: edited since this script imported it" in str(caught[0].message)
+        """,
+    )
+
+
+def test_each_connection_finds_the_files_as_it_has_shipped_them(address, tmp_path):
+    write(tmp_path, {"changed.txt": "right", "removed.txt": "right"})
+    run(
+        tmp_path,
+        address,
+        """
+        import pathlib, shutil
+        def read():
+            return [pathlib.Path(name).read_text() for name in ("changed.txt", "removed.txt")]
+        def spoil():
+            pathlib.Path("changed.txt").write_text("wrong")
+            assert hs.current_cluster().submit(read).result() == ["wrong", "right"]
+            os.remove("removed.txt")
+        def remove_all():
+            shutil.rmtree(pathlib.Path.cwd().parent)
+        for damage in (spoil, remove_all, spoil):
+            with connect(files=["changed.txt", "removed.txt"]) as c:
+                assert c.submit(read).result() == ["right", "right"]
+                c.submit(damage).result()
+        """,
+    )
+
+
+def test_children_of_multiprocessing_need_no_file_of_the_script(address, tmp_path):
+    write(tmp_path, helper("script"))
+    run(
+        tmp_path,
+        address,
+        """
+        import helper, multiprocessing
+        def in_a_pool():
+            with multiprocessing.get_context("spawn").Pool(1) as pool:
+                return pool.apply(helper.version)
+        with connect() as c:
+            os.remove(__file__)
+            assert c.submit(in_a_pool).result(60) == "script"
+        """,
+    )
+
+
 def test_waiting_tasks_keep_their_code_and_versions_never_share_a_runner(address, tmp_path):
     leave = """
         import helper
