@@ -568,17 +568,21 @@ class Client:
         """The hash under which tasks may name this function; its body travels with the first task
         that needs it.
         """
+    @staticmethod
+    def hash_of(name: str, reference: str | None = None, pickled: bytes | None = None) -> bytes:
+        """Return the hash of a function, without registering it."""
+
     def call(
         self,
         name: str,
         hash: bytes | None,
         codec: str,
         options: str = "{}",
-        bundle: SharedPart | None = None,
+        shipped: tuple[SharedPart | None, bytes | None] = ...,
     ) -> Call:
         """A function with its options, to be submitted with one payload after the other.
-        ``options`` are fields of ``TaskSpec`` in ``proto/``, as JSON. ``bundle``: the files that
-        the tasks need.
+        ``options`` are fields of ``TaskSpec`` in ``proto/``, as JSON. ``shipped``: the files that
+        the tasks need, and the hash of the function without its description of the script.
         """
     def future(self, task_id: bytes) -> Future[Any]:
         """A handle on a task submitted earlier, by anybody."""

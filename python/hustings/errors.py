@@ -10,6 +10,7 @@
     │   └── InvalidPeersError          founders disagree, or a peer list is malformed
     ├── AuthError                      no certificate, one that is not taken, or the wrong role
     ├── BindError (OSError)            the port is taken, or the address is not ours
+    ├── LaunchError                    hosts or a batch system cannot be used; each reason
     ├── NoClusterError                 no cluster is running or connected here
     ├── StoppedError                   used after stop or close
     ├── ForkedProcessError             used in a child made by fork()

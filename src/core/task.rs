@@ -119,6 +119,8 @@ pub struct TaskSpec {
     pub lineage: Option<Box<Lineage>>,
     /// An archive with source and data files of the client. A runner serves the tasks of one bundle only.
     pub bundle: Option<Box<SharedPart>>,
+    /// The hash of the function without its description of the client; 0 if it has none.
+    pub plain_function: FunctionHash,
 }
 
 /// The earlier tasks that a task continues, and the schedule's time that it runs for.
@@ -192,6 +194,7 @@ impl TaskSpec {
             checksummed_result: false,
             lineage: None,
             bundle: None,
+            plain_function: FunctionHash(0),
         }
     }
 
@@ -237,6 +240,14 @@ impl TaskSpec {
         let inputs = values.filter_map(|value| Some((value.blob?, &value.body)));
         let bundle = self.bundle.as_deref().map(|part| (part.blob, &part.content));
         own.into_iter().chain(parts).chain(inputs).chain(bundle)
+    }
+
+    /// The hash that identifies the function when two submissions are compared.
+    pub(crate) fn compared_function(&self) -> FunctionHash {
+        match (self.function.hash, self.plain_function) {
+            (hash @ FunctionHash(0), _) | (hash, FunctionHash(0)) => hash,
+            (_, plain) => plain,
+        }
     }
 
     pub fn bundle_blob(&self) -> Option<BlobRef> {
@@ -392,6 +403,7 @@ impl TaskSpec {
             bundle: (spec.bundle.as_deref().map(BlobRef::from_proto).transpose())
                 .map_err(invalid)?
                 .map(|blob| Box::new(SharedPart { blob, content: Bytes::new() })),
+            plain_function: function_hash(&spec.plain_function_hash).map_err(invalid)?,
         })
     }
 
@@ -443,6 +455,7 @@ impl TaskSpec {
             checksummed_result: self.checksummed_result,
             lineage: self.lineage.as_deref().map(|lineage| lineage.to_proto().into()),
             bundle: self.bundle_blob().map(|blob| blob.to_proto().into()),
+            plain_function_hash: function_hash_to_proto(self.plain_function),
         }
     }
 

@@ -19,6 +19,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
 use hustings_core::load::Position;
 use hustings_core::proto::{Blob, Input, RunSchedule};
+use hustings_core::state::command::Function;
 use hustings_core::task::{Codec, id_bytes};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::Purpose;
@@ -210,9 +211,21 @@ impl Client {
         Ok(PyBytes::new(py, &hash.to_bytes()))
     }
 
+    /// The hash of a function that is not registered.
+    #[staticmethod]
+    #[pyo3(signature = (name, reference=None, pickled=None))]
+    fn hash_of(
+        py: Python<'_>,
+        name: String,
+        reference: Option<String>,
+        pickled: Option<&[u8]>,
+    ) -> PyResult<[u8; 16]> {
+        Ok(Function::new(name, function_source(py, reference, pickled)?).hash.to_bytes())
+    }
+
     /// A function with its options, which can be submitted many times with different arguments. `options` are fields of
-    /// `TaskSpec` in `proto/`, as JSON. `bundle`: the files that the tasks need.
-    #[pyo3(signature = (name, hash, codec, options="{}", bundle=None))]
+    /// `TaskSpec` in `proto/`, as JSON. `shipped`: the files that the tasks need, and the plain hash of the function.
+    #[pyo3(signature = (name, hash, codec, options="{}", shipped=(None, None)))]
     fn call(
         &self,
         py: Python<'_>,
@@ -220,7 +233,7 @@ impl Client {
         hash: Option<&[u8]>,
         codec: &str,
         options: &str,
-        bundle: Option<Py<Part>>,
+        shipped: (Option<Py<Part>>, Option<Bytes>),
     ) -> PyResult<Call> {
         self.check(py)?;
         let codec = parse_codec(py, codec)?;
@@ -236,7 +249,8 @@ impl Client {
         task.checksummed_result = true;
         let id = std::mem::take(&mut task.task_id);
         let id = (!id.is_empty()).then(|| parse_id(py, &id)).transpose()?;
-        let bundle = bundle.map(|part| part.get().part.clone());
+        let bundle = shipped.0.map(|part| part.get().part.clone());
+        task.plain_function_hash = shipped.1.unwrap_or_default();
         task.bundle = bundle.as_ref().map(|part| part.upload.blob.to_proto().into());
         Ok(Call { home: self.home.clone(), task, id, bundle })
     }

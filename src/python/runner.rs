@@ -11,7 +11,7 @@ use super::outlet::{Line, Outlet};
 use super::runner_values;
 use bytes::Bytes;
 use hustings_core::config::Config;
-use hustings_core::ids::{BlobRef, FunctionHash, SessionId};
+use hustings_core::ids::{BlobRef, FunctionHash};
 use hustings_core::task::{Assignment, Codec, Retry, TaskSpec};
 use hustings_node::content::region::LEAST;
 use hustings_node::platform::lock;
@@ -68,7 +68,7 @@ pub(crate) fn run_runner(
         batch,
         next: None,
         bundle: None,
-        client: None,
+        submitter: None,
         slots: 1,
         home: Home::here(),
     };
@@ -319,8 +319,8 @@ struct RunnerLoop<'py> {
     next: Option<Vec<u8>>,
     /// The name and the content of the bundle that all attempts of this runner have.
     bundle: Option<(String, Bound<'py, PyAny>)>,
-    /// The client for which the files of the bundle were last prepared.
-    client: Option<SessionId>,
+    /// The client or parent task for which the files of the bundle were last prepared.
+    submitter: Option<u128>,
     /// The number of slots of the last attempt, which sets the number of threads for libraries.
     slots: u32,
     home: Home,
@@ -418,9 +418,8 @@ impl<'py> RunnerLoop<'py> {
         let Some(function) = self.functions.get_mut(&hash) else {
             return Err(PyRuntimeError::new_err("the node did not send the function it wants run"));
         };
-        // A task that a task has submitted finds the files as that one has left them.
-        let client = if spec.parent.is_none() { spec.session } else { SessionId(0) };
-        let unprepared = self.bundle.as_ref().filter(|_| self.client != Some(client));
+        let submitter = spec.parent.as_ref().map_or(spec.session.0, |parent| parent.task.0);
+        let unprepared = self.bundle.as_ref().filter(|_| self.submitter != Some(submitter));
         if let (Function::Callable(callable), None) = (&*function, unprepared) {
             return Ok(callable.clone_ref(py));
         }
@@ -429,8 +428,9 @@ impl<'py> RunnerLoop<'py> {
             self.line.send(py, &Frame::Loading { seq, is_over: false })?;
         }
         if let Some((name, content)) = unprepared {
-            py.import("hustings._runner")?.call_method1("use_bundle", (name, content, client.0))?;
-            self.client = Some(client);
+            let client = spec.parent.is_none().then_some(submitter);
+            py.import("hustings._runner")?.call_method1("use_bundle", (name, content, client))?;
+            self.submitter = Some(submitter);
         }
         let callable = match function {
             Function::Callable(callable) => callable.clone_ref(py),

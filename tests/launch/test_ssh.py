@@ -21,8 +21,8 @@ pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture
-def hosts(tmp_path, enter):
-    with SshHosts(tmp_path) as made:
+def hosts(tmp_path_factory, enter):
+    with SshHosts(tmp_path_factory.mktemp("ssh")) as made:
         enter(made.laptop, made.environment)
         yield made
 
@@ -243,7 +243,7 @@ def test_packages_are_installed_and_another_platform_needs_a_wheel(hosts, monkey
     with hs.Cluster.ssh(["a"], wheel=wheel, packages=[package], ship_code=False) as cluster:
         assert cluster.submit(eval, "__import__('answers').ANSWER").result(60) == 42
     with pytest.raises(
-        hs.LaunchError, match=r"a: packages= cannot be installed: .*Invalid requirement"
+        hs.LaunchError, match=r"a: packages= cannot be installed: .*such \$\(thing\)"
     ):
         hs.Cluster.ssh(["a"], wheel=wheel, packages=["no; such $(thing)"])
     assert_nothing_left(hosts)

@@ -139,7 +139,7 @@ class FunctionSnapshot:
         ``what`` names the function in errors. Data over ``most`` bytes is left to the import of the
         script, if that binds it. Raises ``NotSerializableError``.
         """
-        self._sent: tuple[weakref.ref[Any], str, bytes] | None = None
+        self._sent: tuple[weakref.ref[Any], str, tuple[bytes, bytes | None]] | None = None
         self._shared: tuple[weakref.ref[Any], list[_core.SharedPart]] | None = None
         self._reloads = reloads.count
         self._most = most
@@ -296,16 +296,23 @@ class FunctionSnapshot:
         return {name: value for part in found for name, value in part.items()}
 
     def hash_at(
-        self, client: Any, name: str, describe: Callable[[PortableFunction], PortableFunction]
-    ) -> bytes:
-        """Register the function with ``client`` if necessary, and return its hash. ``describe``
-        adds what depends on the connection."""
+        self,
+        client: Any,
+        name: str,
+        describe: Callable[[PortableFunction], PortableFunction] | None = None,
+    ) -> tuple[bytes, bytes | None]:
+        """Register the function with ``client`` if necessary, and return its hash. If ``describe``
+        adds what depends on the connection, the second hash is the one without that."""
         sent = self._sent
         if sent is None or sent[0]() is not client or sent[1] != name:
             is_apart = self._shared is not None and self._shared[0]() is client and self._shared[1]
             function = self.function if is_apart else self.whole()
-            known = client.function(name, pickled=pickle.dumps(describe(function), 5))
-            sent = self._sent = weakref.ref(client), name, known
+            body, plain = pickle.dumps(function, 5), None
+            if describe is not None:
+                plain = client.hash_of(name, pickled=body)
+                body = pickle.dumps(describe(function), 5)
+            sent = weakref.ref(client), name, (client.function(name, pickled=body), plain)
+            self._sent = sent
         return sent[2]
 
     def looks_current(self) -> bool:

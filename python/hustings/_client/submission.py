@@ -88,8 +88,10 @@ class Shipping(Protocol):
     def part_at(self, client: _core.Client) -> _core.SharedPart | None:
         """Return the bundle for the next task."""
 
-    def describe(self, function: PortableFunction) -> PortableFunction:
-        """Return the function as it is sent."""
+    def describer_at(
+        self, client: _core.Client
+    ) -> Callable[[PortableFunction], PortableFunction] | None:
+        """Return what adds the script's packages to a function, if anything does."""
 
     def read_again(self) -> None:
         """Take over the edits of all modules."""
@@ -714,13 +716,12 @@ class Bound:
     ) -> None:
         """Register the call as a schedule. ``digest`` is that of its arguments."""
         payload, taken = self._encode(args, kwargs, set())
-        client, function = (
-            self.cluster._client,
-            _function_hash(self.cluster, call, self._codec, taken),
-        )
+        client = self.cluster._client
+        function, _ = _function_hashes(self.cluster, call, self._codec, taken)
         bundle = None if self._shipping is None else self._shipping.part_at(client)
         options = call._options.to_json(digest, {})
-        client.call(call.name, function, self._codec, options, bundle).schedule(payload, pace)
+        bound = client.call(call.name, function, self._codec, options, (bundle, None))
+        bound.schedule(payload, pace)
 
 
 def _call_digest(
@@ -764,32 +765,37 @@ def _sender(
 ) -> Send:
     """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
-    function = _function_hash(cluster, call, codec, taken)
-    bound = client.call(call.name, function, codec, options.to_json(digest, lineage), bundle)
+    function, plain = _function_hashes(cluster, call, codec, taken)
+    fields = options.to_json(digest, lineage)
+    bound = client.call(call.name, function, codec, fields, (bundle, plain))
     return carrying(bound.submit, options.traceparent)
 
 
-def _function_hash(
+def _function_hashes(
     cluster: BaseCluster,
     call: Task[..., Any] | NamedCall,
     codec: str,
     taken: FunctionSnapshot | None,
-) -> bytes | None:
+) -> tuple[bytes | None, bytes | None]:
     """Return the hash by which nodes find the function, or ``None`` if they use its registered
-    name."""
+    name. If the function describes the script's packages, the second is its hash without them."""
     if isinstance(call, NamedCall):
-        return None
+        return None, None
     client, shipping = cluster._client, cluster._shipping
+    describe = None if shipping is None else shipping.describer_at(client)
     if taken is not None:
-        return taken.hash_at(
-            client, call.name, shipping.describe if shipping else lambda same: same
-        )
-    reference = call.reference()
+        return taken.hash_at(client, call.name, describe)
     # With other codecs a node without pickle can run it, if it has registered the same reference.
-    if shipping is not None and codec == "pickle":
-        function = PortableFunction()
-        function.target = "import", reference or CALL_CARRIED
-        return client.function(call.name, pickled=pickle.dumps(shipping.describe(function), 5))
+    if describe is None or codec != "pickle":
+        return _reference_hash(cluster, call), None
+    function, reference = PortableFunction(), call.reference() or CALL_CARRIED
+    function.target = "import", reference
+    described = client.function(call.name, pickled=pickle.dumps(describe(function), 5))
+    return described, client.hash_of(call.name, reference)
+
+
+def _reference_hash(cluster: BaseCluster, call: Task[..., Any]) -> bytes | None:
+    client, reference = cluster._client, call.reference()
     if cluster._allow_pickle:
         return client.function(call.name, reference=reference or CALL_CARRIED)
     if reference is None and not call._named:

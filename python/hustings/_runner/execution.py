@@ -120,7 +120,7 @@ def load_function(name: str, reference: str | None, pickled: bytes | None) -> Ca
         process.keep()
 
 
-def use_bundle(name: str, content: Any, client: int) -> None:
+def use_bundle(name: str, content: Any, client: int | None) -> None:
     """Prepare the bundle that all tasks of this process have for a task of this client."""
     global bundle, _shipped
     if _shipped is None:

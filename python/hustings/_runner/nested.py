@@ -8,7 +8,6 @@ import threading
 from typing import Any
 
 from .. import _core
-from .._portable import PortableFunction
 from ..cluster import Cluster
 from . import execution, messages
 from .limits import DOOR, NODE, here, pickle_allowed
@@ -30,9 +29,8 @@ class _Inherited:
         """Return the bundle."""
         return self._part
 
-    def describe(self, function: PortableFunction) -> PortableFunction:
-        """Return the function as it is: this node's packages are not those of the script."""
-        return function
+    def describer_at(self, client: _core.Client) -> None:
+        """This node's packages are not those of the script."""
 
     def read_again(self) -> None:
         """The bundle never changes."""

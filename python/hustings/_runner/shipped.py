@@ -40,7 +40,7 @@ class Finder:
         self._copy, self.root, self.manifest = copy, copy.root, manifest
         self._own_path = list(sys.path)
 
-    def enter(self, client: int) -> None:
+    def enter(self, client: int | None) -> None:
         """Give a client the files as it has shipped them, and go to the working folder."""
         self._copy.prepare(client)
         if self.manifest.folder is not None:
@@ -85,7 +85,7 @@ class Finder:
         return os.path.relpath(here, self.root / self.manifest.folder) if is_shipped else None
 
 
-def install(name: str, content: Any, client: int, imported_at: float) -> tuple[Finder, bool]:
+def install(name: str, content: Any, client: int | None, imported_at: float) -> tuple[Finder, bool]:
     """Unpack a bundle and use it from now on.
 
     Also returns True if modules were dropped that this process has imported since ``imported_at``,

@@ -29,34 +29,33 @@ class UnpackedCopy:
         self._bundle, self._folder = bundle, _private_folder() / name
         self.root = self._folder / "tree"
         self._held: int | None = None
-        self._clients: set[int] = set()
         atexit.register(self._release, os.getpid())
 
-    def prepare(self, client: int) -> None:
+    def prepare(self, client: int | None) -> None:
         """Before a client's first task on this machine, write the files that are missing or that
-        tasks of other clients have changed."""
-        if client in self._clients:
+        tasks of other clients have changed. ``None``: for a task that another has submitted, which
+        finds the files as that one has left them."""
+        done = self._folder / f"client-{client}"
+        if self._is_held() and done.exists():
             return
         with _locked(_private_folder(), fcntl.LOCK_EX):
-            self._hold()
-            done = self._folder / f"client-{client:x}"
+            if not self._is_held():
+                _remove_unused(self._folder.parent)
+                self._folder.mkdir(exist_ok=True)
+                self._held = os.open(self._folder, os.O_RDONLY)
+                fcntl.flock(self._held, fcntl.LOCK_SH)
             if not done.exists():
                 with (self._folder / "began").open("ab") as file:
                     began = int(os.fstat(file.fileno()).st_mtime)
-                # Client 0 stands for tasks that other tasks submit. They keep the changes of these.
-                if client != 0 or not any(self._folder.glob("client-*")):
-                    self._bundle.unpack(self.root, began - _EARLIER_S)
+                self._bundle.unpack(self.root, began - _EARLIER_S)
                 done.touch()
-        self._clients.add(client)
+                (self._folder / f"client-{None}").touch()
 
-    def _hold(self) -> None:
+    def _is_held(self) -> bool:
+        """Return False also if a task or a cleaner has removed the folder."""
         with suppress(FileNotFoundError):
-            if self._held is not None and os.path.samefile(self._held, self._folder):
-                return
-        _remove_unused(self._folder.parent)
-        self._folder.mkdir(exist_ok=True)
-        self._held = os.open(self._folder, os.O_RDONLY)
-        fcntl.flock(self._held, fcntl.LOCK_SH)
+            return self._held is not None and os.path.samefile(self._held, self._folder)
+        return False
 
     def _release(self, process: int) -> None:
         if os.getpid() == process and self._held is not None:

@@ -45,6 +45,7 @@ class Shipment:
         self._packed = -1
         """The version of the project in ``_part``."""
         self._part: _core.SharedPart | None = None
+        self._is_understood: bool | None = None
         if ship_code:
             self._add_imported()
             main = vars(sys.modules["__main__"])
@@ -127,7 +128,16 @@ class Shipment:
             warnings.warn(f"{text}. ship_code=False turns this off", HustingsWarning, stacklevel=2)
             return None
 
-    def describe(self, function: PortableFunction) -> PortableFunction:
+    def describer_at(
+        self, client: _core.Client
+    ) -> Callable[[PortableFunction], PortableFunction] | None:
+        """Return ``None`` if the cluster was too old for descriptions at the first task."""
+        if self._is_understood is None:
+            status = _settled_status(client)
+            self._is_understood = status is None or _known_level(status) >= LEVEL
+        return self._describe if self._is_understood else None
+
+    def _describe(self, function: PortableFunction) -> PortableFunction:
         """Return a copy of the function with what its node should know of this script."""
         described = copy.copy(function)
         described.packages = packages.imported_packages()

@@ -11,6 +11,7 @@ use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
+use crate::task::BUNDLE_LEVEL;
 use crate::{MonotonicTime, values};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,17 +20,20 @@ use std::time::Duration;
 /// When a client may submit again after the queue was full.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Removes the bundle of a task whose function nodes registered: it runs with their code. `map` names a chunk of calls
-/// after their function.
-pub(super) fn without_unused_bundle(state: &ClusterState, spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
+/// Removes what a client has sent about its code, where that has no effect. A function that nodes registered runs with
+/// their code; `map` names a chunk of calls after their function. Older nodes would ignore the plain function.
+pub(super) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
     let is_registered = || {
         let name = &spec.function.name;
         state.meaning(name.strip_suffix("[chunk]").unwrap_or(name)) == Some(FunctionHash(0))
     };
-    match spec.bundle.is_some() && is_registered() {
-        true => Arc::new(TaskSpec { bundle: None, ..(*spec).clone() }),
-        false => spec,
+    if spec.bundle.is_some() && is_registered() {
+        Arc::make_mut(&mut spec).bundle = None;
     }
+    if spec.plain_function != FunctionHash(0) && state.level() < BUNDLE_LEVEL {
+        Arc::make_mut(&mut spec).plain_function = FunctionHash(0);
+    }
+    spec
 }
 
 impl Scheduler {
@@ -107,7 +111,7 @@ impl Scheduler {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
         };
-        let spec = without_unused_bundle(state, spec);
+        let spec = without_unused_code(state, spec);
         self.check_timeout(&spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);

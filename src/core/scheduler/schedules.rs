@@ -5,7 +5,7 @@
 
 use super::Scheduler;
 use super::calendar::Plan;
-use super::intake::without_unused_bundle;
+use super::intake::without_unused_code;
 use crate::MonotonicTime;
 use crate::ids::{FunctionHash, TaskId};
 use crate::messages::{Effect, Refusal};
@@ -381,7 +381,7 @@ impl Scheduler {
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
                 let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
-                let task = without_unused_bundle(state, task);
+                let task = without_unused_code(state, task);
                 let schedule = Arc::new(Schedule { task, ..schedule });
                 commands.push(Command::PutSchedule { schedule, due_ms });
                 Ok(commands)

@@ -183,7 +183,7 @@ impl ClusterState {
             // A journal may keep a child for longer than its id is remembered.
             .or_else(|| self.journals.has_child(task).then_some(fingerprint));
         // Older clients send no digest of the call. Their tasks are compared by payload.
-        let was_same = |known: u64| known == fingerprint_as(spec, spec.function.hash);
+        let was_same = |known: u64| known == fingerprint_as(spec, spec.compared_function());
         let is_same =
             |known: u64| known == fingerprint || was_same(known) || self.was_bound(spec, known);
         let conflicts = known.is_some_and(|known| !is_same(known));

@@ -242,7 +242,7 @@ impl Counters {
 /// A hash of the call. A submission with a known id must have the same one.
 pub fn fingerprint(spec: &TaskSpec) -> u64 {
     match spec.given_id.as_ref().map_or(0, |given| given.call) {
-        0 => fingerprint_as(spec, spec.function.hash),
+        0 => fingerprint_as(spec, spec.compared_function()),
         call => {
             let name = spec.function.name.as_bytes();
             xxhash_rust::xxh3::xxh3_64_with_seed(name, call as u64 ^ (call >> 64) as u64)

@@ -82,6 +82,7 @@ impl Table {
             let length = task.payload.len()
                 + task.function_name.len()
                 + inputs.sum::<usize>()
+                + task.plain_function_hash.len()
                 + (task.shared.len() + usize::from(task.bundle.is_some())) * 48
                 + 64;
             let hash = hash_of(task);

@@ -290,6 +290,27 @@ def test_a_missing_package_is_an_error_and_another_version_a_warning(address, tm
     )
 
 
+def test_a_call_stays_the_same_when_the_script_imports_more(address, tmp_path):
+    write(tmp_path, {"site/veg.py": "", "site/vegetables-3.1.dist-info/RECORD": "veg.py,,"})
+    run(
+        tmp_path,
+        address,
+        """
+        def own(x):
+            return abs(x)
+        with connect() as c:
+            first = {fn: c.options(keep=60).submit(fn, -1).task_id for fn in (abs, own)}
+        sys.path.append("site")
+        import veg
+        with connect() as c:
+            for fn, task in first.items():
+                assert c.options(task_id=task).submit(fn, -1).result() == 1
+                error = c.options(task_id=task).submit(fn, -2).exception()
+                assert isinstance(error, hs.TaskIdConflictError), error
+        """,
+    )
+
+
 def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(tmp_path):
     write(tmp_path, helper("script"))
     config = hs.Config(limits=hs.Limits(feature_level=5))

@@ -49,7 +49,7 @@ def test_files_are_found_and_bad_folders_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("options", [(), ("--kill-entry",)])
+@pytest.mark.parametrize("options", [(), pytest.param(("--kill-entry",), marks=pytest.mark.slow)])
 def test_the_demo_keeps_its_promises_on_few_files(tmp_path: Path, options: tuple[str, ...]) -> None:
     folder = make_folder(tmp_path, 30)
     done = run_command(

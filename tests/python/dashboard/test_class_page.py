@@ -100,6 +100,7 @@ def lesson(tmp_path: Path) -> Iterator[hs.Cluster]:
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_class_kills_leaders_and_heals_them_by_keyboard(
     browser: Any,  # noqa: F811

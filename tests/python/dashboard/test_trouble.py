@@ -245,6 +245,7 @@ def run(command: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_failed_tasks_are_found_read_and_run_again_by_keyboard_alone(
     browser: Any, node: hs.Node, tmp_path: Path

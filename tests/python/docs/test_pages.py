@@ -38,6 +38,7 @@ NEEDED = {
     "integrations/dask.md": ("dask", "numpy"),
     "integrations/notebooks.md": (),
 }
+SLOW = ("lab.md", "integrations/joblib.md")
 TESTS = ("integrations/pytest.md",)
 """Pages whose blocks are tests."""
 PROJECTS = ("integrations/django.md",)
@@ -57,7 +58,9 @@ def run(*arguments: str, cwd: Path) -> None:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("page", NEEDED)
+@pytest.mark.parametrize(
+    "page", [pytest.param(x, marks=[pytest.mark.slow] if x in SLOW else []) for x in NEEDED]
+)
 def test_the_blocks_of_a_page_run(page: str, tmp_path: Path) -> None:
     for module in NEEDED[page]:
         if importlib.util.find_spec(module) is None:

@@ -57,7 +57,7 @@ def test_row_3_all_voters_are_killed_at_once(judged: Judge) -> None:
     assert result["processes_killed"] == 6
 
 
-@pytest.mark.parametrize("mode", ["memory", "disk"])
+@pytest.mark.parametrize("mode", [pytest.param("memory", marks=pytest.mark.slow), "disk"])
 def test_row_21_all_nodes_are_restarted_one_after_the_other(judged: Judge, mode: str) -> None:
     result = judged(plan(mode, "rolling restart", strikes=1))
     assert result["sigterm_exit_codes"] == {"0": 4}

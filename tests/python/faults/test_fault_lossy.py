@@ -61,6 +61,7 @@ def test_a_few_milliseconds_are_nothing(near: hs.Cluster, record_property: Any) 
     work_under_it(near, record_property)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ms", [100, 500])
 def test_long_ways_need_patient_settings(far: hs.Cluster, ms: int, record_property: Any) -> None:
     leader = settle(far)

@@ -154,6 +154,7 @@ def voters(tmp_path: Path) -> Iterator[Voters]:
     made.kill()
 
 
+@pytest.mark.slow
 def test_a_voter_whose_majority_is_lost_for_ever_goes_on_alone_and_new_nodes_join_it(
     voters: Voters,
 ) -> None:
@@ -296,6 +297,7 @@ def test_the_command_warns_of_memory_and_refuses_a_folder_that_is_taken(tmp_path
         assert ("state is in memory only" in said) is warned
 
 
+@pytest.mark.slow
 def test_up_goes_on_where_down_ended(tmp_path: Path) -> None:
     here = {"HUSTINGS_STATE_DIR": str(tmp_path / "state")}
     kept = str(tmp_path / "nodes")

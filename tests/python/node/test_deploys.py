@@ -31,6 +31,7 @@ def is_ready(place: str) -> bool:
         return False
 
 
+@pytest.mark.slow
 def test_tasks_in_memory_outlive_a_rolling_restart_as_the_manual_tells(tmp_path: Path) -> None:
     with voters(tmp_path) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         leader = client.wait_leader().name

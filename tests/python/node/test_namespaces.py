@@ -77,6 +77,7 @@ def judge(futures: list[hs.Future[Any]]) -> Any:
     return rows
 
 
+@pytest.mark.slow
 def test_nothing_is_lost_or_done_twice_on_five_hosts_whose_leader_is_cut_off(
     hosts: Hosts, tmp_path: Path
 ) -> None:

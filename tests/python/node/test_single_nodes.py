@@ -133,6 +133,7 @@ def test_a_group_that_cannot_start_leaves_no_node_running():
     assert {node.state for node in made} == {"stopped"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["kill", "freeze", "partition"])
 def test_nodes_fail_at_random_and_lose_no_task(kind):
     config = hs.Config.ci(faults=hs.RandomFailures(0.5, 0.3, kinds=(kind,), seed=3))

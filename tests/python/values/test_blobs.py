@@ -123,6 +123,7 @@ def test_blobs_are_on_disk_when_all_nodes_die_at_once(tmp_path: Path) -> None:
             blocker.result(60)
 
 
+@pytest.mark.slow
 def test_many_clients_may_bring_the_same_content_at_once(tmp_path: Path) -> None:
     data = os.urandom(1024) * 2048
     with hs.Cluster.local(3, name="same", data_dir=tmp_path, config=hs.Config.ci()) as made:

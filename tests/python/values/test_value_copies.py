@@ -22,7 +22,8 @@ def group_in(folder, **spec):
 
 
 def connect(group):
-    return hs.Cluster.connect(*group.places, allow_pickle=True, timeout=60)
+    """Ships no code, which would be one more of the files that the tests count."""
+    return hs.Cluster.connect(*group.places, allow_pickle=True, timeout=60, ship_code=False)
 
 
 def await_ready(nodes):
@@ -54,7 +55,7 @@ class Backlog:
         assert hs.gather(self.futures, timeout=60) == expected
 
 
-@pytest.mark.parametrize("stop", ["terminate", "kill"])
+@pytest.mark.parametrize("stop", [pytest.param("terminate", marks=pytest.mark.slow), "kill"])
 def test_a_rolling_restart_in_memory_loses_nothing(tmp_path, gate, stop):
     with group_in(tmp_path, disk=False) as group, connect(group) as cluster:
         await_ready(group)

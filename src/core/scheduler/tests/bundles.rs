@@ -1,7 +1,9 @@
 //! Tests tasks that bring the files of their client.
 
 use super::*;
-use crate::ids::{BlobId, BlobRef};
+use crate::ids::{BlobId, BlobRef, FunctionHash};
+use crate::state::active::fingerprint;
+use crate::state::command::FunctionRef;
 use crate::task::{BUNDLE_LEVEL, SharedPart};
 
 const BUNDLE: BlobRef = BlobRef { id: BlobId([7; 32]), size: 500 };
@@ -45,4 +47,20 @@ fn a_function_that_nodes_registered_runs_with_their_code() {
     bench.commit(vec![Command::Offer(vec!["f".into()])]);
     bench.submit(bundled(1));
     assert_eq!(bench.state().live()[&TaskId(1)].spec.bundle, None);
+}
+
+#[test]
+fn a_call_is_the_same_whatever_its_function_says_of_the_client() {
+    let with = |hash, plain| {
+        let function = FunctionRef { name: "f".into(), hash: FunctionHash(hash) };
+        let spec = TaskSpec { function, plain_function: FunctionHash(plain), ..spec(1) };
+        fingerprint(&TaskSpec::from_proto(spec.to_proto()).unwrap())
+    };
+    assert_eq!([with(2, 1), with(3, 1)], [with(1, 0); 2]);
+    assert_ne!(with(2, 1), with(2, 4));
+    for (level, kept) in [(BUNDLE_LEVEL - 1, 0), (BUNDLE_LEVEL, 1)] {
+        let mut bench = bench(level);
+        bench.submit(TaskSpec { plain_function: FunctionHash(1), ..spec(1) });
+        assert_eq!(bench.state().live()[&TaskId(1)].spec.plain_function, FunctionHash(kept));
+    }
 }
