@@ -32,9 +32,8 @@ def slurm(tmp_path_factory, enter):
 
 def test_the_example_of_the_guide_runs(slurm):
     write_examples("slurm.md", slurm.login)
-    done = subprocess.run(
-        [sys.executable, "-W", "error", "squares.py"], capture_output=True, text=True
-    )
+    command, inherited = [sys.executable, "-W", "error", "squares.py"], {"SBATCH_ARRAY_INX": "1-2"}
+    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | inherited)
     assert (done.stdout, done.returncode) == ("328350\n", 0), done.stderr
 
 

@@ -242,6 +242,11 @@ def test_packages_are_installed_and_another_platform_needs_a_wheel(hosts, monkey
     package = make_wheel("answers", "1.0", {"answers.py": b"ANSWER = 42"})
     with hs.Cluster.ssh(["a"], wheel=wheel, packages=[package], ship_code=False) as cluster:
         assert cluster.submit(eval, "__import__('answers').ANSWER").result(60) == 42
+    hs.Cluster.ssh(["a"], wheel=wheel, packages=[package], keep=True).close()
+    make_wheel("answers", "1.0", {"answers.py": b"ANSWER = 43"})
+    with pytest.raises(hs.ConfigError, match=r"other options \(contents of wheels\)"):
+        hs.Cluster.ssh(["a"], wheel=wheel, packages=[package], keep=True)
+    assert run_command("down").returncode == 0
     with pytest.raises(
         hs.LaunchError, match=r"a: packages= cannot be installed: .*such \$\(thing\)"
     ):

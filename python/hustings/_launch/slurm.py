@@ -165,7 +165,9 @@ class SlurmLauncher(Launcher):
             with suppress(QueueError):
                 self._jobs = self._folder.queue.jobs()
                 if not any(job.node in self._folder.voters for job in self._jobs):
-                    raise LaunchError(f"no voter has a job any more; {self._folder.last_words()}")
+                    hint = " (the same `up` resumes it)" if self.known["keep"] else ""
+                    said = self._folder.last_words()
+                    raise LaunchError(f"no voter has a job any more{hint}; {said}")
         return self._folder.addresses()
 
     def waits_for(self, client: _core.Client | None) -> str:

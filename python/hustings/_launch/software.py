@@ -35,6 +35,11 @@ def check_packages(field: str, packages: object) -> list[str]:
     return checked
 
 
+def wheel_contents(packages: Sequence[str]) -> list[str]:
+    """Return a fingerprint of each local wheel among checked packages."""
+    return [str(_core.fingerprint(b"\0" + Path(x).read_bytes())) for x in packages if _is_wheel(x)]
+
+
 def _is_wheel(text: str) -> bool:
     return text.endswith(".whl") and "://" not in text
 
@@ -116,7 +121,7 @@ class Software:
     def _install(self, session: Session, packages: list[str]) -> str:
         wheels = {Path(x).name: Path(x).read_bytes() for x in packages if _is_wheel(x)}
         named = [x for x in packages if not _is_wheel(x)]
-        key = ["install", *named, *(str(_core.fingerprint(b"\0" + x)) for x in wheels.values())]
+        key = ["install", *named, *wheel_contents(packages)]
         if found := session.ask("find", self._timeout, key=key):
             return str(found)
         sizes = [(name, len(content)) for name, content in wheels.items()]

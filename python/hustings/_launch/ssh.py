@@ -22,7 +22,7 @@ from .host_agent import HostError
 from .launcher import GONE, STOPPED, Launcher
 from .node_options import check_words
 from .records import Record
-from .software import Software, check_packages
+from .software import Software, check_packages, wheel_contents
 from .ssh_session import Session, Tunnel, check_host
 
 T = TypeVar("T")
@@ -61,14 +61,17 @@ def make_plan(
         raise ConfigError(f"python={python!r}: give the path of the interpreter on the hosts")
     if wheel is not None and not str(wheel).endswith(".whl"):
         raise ConfigError(f"wheel={wheel!r}: give the path of a wheel of hustings")
+    packages, wheels = check_packages("packages", packages), check_packages("wheel", wheel or ())
     return {
         "hosts": [check_host(host) for host in listed],
         "voters": most - 1 + most % 2
         if voters is None
         else check_voters(voters, min(len(listed), MAX_VOTERS)),
-        "packages": check_packages("packages", packages),
+        "packages": packages,
+        # Otherwise a node that starts again would have other code than those that run.
+        "contents of wheels": wheel_contents([*packages, *wheels]),
         "python": python and os.fspath(python),
-        "wheel": wheel and check_packages("wheel", wheel)[0],
+        "wheel": wheels[0] if wheels else None,
         "ssh_options": check_words("ssh_options", ssh_options),
         "port": port,
         "nodes": nodes,
