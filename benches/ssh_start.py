@@ -30,7 +30,9 @@ import sys
 from distributed import Client, SSHCluster
 key, *hosts = sys.argv[1:]
 options = {"known_hosts": None, "client_keys": [key], "agent_path": None}
-with SSHCluster([hosts[0], *hosts], connect_options=options) as cluster, Client(cluster) as client:
+# Without a default route, the scheduler would announce a loopback address.
+cluster = SSHCluster([hosts[0], *hosts], options, scheduler_options={"host": hosts[0]})
+with cluster, Client(cluster) as client:
     print(client.submit(abs, -42).result(), flush=True)
 """
 
