@@ -203,7 +203,11 @@ def stop(launcher: Launcher, grace: float) -> dict[str, str]:
     if known is not None and known["id"] != launcher.known["id"]:
         record.unlock()
         return {}  # it was stopped, and another one has its name
-    ended = launcher.stop(grace)
+    try:
+        ended = launcher.stop(grace)
+    except KeyboardInterrupt:
+        _say(f"interrupted: nodes may still run. End them with: hustings down {record.name}")
+        raise
     if left_of(ended) and known is not None:
         record.set_aside(launcher.known)
     else:
