@@ -304,9 +304,9 @@ def test_a_call_stays_the_same_when_the_script_imports_more(address, tmp_path):
         import veg
         with connect() as c:
             for fn, task in first.items():
-                assert c.options(task_id=task).submit(fn, -1).result() == 1
                 error = c.options(task_id=task).submit(fn, -2).exception()
                 assert isinstance(error, hs.TaskIdConflictError), error
+                assert c.options(task_id=task).submit(fn, -1).result() == 1
         """,
     )
 
