@@ -302,11 +302,12 @@ def test_a_call_stays_the_same_when_the_script_imports_more(address, tmp_path):
             first = {fn: c.options(keep=60).submit(fn, -1).task_id for fn in (abs, own)}
         sys.path.append("site")
         import veg
-        with connect() as c:
-            for fn, task in first.items():
+        for fn, task in first.items():
+            with connect() as c:
+                assert c.options(task_id=task).submit(fn, -1).result() == 1
+            with connect() as c:
                 error = c.options(task_id=task).submit(fn, -2).exception()
                 assert isinstance(error, hs.TaskIdConflictError), error
-                assert c.options(task_id=task).submit(fn, -1).result() == 1
         """,
     )
 
