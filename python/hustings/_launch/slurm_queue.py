@@ -56,8 +56,10 @@ def parse_time(text: str) -> float | None:
 def submit_environment() -> dict[str, str]:
     """Return this process's environment without what a surrounding job or a filter has set, and
     without options of ``sbatch`` that would multiply or hide jobs."""
-    others = ("SLURM_", "SLURMD_", "SQUEUE_", "SCANCEL_", "CUDA_VISIBLE_DEVICES")
-    others += ("SBATCH_ARRAY_INX", "SBATCH_CLUSTERS", "SBATCH_WAIT")
+    others = (
+        *("SLURM_", "SLURMD_", "SQUEUE_", "SCANCEL_", "CUDA_VISIBLE_DEVICES"),
+        *("SBATCH_ARRAY_INX", "SBATCH_CLUSTERS", "SBATCH_WAIT"),
+    )
     is_other = {name for name in os.environ if name.startswith(others)}
     is_other -= {"SLURM_CONF", "SLURM_CONF_SERVER"}
     return {name: value for name, value in os.environ.items() if name not in is_other}
