@@ -11,7 +11,7 @@ from .. import _core
 from .records import Record
 
 STOPPED, GONE = "stopped", "was gone"
-"""What :meth:`Launcher.stop` says of a node of which nothing is left."""
+"""Results of :meth:`Launcher.stop` for a node that has ended."""
 
 
 class Launcher(abc.ABC):

@@ -1,4 +1,4 @@
-"""What this machine remembers of the clusters that it has launched: one private folder each."""
+"""Records of the clusters that this machine has launched: one private folder each."""
 
 from __future__ import annotations
 

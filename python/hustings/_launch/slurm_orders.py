@@ -1,4 +1,4 @@
-"""What a running node orders from Slurm: a voter its successor, the leader workers too."""
+"""Submits jobs from running nodes: each voter its successor, and the leader the workers."""
 
 from __future__ import annotations
 

@@ -65,7 +65,7 @@ def _own_files() -> dict[str, Path]:
 
 
 class Software:
-    """What the nodes of one cluster need. Hosts keep each installation under its content."""
+    """The software for the nodes of one cluster. Hosts keep each installation under its hash."""
 
     def __init__(self, packages: list[str], wheel: str | None, timeout: float) -> None:
         self._packages, self._wheel, self._timeout = packages, wheel, timeout

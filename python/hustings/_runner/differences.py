@@ -74,7 +74,7 @@ class _Call:
 
 
 def with_warnings(value: Any, texts: Sequence[str], codec: str) -> Any:
-    """Return a result that warns whoever unpickles it, even if the rest then fails to load."""
+    """Return a result that warns when it is unpickled, even if the rest then fails to load."""
     for text in texts:
         if text not in _logged:
             _logged.add(text)

@@ -33,7 +33,7 @@ _SKIPPED = frozenset({".git", "__pycache__"})
 
 @dataclass(frozen=True)
 class Manifest:
-    """What a runner must know of a bundle. Paths are relative to its root."""
+    """The layout of a bundle, for runners. Paths are relative to its root."""
 
     modules: dict[str, str]
     """The file of each module."""

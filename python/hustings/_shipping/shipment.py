@@ -1,4 +1,4 @@
-"""What a connection sends with its tasks: the bundle, and the versions of the script's packages."""
+"""Sends the bundle and the versions of the script's packages with the tasks of a connection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the launchers decide and refuse without a host. ``tests/launch`` has real sshd and Slurm."""
+"""Decisions and refusals of the launchers. ``tests/launch`` has real sshd and Slurm."""
 
 from __future__ import annotations
 
