@@ -117,7 +117,10 @@ impl Table {
 
     fn queued(&self, id: TaskId) -> Option<&proto::TaskSpec> {
         let entry = self.entries.get(&id)?;
-        entry.task.as_deref().filter(|_| entry.stage == Stage::Queued)
+        entry
+            .task
+            .as_deref()
+            .filter(|_| entry.stage == Stage::Queued && !self.overtaken.contains(&id))
     }
 
     /// The next message for the Outcomes stream, if there is one.
@@ -144,9 +147,10 @@ impl Table {
         let mut answered = Answered::default();
         let count = answer.accepted.len() + answer.joined.len() + answer.rejected.len();
         self.unanswered = self.unanswered.saturating_sub(count);
-        // Queued tasks that waited to share a message may be sent now.
-        answered.requeued = !self.queue.is_empty();
         for id in wire::parse_ids(&answer.accepted) {
+            if self.is_late_answer(id) {
+                continue;
+            }
             let Some(entry) = self.entries.get(&id) else { continue };
             if entry.resent || entry.sent_early {
                 self.follow.push(id);
@@ -156,7 +160,9 @@ impl Table {
         }
         for joined in answer.joined {
             let ids = (TaskId::from_bytes(&joined.task_id), TaskId::from_bytes(&joined.existing));
-            if let (Some(id), Some(existing)) = ids {
+            if let (Some(id), Some(existing)) = ids
+                && !self.is_late_answer(id)
+            {
                 self.join_key(id, existing);
                 answered.follow = true;
             }
@@ -164,11 +170,25 @@ impl Table {
         for rejection in answer.rejected {
             self.on_rejection(rejection, &mut answered);
         }
+        // Queued tasks that waited to share a message may be sent now.
+        answered.requeued = !self.queue.is_empty();
         answered
+    }
+
+    /// True if an answer is for a submission that has its outcome already. A later one with this id may be sent now.
+    fn is_late_answer(&mut self, id: TaskId) -> bool {
+        let is_late = self.overtaken.remove(&id);
+        if is_late && self.queued(id).is_some() {
+            self.queue.push_front(id);
+        }
+        is_late
     }
 
     fn on_rejection(&mut self, rejection: proto::Rejection, answered: &mut Answered) {
         let Some(id) = TaskId::from_bytes(&rejection.task_id) else { return };
+        if self.is_late_answer(id) {
+            return;
+        }
         let Some(entry) = self.entries.get_mut(&id) else { return };
         if entry.stage == Stage::Accepted {
             return;
@@ -190,7 +210,6 @@ impl Table {
             _ if supply == Supply::Done => {
                 entry.stage = Stage::Queued;
                 self.queue.push_back(id);
-                answered.requeued = true;
             }
             Refusal::MissingBlob if entry.uploads < MAX_UPLOADS => {
                 (entry.stage, entry.uploads) = (Stage::Uploading, entry.uploads + 1);
@@ -214,7 +233,6 @@ impl Table {
                 }
                 self.forget_body(hash);
                 self.queue.push_back(id);
-                answered.requeued = true;
             }
             _ => {
                 let settled = Settled::Refused {
@@ -226,6 +244,9 @@ impl Table {
                 if let Some(entry) = self.remove(id) {
                     self.answers.refuse(entry.handle.clone());
                     answered.settlements.push((entry.handle, settled));
+                }
+                if refusal == Refusal::IdConflict {
+                    self.forget(id);
                 }
             }
         }
@@ -332,6 +353,7 @@ impl Table {
         self.functions_sent.clear();
         self.deferred.clear();
         self.unanswered = 0;
+        self.overtaken.clear();
         let (mut again, mut follow) = (Vec::new(), Vec::new());
         for (id, entry) in &mut self.entries {
             if entry.stage == Stage::Accepted {
@@ -410,4 +432,56 @@ fn take(list: &mut Vec<TaskId>, most: usize) -> Vec<TaskId> {
 
 pub(super) fn session_bytes(session: SessionId) -> Bytes {
     Bytes::copy_from_slice(&session.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::identity::Identity;
+    use crate::client::table::Submitted;
+
+    const ID: TaskId = TaskId(7);
+
+    fn submit(table: &mut Table, payload: &'static str) -> Arc<Handle> {
+        let task = proto::TaskSpec { payload: payload.into(), ..Default::default() };
+        match table.submit(task, Some(ID), &mut None, &mut Identity::new().unwrap()).unwrap() {
+            Submitted::Queued(handle) => handle,
+            Submitted::Full(_) => panic!("the table is nearly empty"),
+        }
+    }
+
+    fn sends(table: &mut Table) -> bool {
+        table.take_batch(&Bytes::new()).is_some()
+    }
+
+    fn refuse(table: &mut Table) -> Settlements {
+        let (task_id, refusal) = (wire::id_bytes(ID), Refusal::IdConflict.into());
+        let rejected = vec![proto::Rejection { task_id, refusal, ..Default::default() }];
+        table.on_answer(proto::SubmitResponse { rejected, ..Default::default() }).settlements
+    }
+
+    #[test]
+    fn an_answer_that_its_outcome_overtook_is_not_taken_for_the_next_submission() {
+        let mut table = Table::default();
+        submit(&mut table, "first");
+        assert!(sends(&mut table));
+        drop(table.remove_all(ID));
+        let second = submit(&mut table, "second");
+        table.unanswered = 0;
+        assert!(!sends(&mut table), "it waits for the answer to the first");
+        let accepted = wire::ids_bytes(&[ID]);
+        assert!(table.on_answer(proto::SubmitResponse { accepted, ..Default::default() }).requeued);
+        assert!(sends(&mut table));
+        assert!(Arc::ptr_eq(&refuse(&mut table)[0].0, &second));
+    }
+
+    #[test]
+    fn a_conflict_does_not_refuse_the_next_submission_of_its_id() {
+        let mut table = Table::default();
+        let _refused = submit(&mut table, "wrong");
+        assert!(sends(&mut table));
+        assert_eq!(refuse(&mut table).len(), 1);
+        submit(&mut table, "right");
+        assert!(sends(&mut table));
+    }
 }

@@ -88,6 +88,9 @@ pub(super) struct Table {
     pub queue: VecDeque<TaskId>,
     /// Number of unanswered tasks on the present connection.
     pub unanswered: usize,
+    /// Ids whose outcome came before the answer to their submission. Another submission of such an id is not sent until
+    /// that answer has come, or it would be taken for its own.
+    pub(crate) overtaken: BTreeSet<TaskId>,
     /// The leader may still send outcomes to the stream of an earlier connection: nothing has come on the new one yet.
     pub(crate) has_old_stream: bool,
     pub(crate) deferred: Vec<TaskId>,
@@ -342,10 +345,20 @@ impl Table {
         self.entries.get(&id).and_then(|entry| entry.joined).unwrap_or(id)
     }
 
-    /// Removes a task and those that joined it.
+    /// Removes a task that has ended, and those that joined it.
     pub(crate) fn remove_all(&mut self, id: TaskId) -> Vec<Entry> {
         let joined = self.joined.remove(&id).unwrap_or_default();
-        joined.into_iter().chain([id]).filter_map(|id| self.remove(id)).collect()
+        let all: Vec<Entry> =
+            joined.into_iter().chain([id]).filter_map(|id| self.remove(id)).collect();
+        if all.iter().any(|entry| entry.stage == Stage::Sent) {
+            self.overtaken.insert(id);
+        }
+        all
+    }
+
+    /// Forgets a finished handle, so that it is not taken for the task that has its id.
+    pub(crate) fn forget(&mut self, id: TaskId) {
+        self.finished.remove(&id);
     }
 
     /// Removes a task; the caller settles its handle.
