@@ -13,7 +13,7 @@ SOAK ?=
 # The interpreter of another build of hustings, which bench-peers compares with this one.
 BEFORE ?=
 FUZZ ?= 1800
-VERSIONS ?= 3.10 3.11 3.12 3.13
+VERSIONS ?= 3.10 3.11 3.12 3.13 3.14
 # An earlier commit whose nodes speak today's protocol.
 FROM ?= fe7b21c
 
@@ -27,7 +27,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export PIP_COMPILE := no
 
 BIN := $(VENV)/bin
-CHECKED := python benches tests $(wildcard examples)
+CHECKED := python benches tests docs/site $(wildcard examples)
 SOURCES := Cargo.toml Cargo.lock build.rs pyproject.toml $(shell find src proto patches -type f)
 # maturin and pip must see our environment, whichever one is active.
 IN_VENV := env -u CONDA_PREFIX -u PYTHONHOME -u PYTHONPATH VIRTUAL_ENV=$(abspath $(VENV)) PATH="$(abspath $(BIN)):$$PATH"
@@ -63,7 +63,7 @@ SLOW_RUST_TESTS = in_every_order_a_copy_and_its_twin storage::rot::a_flipped_bit
 .PHONY: help demo test test-slow test-core wheels test-versions test-upgrade test-exits test-values test-workflows test-cloudpickle test-otel test-ssh test-slurm verify fix bench bench-election bench-makespan bench-peers bench-sim bench-runners bench-workflows footprint sim sim-hours sim-values notebooks soak netns fuzz clean
 
 help:  ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo "  PYTHON=python3.12 chooses the interpreter; VENV=dir another environment"
 
 demo: $(VENV)/.demo  ## five nodes elect, work on real files, lose their leader, finish
@@ -228,6 +228,9 @@ test-slurm: $(VENV)/.installed  ## Cluster.slurm against real Slurm on five host
 	$(call install,slurmctld,slurm-wlm munge)
 	$(call install,ip,iproute2)
 	$(BIN)/python -m pytest -rA tests/launch/test_slurm.py
+
+include tests/platforms/targets.mk
+include tests/release/targets.mk
 
 fuzz:  ## an hour: decoders and recovery are fed odd bytes; wants nightly Rust and cargo-fuzz; FUZZ=60 seconds each
 	for target in decoders recovery; do \

@@ -42,8 +42,8 @@ class Result:
 def main(words: list[str]) -> int:
     """Runs what ``words`` say; 1 if anything failed, or nothing was there to run on."""
     parser = argparse.ArgumentParser(description=__doc__, prog="versions.py")
-    parser.add_argument("versions", nargs="*", default=["3.10", "3.11", "3.12", "3.13"])
-    parser.add_argument("--notebooks", nargs="*", default=["3.10", "3.13"], metavar="VERSION")
+    parser.add_argument("versions", nargs="*", default=["3.10", "3.11", "3.12", "3.13", "3.14"])
+    parser.add_argument("--notebooks", nargs="*", default=["3.10", "3.14"], metavar="VERSION")
     parser.add_argument("--pytest", default="", help="further arguments of pytest")
     parser.add_argument("--only-build", action="store_true", help="run no tests")
     chosen = parser.parse_args(words)

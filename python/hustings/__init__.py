@@ -12,7 +12,6 @@
 from __future__ import annotations
 
 import atexit
-import os
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -135,6 +134,7 @@ _MOVED_ATTRIBUTES = (
     "runners",
     "schedules",
     "script",
+    "signals",
     "stream",
     "submission",
 )
@@ -166,6 +166,7 @@ _ERRORS = (
     "NodeNameInUseError",
     "NotSerializableError",
     "PayloadTooLargeError",
+    "PlatformError",
     "QueueFullError",
     "RemoteTaskError",
     "RemoteTraceback",
@@ -250,8 +251,6 @@ _core.set_codec_hooks(_decode, _rebuild)
 # Registered before the clusters' own hook, so that it runs after it: first the clusters close,
 # then the runtime.
 atexit.register(_core.shutdown)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_core.on_fork_child)
 
 __all__ = [
     "WORKLOADS",

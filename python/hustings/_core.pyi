@@ -16,6 +16,7 @@ _R = TypeVar("_R")
 _Answer = tuple[bool, str, Any, str, str, str, tuple[str, ...], int | None]
 
 __all__ = [
+    "SYSTEM",
     "VIEW_DOCUMENT",
     "VIEW_ICON",
     "VIEW_MODULE",
@@ -53,7 +54,6 @@ __all__ = [
     "knobs",
     "mentions",
     "note_wait",
-    "on_fork_child",
     "read_traceparent",
     "resolve_config",
     "run_hours",
@@ -66,6 +66,7 @@ __all__ = [
     "safe_loads",
     "set_codec_hooks",
     "share_arenas",
+    "shared_folder",
     "shutdown",
     "usable_cores",
 ]
@@ -75,6 +76,8 @@ VIEW_MODULE: str
 """The live page's ES module, which is the widget of notebooks too."""
 VIEW_STYLE: str
 """Its style sheet."""
+SYSTEM: str
+"""``"linux"``, ``"macos"`` or ``"windows"``: whose implementations are used."""
 VIEW_DOCUMENT: str
 """Its HTML."""
 VIEW_ICON: str
@@ -284,11 +287,9 @@ def usable_cores() -> float:
 def share_arenas() -> None:
     """Keeps the memory of a process small that is a node and nothing else."""
 
-def on_fork_child() -> None:
-    """Marks every live object as unusable in a forked child.
-
-    Registered with ``os.register_at_fork``.
-    """
+def shared_folder() -> os.PathLike[str]:
+    """Returns the folder for files that other processes open by name, on macOS. Those whose name
+    starts with ``PROCESS.`` are removed after that process has ended."""
 
 def shutdown() -> None:
     """Stops all nodes, clients and threads of this process.

@@ -18,6 +18,8 @@ import sys
 import threading
 from typing import Any
 
+from ._platform.processes import die_with_stdin
+
 LINE_LIMIT = 64 << 20
 """The longest line read from the parent; a synthetic load trace is the largest part of it."""
 
@@ -30,9 +32,9 @@ def main() -> int:
         return 3
     sys.path[:] = [str(p) for p in options.get("sys_path", sys.path)]
     from . import _core
+    from ._platform.signals import SignalWaiter
     from .errors import HustingsError
     from .registry import declare_schedules, import_tasks, own_options
-    from .signals import SignalWaiter
 
     _core.share_arenas()
     waiter = SignalWaiter()
@@ -115,20 +117,7 @@ def _answer(value: dict[str, Any]) -> None:
 def _hold_tether(node: Any) -> None:
     """Ends this process when stdin is closed: by the kernel where it can, by a thread anywhere."""
     threading.Thread(target=_watch_stdin, args=(node,), name="hustings-tether", daemon=True).start()
-    try:
-        import fcntl
-
-        # The kernel's own SIGKILL on hang-up also ends a node that is stopped, or whose
-        # interpreter is busy.
-        # Nothing may be written to this pipe from now on.
-        set_signal = 10  # F_SETSIG of Linux, missing from the fcntl module
-        if sys.platform != "linux":
-            return
-        fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
-        fcntl.fcntl(0, set_signal, signal.SIGKILL)
-        fcntl.fcntl(0, fcntl.F_SETFL, fcntl.fcntl(0, fcntl.F_GETFL) | os.O_ASYNC)
-    except (ImportError, OSError):
-        return
+    die_with_stdin()
 
 
 def _watch_stdin(node: Any) -> None:

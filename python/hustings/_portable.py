@@ -158,15 +158,13 @@ class MainModule:
         run that file first, and a pool replaces them for ever if they cannot."""
         script = self.script
         if script.file is not None and not os.path.isfile(script.file):
-            import tempfile
+            from ._platform.files import TemporaryPath
 
+            source = script.source if self.is_imported else None
             with suppress(OSError):
-                file = tempfile.TemporaryFile()  # noqa: SIM115
-                weakref.finalize(self.module, file.close)
-                if self.is_imported and script.source is not None:
-                    file.write(zlib.decompress(script.source))
-                    file.flush()
-                self.module.__file__ = f"/proc/{os.getpid()}/fd/{file.fileno()}"
+                file = TemporaryPath(b"" if source is None else zlib.decompress(source))
+                weakref.finalize(self.module, id, file)  # keeps it as long as the module
+                self.module.__file__ = file.path
 
     def install(self, function: PortableFunction, shared: Shared) -> None:
         """Sets the globals of a function to their values when it was submitted.

@@ -52,6 +52,7 @@ from ._local.nodes import (
     wait_admitted,
 )
 from ._local.runners import pack_initializer, runner_env, runner_settings
+from ._platform import require_processes
 from ._portable import refuse_import
 from ._runner.limits import DOOR
 from .certs import check_folder
@@ -100,6 +101,7 @@ MAX_PRINTED = 10_000
 """Ids printed at the end of a script."""
 UNNAMED = "local"
 """The name of a local cluster that was given none."""
+_CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
 _POLL_S = 0.02
 _LISTED = 1_000
 """Default limit of a task list."""
@@ -212,6 +214,8 @@ class Cluster(BaseCluster):
         refuse_import()
         if DOOR in os.environ and (found := current.find_module_cluster()) is not None:
             return found
+        if isolated:
+            require_processes("isolated=True", "leave it out")
         count, voting = plan_voters(n, voters)
         if config is not None and not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
@@ -375,6 +379,7 @@ class Cluster(BaseCluster):
             LaunchError: Hosts cannot be used; it names each with its reason.
             WaitTimeoutError: Nodes did not join in time.
         """
+        require_processes("Cluster.ssh", _CONNECT_INSTEAD)
         from ._launch import node_options, ssh
 
         plan = ssh.make_plan(
@@ -438,6 +443,7 @@ class Cluster(BaseCluster):
             LaunchError: ``sbatch`` refuses the jobs, or they end at once.
             WaitTimeoutError: No job ran in time.
         """
+        require_processes("Cluster.slurm", _CONNECT_INSTEAD)
         from ._launch import node_options, slurm
 
         plan = slurm.make_plan(
@@ -469,6 +475,7 @@ class Cluster(BaseCluster):
             NoClusterError: There is none of this name.
             WaitTimeoutError: No node answered in time.
         """
+        require_processes("Cluster.attach", _CONNECT_INSTEAD)
         from ._launch import attachment
 
         refuse_import()

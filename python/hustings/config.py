@@ -35,10 +35,11 @@ _SETTINGS = (
     "TOKEN",
     "MALLOC",
     "IMPORT_SCRIPT",
+    "PLATFORM",
 )
 """``HUSTINGS_*`` names that are no knobs: file, profile, where ``up`` keeps its state, whom
 clients ask, what is logged, this end's certificate, a join token, the allocator, whether runners
-import the script."""
+import the script, the system whose implementations are used."""
 _INTERNAL = (
     "SYS_PATH",
     "ALLOW_PICKLE",

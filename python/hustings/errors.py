@@ -7,6 +7,7 @@
     │   ├── InvalidAddressError        not host:port
     │   ├── InsecureBindError          listening beyond loopback without TLS
     │   ├── TlsConfigError             a certificate, key or authority that cannot be used
+    │   ├── PlatformError              this operating system cannot do it
     │   └── InvalidPeersError          founders disagree, or a peer list is malformed
     ├── AuthError                      no certificate, one that is not taken, or the wrong role
     ├── BindError (OSError)            the port is taken, or the address is not ours
@@ -94,6 +95,10 @@ class InsecureBindError(ConfigError):
 
 class TlsConfigError(ConfigError):
     """A certificate, key or authority that cannot be used; the text names file and remedy."""
+
+
+class PlatformError(ConfigError):
+    """A feature that this operating system does not have; the text says what to use instead."""
 
 
 class AuthError(HustingsError):
@@ -418,6 +423,7 @@ __all__ = [
     "NodeNameInUseError",
     "NotSerializableError",
     "PayloadTooLargeError",
+    "PlatformError",
     "QueueFullError",
     "RemoteTaskError",
     "RemoteTraceback",

@@ -7,7 +7,6 @@ import atexit
 import concurrent.futures
 import contextlib
 import functools
-import os
 import re
 import threading
 import weakref
@@ -21,6 +20,7 @@ from . import _core, _initializers
 from ._capture.watch import begin_loop
 from ._client.current import current_cluster
 from ._client.submission import BaseCluster, Send, Series, Submission
+from ._platform.processes import after_fork
 from ._std_future import StdFuture
 from .errors import ConfigError, QueueFullError
 from .future import Deadline, check_map, chunks
@@ -422,9 +422,7 @@ def _wait_at_exit() -> None:
         executor._wait_idle()
 
 
-if hasattr(os, "register_at_fork"):
-    # Nothing of the parent's is ever done in a child.
-    os.register_at_fork(after_in_child=_live.clear)
+after_fork(_live.clear)  # nothing of the parent's is ever done in a child
 # As the standard library's executors: their calls end before any ``atexit`` hook runs, and the
 # cluster's own is one.
 getattr(threading, "_register_atexit", atexit.register)(_wait_at_exit)

@@ -23,6 +23,7 @@ from ._local.injector import check_live
 from ._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
 from ._local.single import DOWN, NAMES, SingleNode
 from ._numbers import plain
+from ._platform import require_processes
 from ._portable import refuse_import
 from .config import Config
 from .errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
@@ -536,6 +537,7 @@ class Node:
 
     def notify_failure(self, descriptor: int) -> None:
         """Writes a zero byte to ``descriptor``, the writing end of a pipe, if it ends by itself."""
+        require_processes("Node.notify_failure", "read Node.failure")
         self._node.notify_failure(descriptor)
 
     @property

@@ -48,6 +48,7 @@ impl Node {
         wire::check_name("name", &options.name)
             .map_err(|problem| Error::config("name", problem))?;
         check_offer(&options)?;
+        crate::platform::limits::allow_open_files();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads())
             .thread_name(format!("hustings-{}", options.name))

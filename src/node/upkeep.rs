@@ -3,9 +3,10 @@
 use crate::clock::Clock;
 use crate::driver::DriverHandle;
 use crate::driver::leadership::LeaderTracker;
-use crate::load::{LoadSource, OwnScore, TasksCpu};
+use crate::load::{LoadSource, OwnScore};
 use crate::membership::admission::AdmissionCalls;
 use crate::membership::{ClusterView, Lifecycle};
+use crate::platform::measurements::TasksCpu;
 use crate::platform::random::random_jitter;
 use crate::runner::Pool;
 use hustings_core::config::Config;

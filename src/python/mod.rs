@@ -10,7 +10,6 @@ mod config;
 mod errors;
 mod faults;
 mod future;
-mod home;
 mod inline;
 mod journal;
 mod logs;
@@ -32,10 +31,12 @@ mod stream;
 mod task_history;
 mod threads;
 
+use hustings_node::platform;
 use pyo3::prelude::*;
 
 /// The native classes of hustings; `_core.pyi` documents them.
-#[pymodule]
+// Interrupts of thread tasks and the caches of the Python package rely on the GIL.
+#[pymodule(gil_used = true)]
 mod _core {
     #[pymodule_export]
     use super::arguments::read_traceparent;
@@ -83,13 +84,17 @@ mod _core {
     #[pymodule_export]
     use super::task_history::check_history;
     #[pymodule_export]
-    use super::{fingerprint, mentions, on_fork_child, share_arenas, shutdown, usable_cores};
+    use super::{fingerprint, mentions, share_arenas, shared_folder, shutdown, usable_cores};
     #[pymodule_export]
     use crate::python::scheduler_simulation::run_shop;
+    use hustings_node::platform::System;
+    use pyo3::exceptions::PyImportError;
     use pyo3::prelude::*;
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        System::chosen().map_err(PyImportError::new_err)?;
+        module.add("SYSTEM", System::current().name())?;
         super::runtime::watch_forks();
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
@@ -99,10 +104,10 @@ mod _core {
     }
 }
 
-/// Makes all existing objects unusable in a forked child. Registered with `os.register_at_fork`.
+/// The folder for files that other processes open by name, where a file without a name cannot be opened.
 #[pyfunction]
-fn on_fork_child() {
-    runtime::forget_parent();
+fn shared_folder() -> PyResult<std::path::PathBuf> {
+    Ok(platform::shared_memory::folder()?)
 }
 
 /// True if `body` contains `word`. In a megabyte seven to ten times as fast as the search of `bytes`.
@@ -126,23 +131,18 @@ fn fingerprint(data: &Bound<'_, PyAny>) -> PyResult<u128> {
 /// Number of cores that this process may use: those of its CPU affinity, or fewer if a CPU quota is tighter.
 #[pyfunction]
 fn usable_cores() -> f64 {
-    hustings_node::load::usable_cores()
+    platform::measurements::usable_cores()
 }
 
-/// For a process that is a node and nothing else: its threads share two arenas of glibc's malloc, unless
-/// `MALLOC_ARENA_MAX` is set. With an arena for each thread, memory that one thread frees is lost for the others, and a
-/// busy node with `HUSTINGS_MALLOC=system` grows to four times what it uses.
+/// Limits the arenas of malloc, for a process that is a node and nothing else.
 #[pyfunction]
 fn share_arenas() {
-    #[cfg(target_env = "gnu")]
-    if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-        // SAFETY: mallopt(3) may be called at any time.
-        unsafe { libc::mallopt(libc::M_ARENA_MAX, 2) };
-    }
+    platform::allocator::share_arenas();
 }
 
 /// Stops all nodes, clients and threads of this process. Registered with `atexit`; may be called twice.
 #[pyfunction]
 fn shutdown(py: Python<'_>) {
     runtime::shut_down(py);
+    platform::shared_memory::clean_up(true);
 }

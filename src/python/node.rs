@@ -17,6 +17,7 @@ use hustings_core::state::schedules::Schedule;
 use hustings_node::client::words;
 use hustings_node::dashboard::{Endpoint, Endpoints};
 use hustings_node::load::{LoadSource, OwnScore};
+use hustings_node::platform::{own_process, runners};
 use hustings_node::storage::disk::Disk;
 use hustings_node::storage::folder::Folder;
 use hustings_node::{ClientListener, Enrolment, Entry, NodeOptions};
@@ -25,9 +26,7 @@ use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyMapping};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::Write;
-use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -124,6 +123,7 @@ impl Node {
         own_score: bool,
     ) -> PyResult<Self> {
         let config = config_from(config)?;
+        let allow_threads = allow_threads || !runners::are_available();
         let threads = allow_threads.then(|| NodeThreads::shared(&name, &config, allow_pickle));
         let options = NodeOptions {
             name: name.clone(),
@@ -419,11 +419,10 @@ impl Node {
             let problem = format!("{descriptor} is not an open file descriptor");
             return Err(errors::raise(py, Error::config("descriptor", problem)));
         }
-        // SAFETY: the descriptor is only borrowed to be duplicated, which fails if it is closed.
-        let owned = unsafe { BorrowedFd::borrow_raw(descriptor) }.try_clone_to_owned()?;
+        let mut pipe = own_process::duplicate(descriptor)?;
         self.running(py)?.node.on_failure(move || {
             // An error means that the pipe has no reader any more.
-            let _ = File::from(owned).write_all(&[0]);
+            let _ = pipe.write_all(&[0]);
         });
         Ok(())
     }

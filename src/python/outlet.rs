@@ -1,7 +1,8 @@
 //! The connection of a runner to its node, and the items that a generator sends over it.
 
 use hustings_node::content::naming::link;
-use hustings_node::platform::lock;
+use hustings_node::platform::runners::{self, Channel};
+use hustings_node::platform::{lock, own_process};
 use hustings_node::runner::frame::{self, Frame, FrameError};
 use hustings_node::runner::stream::FrameReader;
 use hustings_node::runner::streams::StreamLimits;
@@ -9,8 +10,6 @@ use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::prelude::*;
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,8 +22,8 @@ const DEFAULT_LIMITS: StreamLimits =
 
 /// Both directions of the socket. Only the runner's main thread uses it.
 pub(super) struct Line {
-    socket: UnixStream,
-    pub(super) frames: Mutex<FrameReader<UnixStream>>,
+    socket: Channel,
+    pub(super) frames: Mutex<FrameReader<Channel>>,
     out: Mutex<Vec<u8>>,
     payload_limit: usize,
     limits: StreamLimits,
@@ -32,7 +31,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub(super) fn new(socket: UnixStream, payload_limit: usize) -> io::Result<Self> {
+    pub(super) fn new(socket: Channel, payload_limit: usize) -> io::Result<Self> {
         let heard = socket.try_clone()?;
         let told = std::env::var("HUSTINGS_STREAM_LIMITS").ok();
         Ok(Line {
@@ -65,8 +64,7 @@ impl Line {
     /// Ends this process if it is a forked child of the runner. Only the runner itself may send.
     pub(super) fn end_copy(&self) {
         if std::process::id() != self.pid {
-            // SAFETY: ends this process at once, as a forked child should.
-            unsafe { libc::_exit(0) };
+            own_process::exit_at_once();
         }
     }
 }
@@ -112,15 +110,6 @@ impl Outlet {
             let size = sent.sizes.pop_front().unwrap_or(0);
             sent.bytes -= size;
         }
-    }
-
-    /// Waits for data from the node. Returns false after a timeout or a signal.
-    fn poll(&self, py: Python<'_>, at_most: Duration) -> bool {
-        let mut entry =
-            libc::pollfd { fd: self.line.socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        let ms = at_most.as_millis().min(60_000) as libc::c_int;
-        // SAFETY: a plain system call on one live entry.
-        py.detach(|| unsafe { libc::poll(&raw mut entry, 1, ms) } > 0)
     }
 }
 
@@ -209,7 +198,8 @@ impl Outlet {
         let at_most = Duration::from_secs_f64(seconds.clamp(0.0, 60.0));
         let mut frames = lock(&self.line.frames);
         let frames = &mut *frames;
-        if !frames.has_frame() && !self.poll(py, at_most) {
+        if !frames.has_frame() && !py.detach(|| runners::wait_readable(&self.line.socket, at_most))
+        {
             py.check_signals()?;
             return Ok(false);
         }
@@ -235,7 +225,7 @@ impl Outlet {
     }
 
     /// The file descriptor that signals data from the reader.
-    fn fileno(&self) -> RawFd {
-        self.line.socket.as_raw_fd()
+    fn fileno(&self) -> i32 {
+        runners::descriptor(&self.line.socket)
     }
 }

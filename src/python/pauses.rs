@@ -3,13 +3,13 @@
 use super::errors;
 use super::runtime::SLICE;
 use hustings_core::error::Error;
-use hustings_node::net::local_socket::{PAUSE, RESUME, SOCKET_VARIABLE, WAITS, YES, dial};
+use hustings_node::net::local_socket::{PAUSE, RESUME, SOCKET_VARIABLE, WAITS, YES};
 use hustings_node::platform::lock;
+use hustings_node::platform::sockets::{BlockingStream, dial};
 use hustings_node::runner::thread_slot::ThreadSlot;
 use pyo3::prelude::*;
 use std::cell::{Cell, RefCell};
 use std::io::{self, Read, Write};
-use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(super) fn count_waits() -> u64 {
 
 pub(super) struct Line {
     door: String,
-    socket: Option<UnixStream>,
+    socket: Option<BlockingStream>,
     /// Number of waiting threads.
     waiters: usize,
     /// True until the node says that the task may continue.

@@ -6,7 +6,6 @@
 
 use super::arguments::parse_codec;
 use super::buffers::{Buffer, memory};
-use super::home::Home;
 use super::outlet::{Line, Outlet};
 use super::runner_values;
 use bytes::Bytes;
@@ -15,9 +14,10 @@ use hustings_core::ids::{BlobRef, FunctionHash};
 use hustings_core::task::{Assignment, Codec, Retry, TaskSpec};
 use hustings_node::content::region::LEAST;
 use hustings_node::platform::lock;
+use hustings_node::platform::process_tree::{self, Program};
+use hustings_node::platform::runners::{self, Channel, Home, NodeWatch};
 use hustings_node::runner::batch::RunnerEnd;
 use hustings_node::runner::frame::{self, Frame, Kept, Load, PROTOCOL, Run, RunResult, Source};
-use hustings_node::runner::programs::{self, Program};
 use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -25,14 +25,10 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyString, PyTuple};
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, RawFd};
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Time between the watchdog's checks of the parent process, in milliseconds. A closed socket wakes it at once.
-const WATCH_MS: i32 = 100;
 /// Maximum size of a pickled exception in bytes, since failures are stored in the log.
 const MAX_PICKLED: usize = 64 << 10;
 /// Maximum lengths of a failure's texts in bytes; `_runner/execution.py` uses the same limits.
@@ -50,11 +46,15 @@ pub(crate) fn run_runner(
     call: Bound<'_, PyAny>,
     set_up: Bound<'_, PyAny>,
 ) -> PyResult<()> {
-    let socket = take_stdin()?;
-    start_watchdog(socket.as_raw_fd())?;
+    let socket = runners::take_channel()?.ok_or_else(|| {
+        PyRuntimeError::new_err(
+            "file descriptor 0 is no socket: runners are started by a node, not by hand",
+        )
+    })?;
+    start_watchdog(&socket)?;
     super::pauses::begin_runner();
     // Without this memory, attempts come one by one.
-    let batch = RunnerEnd::new([&io::stdout(), &io::stderr()]).ok();
+    let batch = runners::own_output().and_then(RunnerEnd::new).ok();
     // An error here appears again when a function is loaded, and is reported then.
     drop(set_up.call0());
     let payload_limit = payload_limit();
@@ -83,20 +83,18 @@ pub(crate) fn run_runner(
 
 /// The programs that this process has started within the last `seconds`, with all their descendants.
 #[pyfunction]
-pub(crate) fn find_programs(seconds: f64) -> Vec<(i32, u64)> {
-    let found = programs::find(own_pid(), &[], programs::ticks(duration(seconds)));
+pub(crate) fn find_programs(seconds: f64) -> Vec<(u32, u64)> {
+    let found = process_tree::find(std::process::id(), &[], process_tree::ticks(duration(seconds)));
     found.into_iter().map(|program| (program.pid, program.started)).collect()
 }
 
 /// Kills these programs, and those in `found` with all their descendants.
 #[pyfunction]
-pub(crate) fn end_programs(py: Python<'_>, seconds: f64, found: Vec<(i32, u64)>) {
+pub(crate) fn end_programs(py: Python<'_>, seconds: f64, found: Vec<(u32, u64)>) {
     let found: Vec<_> = found.iter().map(|&(pid, started)| Program { pid, started }).collect();
-    py.detach(|| programs::end(own_pid(), &found, programs::ticks(duration(seconds))));
-}
-
-fn own_pid() -> i32 {
-    std::process::id().cast_signed()
+    py.detach(|| {
+        process_tree::end(std::process::id(), &found, process_tree::ticks(duration(seconds)))
+    });
 }
 
 fn duration(seconds: f64) -> Duration {
@@ -593,66 +591,14 @@ fn payload_limit() -> usize {
     given.unwrap_or(Config::default().limits.blob_bytes as usize)
 }
 
-/// Moves the node's socket away from descriptor 0, which tasks would use as their stdin.
-fn take_stdin() -> PyResult<UnixStream> {
-    // SAFETY: plain system calls; only the returned stream owns the new descriptor.
-    unsafe {
-        let mut stat: libc::stat = std::mem::zeroed();
-        let is_socket =
-            libc::fstat(0, &raw mut stat) == 0 && stat.st_mode & libc::S_IFMT == libc::S_IFSOCK;
-        if !is_socket {
-            return Err(PyRuntimeError::new_err(
-                "file descriptor 0 is no socket: runners are started by a node, not by hand",
-            ));
-        }
-        let fd = check(libc::fcntl(0, libc::F_DUPFD_CLOEXEC, 3))?;
-        let socket = UnixStream::from_raw_fd(fd);
-        let null = check(libc::open(c"/dev/null".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC))?;
-        check(libc::dup2(null, 0))?;
-        libc::close(null);
-        Ok(socket)
-    }
-}
-
-fn check(result: libc::c_int) -> io::Result<libc::c_int> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
-}
-
-/// The process id of the node, as it told it.
-fn node_process() -> Option<libc::pid_t> {
-    std::env::var("HUSTINGS_NODE_PID").ok()?.parse().ok()
-}
-
-fn start_watchdog(socket: RawFd) -> io::Result<()> {
-    let node = node_process();
-    // SAFETY: a plain system call.
-    let parent = unsafe { libc::getppid() };
-    let watch = move || watch(socket, parent, node.unwrap_or(parent));
-    std::thread::Builder::new().name("hustings-watch".into()).stack_size(64 << 10).spawn(watch)?;
+/// Starts a thread that kills this runner and all its programs when the node is gone.
+fn start_watchdog(socket: &Channel) -> io::Result<()> {
+    let node = std::env::var("HUSTINGS_NODE_PID").ok().and_then(|text| text.parse().ok());
+    let node = NodeWatch::new(socket, node)?;
+    let watch = move || {
+        node.wait();
+        process_tree::end_with_programs();
+    };
+    std::thread::Builder::new().name("hustings-watch".into()).stack_size(256 << 10).spawn(watch)?;
     Ok(())
-}
-
-/// Waits until the node closes the socket or is gone, then kills this runner and all programs that it started.
-fn watch(socket: RawFd, parent: libc::pid_t, node: libc::pid_t) {
-    loop {
-        let mut entry = libc::pollfd { fd: socket, events: 0, revents: 0 };
-        // SAFETY: plain system calls on one live entry. A closed descriptor is reported as such.
-        unsafe {
-            let count = libc::poll(&raw mut entry, 1, WATCH_MS);
-            // If the node closes only its sending half, the loop ends by itself, and `poll` reports nothing here.
-            let hung_up = count > 0 && entry.revents != 0;
-            // A forked copy of the node may keep the socket open after the node has died.
-            let orphaned = libc::getppid() != parent
-                || (libc::kill(node, 0) < 0
-                    && io::Error::last_os_error().raw_os_error() == Some(libc::ESRCH));
-            if !hung_up && !orphaned {
-                continue;
-            }
-            programs::end(libc::getpid(), &[], 0);
-            if libc::getpgrp() == libc::getpid() {
-                libc::kill(0, libc::SIGKILL);
-            }
-            libc::kill(libc::getpid(), libc::SIGKILL);
-        }
-    }
 }

@@ -160,7 +160,7 @@ impl<T> Drop for Resident<T> {
 
 /// Called in a forked child: drops the references to the parent's threads, which do not exist here. Uses only atomics,
 /// since any lock may be held.
-pub(super) extern "C" fn forget_parent() {
+extern "C" fn forget_parent() {
     PROCESS.store(std::ptr::null_mut(), Ordering::Release);
     GENERATION.fetch_add(1, Ordering::Release);
     LOGBOOK.close();
@@ -170,9 +170,8 @@ pub(super) extern "C" fn forget_parent() {
 pub(super) fn watch_forks() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
-        // SAFETY: the handler uses only atomics. If the registration fails for lack of memory, `os.register_at_fork`
-        // still works.
-        unsafe { libc::pthread_atfork(None, None, Some(forget_parent)) };
+        // SAFETY: the handler uses only atomics.
+        unsafe { hustings_node::platform::own_process::after_fork(forget_parent) };
     });
 }
 

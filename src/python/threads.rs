@@ -16,8 +16,8 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
 use std::collections::HashMap;
+use std::ffi::c_long;
 use std::fmt;
-use std::os::raw::c_long;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -221,9 +221,8 @@ impl ThreadSeat {
     /// Ends interrupts of the present attempt. Returns True if one last `TaskTimeoutError` will arrive at once.
     fn shield(&self, py: Python<'_>) -> PyResult<bool> {
         if self.generation != generation() {
-            // The task forked, and the child process returned here. Only the parent may report. SAFETY: ends this
-            // process at once, as a forked child should.
-            unsafe { libc::_exit(0) };
+            // The task forked, and the child process returned here. Only the parent may report.
+            hustings_node::platform::own_process::exit_at_once();
         }
         let error = timeout_error(py)?;
         let mut control = self.seat.control();

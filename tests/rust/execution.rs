@@ -8,6 +8,7 @@ use hustings_core::state::command::{Function, FunctionSource, Report, TaskSpec};
 use hustings_core::task::Codec;
 use hustings_node::content::naming::name;
 use hustings_node::content::region::{LEAST, Region};
+use hustings_node::platform::runners;
 use hustings_node::runner::batch::RunnerEnd;
 use hustings_node::runner::frame::{self, Frame, PROTOCOL, RunResult};
 use hustings_node::runner::stream::FrameReader;
@@ -155,8 +156,8 @@ fn child() {
         socket.write_all(&out).expect("the node listens");
     };
     send(Frame::Ready { protocol: if mode == "stranger" { PROTOCOL + 1 } else { PROTOCOL } });
-    let mut batch = RunnerEnd::new([&io::stdout(), &io::stderr()]).expect("shared memory");
-    send(batch.announcement());
+    let mut batch = runners::own_output().and_then(RunnerEnd::new).ok();
+    batch.iter().for_each(|batch| send(batch.announcement()));
     let (mut loads, mut next) = (0, None);
     while let Some(body) = next.take().or_else(|| Some(frames.read_body().ok()??.to_vec())) {
         let run = match frame::decode(&body).expect("a frame") {
@@ -222,7 +223,7 @@ fn child() {
             _ => {}
         }
         let result = RunResult::Value { codec: Codec::Json, body: answer.as_bytes() };
-        next = batch.advance(seq, result);
+        next = batch.as_mut().and_then(|batch| batch.advance(seq, result));
         if next.is_none() {
             send(Frame::Done { seq, result });
         }

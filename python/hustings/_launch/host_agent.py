@@ -1,8 +1,8 @@
 """Runs on a host at the other end of ``ssh``, and installs, starts and stops one node there.
 
-This file is sent as text, so it imports only the standard library. Each request is a line of JSON
-on standard input, with its ``size`` bytes of content after it. Each answer is a line that begins
-with ``MARK``, because the user's shell may print other lines.
+This file is sent as text, so it imports only the standard library and ``environments``, which is
+sent too. Each request is a line of JSON on standard input, with its ``size`` bytes of content after
+it. Each answer is a line that begins with ``MARK``, because the user's shell may print other lines.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+from hustings._platform.environments import has_entry, with_entry
 
 MARK = "hustings-answer "
 NODE_MODULE = "hustings._launch.ssh_node"
@@ -126,10 +128,7 @@ def _free_address(wanted: list[int]) -> str:
 
 
 def _has_mark(pid: int, folder: Path) -> bool:
-    with contextlib.suppress(OSError):
-        variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-        return os.fsencode(f"{_VARIABLE}={folder}") in variables
-    return False
+    return has_entry(pid, f"{_VARIABLE}={folder}")
 
 
 def _node_process(folder: Path) -> int | None:
@@ -254,11 +253,11 @@ def stop(node: str, grace: float) -> bool:
         while _has_mark(pid, folder) and time.monotonic() < end:
             time.sleep(_POLL_S)
     end = time.monotonic() + _EXIT_S
-    while left := [x for x in os.listdir("/proc") if x.isdigit() and _has_mark(int(x), folder)]:
+    while left := with_entry(f"{_VARIABLE}={folder}"):
         if time.monotonic() > end:
-            raise HostError(f"the processes {', '.join(left)} do not end")
+            raise HostError(f"the processes {', '.join(map(str, left))} do not end")
         for other in left:
-            _signal(int(other), signal.SIGKILL)
+            _signal(other, signal.SIGKILL)
         time.sleep(_POLL_S)
     shutil.rmtree(folder, ignore_errors=True)
     return pid is not None

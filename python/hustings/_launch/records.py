@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from .. import certs
+from .._platform import files
 from ..errors import ConfigError
 
 DEFAULT_NAME = "default"
@@ -78,7 +78,7 @@ class Record:
             self.folder.mkdir(mode=0o700, exist_ok=True)
             file = (self.folder / "lock").open("ab")
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                files.lock(file.fileno(), wait=False)
             except BlockingIOError:
                 file.close()
                 return False

@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from ..signals import SignalWaiter
+from .._platform.signals import SignalWaiter
 from .host_agent import READY
 from .node_options import make_node
 

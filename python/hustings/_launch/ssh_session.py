@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from .._platform import environments
 from .._unpickling import VERSION
 from ..errors import ConfigError
 from ..names import in_one_line
@@ -48,6 +49,15 @@ def check_host(host: object) -> str:
             f"host {host!r}: give a name as ssh takes it, such as 'ada@b.example.org'"
         )
     return host
+
+
+def _agent_source() -> bytes:
+    """Return the agent's text, after lines that provide the one module of ours that it imports."""
+    name, needed = environments.__name__, Path(environments.__file__).read_bytes()
+    return (
+        f"module = sys.modules[{name!r}] = type(sys)({name!r}); exec({needed!r}, vars(module))\n"
+        f"exec({Path(host_agent.__file__).read_bytes()!r})"
+    ).encode()
 
 
 def _command(host: str, options: Sequence[str], own: Sequence[str], remote: list[str]) -> list[str]:
@@ -89,7 +99,7 @@ class Session:
         except OSError as error:
             self._errors.close()
             raise HostError(f"ssh cannot be run: {error.strerror}") from None
-        source = Path(host_agent.__file__).read_bytes()
+        source = _agent_source()
         self._unsent = b"%d\n%b" % (len(source), source)
 
     def ask(

@@ -17,6 +17,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from .. import _core, errors
 from .._numbers import plain
+from .._platform import processes
 from ..errors import (
     BindError,
     ConfigError,
@@ -326,13 +327,10 @@ class ProcessNode(LocalNode):
         return self.state == "running" and self._process.poll() is None
 
     def _halt(self) -> None:
-        os.kill(self._process.pid, signal.SIGSTOP)
-        # All threads go on until the one that gets the signal has had its turn on a core.
-        with contextlib.suppress(ChildProcessError):  # it has ended
-            os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        processes.suspend(self._process.pid)
 
     def _go_on(self) -> None:
-        os.kill(self._process.pid, signal.SIGCONT)
+        processes.resume(self._process.pid)
 
     def _tell(self, message: Mapping[str, Any]) -> None:
         assert self._process.stdin is not None

@@ -9,13 +9,13 @@ import math
 import os
 import pickle
 import sys
-import tempfile
-import weakref
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from .. import _initializers, parts
+from .._platform import require_processes
+from .._platform.files import TemporaryPath
 from ..errors import ConfigError, NotSerializableError
 from ..names import reference_of, unwrap
 from ..registry import search_folder
@@ -90,9 +90,9 @@ MAX_NUMBERED_GPUS = 4_096
 
 
 class _FileName(str):
-    """Tells runners where a file is. The file has no name, and lasts as long as this text."""
+    """Tells runners where a file is. The file lasts as long as this text."""
 
-    __slots__ = ("__weakref__",)
+    file: TemporaryPath
 
 
 def pack_initializer(
@@ -108,6 +108,7 @@ def pack_initializer(
     _initializers.check(initializer, initargs)
     if initializer is None:
         return ""
+    require_processes("initializer=", "call the function before the nodes start")
     from .._capture.script import CallPacker
     from .._unpickling import call_carried
 
@@ -124,11 +125,9 @@ def pack_initializer(
     body = pickle.dumps((function or reference_of(call_carried), arguments, buffers), 5)
     if len(body) <= MAX_INITIALIZER:
         return base64.b64encode(body).decode()
-    file = tempfile.TemporaryFile()  # noqa: SIM115
-    file.write(body)
-    file.flush()
-    name = _FileName(f"file:/proc/{os.getpid()}/fd/{file.fileno()}")
-    weakref.finalize(name, file.close).atexit = False
+    file = TemporaryPath(body)
+    name = _FileName(f"file:{file.path}")
+    name.file = file
     return name
 
 
@@ -144,6 +143,7 @@ def runner_settings(
     for name, setting, value in named:
         if value is None:
             continue
+        require_processes(f"{name}=", "leave it out")
         is_number = isinstance(value, (int, float)) and not isinstance(value, bool)
         if not is_number or not math.isfinite(value) or value < 1 or value != int(value):
             what = "bytes" if name == "memory" else "tasks"

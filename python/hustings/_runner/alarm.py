@@ -12,6 +12,7 @@ from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
 from .. import _core
+from .._platform import signals
 from ..errors import TaskTimeoutError
 from ..imports import asyncio
 from . import coroutine
@@ -26,7 +27,7 @@ _limit_s = 0.0
 _fired = False
 _begun = 0.0
 """When the attempt began, by the monotonic clock."""
-_set_handler, _set_timer = signal.signal, signal.setitimer
+_set_handler, _set_timer = signals.set_handler, signals.set_timer
 """The originals: what a task sets itself is taken back after it, see ``process``."""
 _programs: list[tuple[int, int]] = []
 """Processes that the attempt had started when it was interrupted. A shell that the exception ends

@@ -19,10 +19,10 @@ from collections.abc import Callable, Iterable
 from types import FrameType
 from typing import Any
 
-from .. import signals
+from .._platform import signals
 
-_putenv, _unsetenv, _set_handler = os.putenv, os.unsetenv, signal.signal
-_set_timer, _set_alarm, _set_mask = signal.setitimer, signal.alarm, signal.pthread_sigmask
+_putenv, _unsetenv, _set_handler = os.putenv, os.unsetenv, signals.set_handler
+_set_timer, _set_alarm, _set_mask = signals.set_timer, signals.set_alarm, signals.set_mask
 
 _WITH_THREADS = ("numpy", "scipy", "sklearn", "torch")
 """Modules that load math libraries with threads."""
@@ -98,18 +98,19 @@ def _note_handler(signalnum: Any, handler: Any) -> Any:
 @functools.wraps(_set_timer)
 def _note_timer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
     _note(_TIMER, which, _set_timer, which, 0)
-    return _set_timer(which, seconds, interval)
+    left: tuple[float, float] = _set_timer(which, seconds, interval)
+    return left
 
 
 @functools.wraps(_set_alarm)
 def _note_alarm(seconds: int) -> int:
     _note(_TIMER, signal.ITIMER_REAL, _set_timer, signal.ITIMER_REAL, 0)
-    return _set_alarm(seconds)
+    return int(_set_alarm(seconds))
 
 
 @functools.wraps(_set_mask)
 def _note_mask(how: int, mask: Iterable[int]) -> set[int | signal.Signals]:
-    before = _set_mask(how, mask)
+    before: set[int | signal.Signals] = _set_mask(how, mask)
     if threading.current_thread() is threading.main_thread():  # each has its own
         _note(_MASK, 0, _set_mask, signal.SIG_SETMASK, before)
     return before

@@ -16,6 +16,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
 from .. import tracing
+from .._platform import require_processes
 from .._portable import PortableFunction, entered
 from ..errors import HustingsError, TaskTimeoutError
 from ..imports import asyncio
@@ -149,6 +150,7 @@ def _run(fn: Any, args: Any, kwargs: Any, seat: Seat) -> Any:
     if isinstance(value, CoroutineType):
         return coroutine.run(value, seat.seq)
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+        require_processes(f"the generator task {value.__qualname__}", "return a list")
         raise TypeError(
             f"{value.__qualname__} yields, which needs a process; use run_in='process', or return "
             "a list"

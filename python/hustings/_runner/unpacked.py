@@ -7,17 +7,16 @@ that nobody holds, so those of killed runners go too.
 from __future__ import annotations
 
 import atexit
-import fcntl
 import os
 import shutil
-import stat
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from .._platform.files import lock, private_folder
 from .._shipping.bundle import Bundle
 
+_PREFIX = "hustings-code"
 _EARLIER_S = 2
 """Unpacked files are dated back, so that a change in the same second shows."""
 
@@ -26,7 +25,7 @@ class UnpackedCopy:
     """The folder with the files of a bundle. It stays as long as this process."""
 
     def __init__(self, name: str, bundle: Bundle) -> None:
-        self._bundle, self._folder = bundle, _private_folder() / name
+        self._bundle, self._folder = bundle, private_folder(_PREFIX) / name
         self.root = self._folder / "tree"
         self._held: int | None = None
         atexit.register(self._release, os.getpid())
@@ -38,12 +37,12 @@ class UnpackedCopy:
         done = self._folder / f"client-{client}"
         if self._is_held() and done.exists():
             return
-        with _locked(_private_folder(), fcntl.LOCK_EX):
+        with _locked(private_folder(_PREFIX)):
             if not self._is_held():
                 _remove_unused(self._folder.parent)
                 self._folder.mkdir(exist_ok=True)
                 self._held = os.open(self._folder, os.O_RDONLY)
-                fcntl.flock(self._held, fcntl.LOCK_SH)
+                lock(self._held, shared=True)
             if not done.exists():
                 with (self._folder / "began").open("ab") as file:
                     began = int(os.fstat(file.fileno()).st_mtime)
@@ -60,25 +59,15 @@ class UnpackedCopy:
     def _release(self, process: int) -> None:
         if os.getpid() == process and self._held is not None:
             os.close(self._held)
-            with suppress(OSError), _locked(self._folder.parent, fcntl.LOCK_EX):
+            with suppress(OSError), _locked(self._folder.parent):
                 _remove_unused(self._folder.parent)
 
 
-def _private_folder() -> Path:
-    # Machines may share their temporary folder, but not its locks.
-    path = Path(tempfile.gettempdir(), f"hustings-code-{os.getuid()}-{os.uname().nodename}")
-    path.mkdir(mode=0o700, exist_ok=True)
-    status = path.lstat()
-    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:
-        raise PermissionError(f"{path} is not this user's private folder; remove it, or set TMPDIR")
-    return path
-
-
 @contextmanager
-def _locked(folder: Path, how: int) -> Iterator[None]:
+def _locked(folder: Path, *, wait: bool = True) -> Iterator[None]:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
-        fcntl.flock(descriptor, how)
+        lock(descriptor, wait=wait)
         yield
     finally:
         os.close(descriptor)
@@ -86,6 +75,6 @@ def _locked(folder: Path, how: int) -> Iterator[None]:
 
 def _remove_unused(parent: Path) -> None:
     for folder in list(parent.iterdir()):
-        with suppress(OSError), _locked(folder, fcntl.LOCK_EX | fcntl.LOCK_NB):
+        with suppress(OSError), _locked(folder, wait=False):
             # Renamed first, so that nobody takes what is left after a kill for the whole.
             shutil.rmtree(folder.rename(parent / os.urandom(8).hex()), ignore_errors=True)

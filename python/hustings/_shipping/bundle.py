@@ -114,12 +114,19 @@ def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryvie
     entries = dict.fromkeys(os.path.abspath(entry) for entry in sys.path if isinstance(entry, str))
     search_path = [x for x in entries if any(path.startswith(os.path.join(x, "")) for path in code)]
     folders = [*map(os.path.dirname, contents), *namespaces.values(), *search_path]
-    root = os.path.commonpath([*folders, data.folder] if data.folder else folders)
+    try:
+        root = os.path.commonpath([*folders, data.folder] if data.folder else folders)
+    except ValueError:
+        raise ConfigError("they are on several drives; put them on one") from None
+
+    def relative(path: str) -> str:
+        return os.path.relpath(path, root).replace(os.sep, "/")
+
     manifest = Manifest(
-        modules={name: os.path.relpath(path, root) for name, (path, _) in modules.items()},
-        namespaces={name: os.path.relpath(path, root) for name, path in namespaces.items()},
-        search_path=[os.path.relpath(path, root) for path in search_path],
-        folder=os.path.relpath(data.folder, root) if data.folder else None,
+        modules={name: relative(path) for name, (path, _) in modules.items()},
+        namespaces={name: relative(path) for name, path in namespaces.items()},
+        search_path=[relative(path) for path in search_path],
+        folder=relative(data.folder) if data.folder else None,
         origin=root if data.folder else None,
     )
     file = io.BytesIO()
@@ -127,7 +134,7 @@ def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryvie
         archive.writestr(zipfile.ZipInfo(_MANIFEST), json.dumps(asdict(manifest), sort_keys=True))
         for path, (mode, content) in sorted(contents.items()):
             ending = "/" if stat.S_ISDIR(mode) else ""
-            entry = zipfile.ZipInfo(_TREE + os.path.relpath(path, root) + ending)
+            entry = zipfile.ZipInfo(_TREE + relative(path) + ending)
             entry.external_attr = (mode & stat.S_IXUSR) << 16
             # Data may be large, and compressing it would take longer than sending it.
             how = zipfile.ZIP_DEFLATED if path in sources else zipfile.ZIP_STORED

@@ -12,6 +12,7 @@ import warnings
 from collections.abc import Sequence
 from typing import Any
 
+from .._platform import require_processes
 from . import terminal
 from .arguments import (
     ID_HELP,
@@ -38,6 +39,8 @@ from .arguments import (
 OK, FAILED, USAGE, CUT_SHORT = 0, 1, 2, 3
 MAX_UP = 64
 """Nodes that one ``hustings up`` starts."""
+_WITH_PROCESSES = ("node", "up", "down", "demo", "bench")
+"""Commands whose nodes are processes of their own."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -51,7 +54,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         words = [*words[1:], "--help"]
     arguments = parser.parse_args(words)
     warnings.showwarning = _warn
+    terminal.tolerate_encoding()
     try:
+        if words[0] in _WITH_PROCESSES:
+            require_processes(f"`hustings {words[0]}`", "start nodes with hs.Node in a script")
         return int(arguments.run(arguments))
     except KeyboardInterrupt:
         terminal.report("interrupted", "yellow")

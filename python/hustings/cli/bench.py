@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from .._core import __version__
+from .._platform.usage import MachineTime, children, cpu_seconds, describe_machine, peak_rss_mib
 from ..bench_tasks import echo, nothing
 from ..cluster import Cluster
 from ..errors import ConfigError
 from ..future import gather
 from ..tasks import Task, task
 from .plain_copy import plain_copy
-from .usage import MachineTime, children, cpu_seconds, describe_machine, peak_rss_mib
 
 if TYPE_CHECKING:
     from .._core import Future

@@ -11,6 +11,7 @@ import time
 from types import FrameType
 
 from .._core import Future
+from .._platform import HAS_PROCESSES
 from ..cluster import Cluster
 from ..config import Config
 from ..tasks import task
@@ -53,7 +54,7 @@ def run(n: int, *, port: int, profile: str | None, as_json: bool) -> int:
         cluster = Cluster.local(
             n,
             name="class",
-            isolated=True,
+            isolated=HAS_PROCESSES,
             slots=1,
             loads=[LOADS[i % len(LOADS)] for i in range(n)],
             # With the default policy tasks wait at the leader, and a class would see no steal.

@@ -15,6 +15,7 @@ import warnings
 from pathlib import Path
 
 from .. import _core, certs, loads
+from .._platform.signals import CUT_SHORT, SignalWaiter
 from ..config import Config, read_toml
 from ..errors import (
     AuthError,
@@ -29,7 +30,6 @@ from ..errors import (
 from ..node import Node
 from ..options import check_labels, check_resources
 from ..registry import import_initializer
-from ..signals import CUT_SHORT, SignalWaiter
 from ..text_file import read_text
 from .service import ServiceManager
 

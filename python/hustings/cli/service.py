@@ -44,7 +44,7 @@ class ServiceManager:
         address = "\0" + self._path[1:] if self._path.startswith("@") else self._path
         text = "\n".join(words).encode("utf-8", "replace")
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as link:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as link:
                 link.sendto(text, address)
         except OSError:
             return False  # a service manager that does not listen is no reason to stop

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import shutil
 import sys
@@ -39,6 +40,12 @@ def paint_state(word: str) -> str:
 def report(text: str, style: Style, prefix: str = "hustings:") -> None:
     """Print an error or a warning on standard error, since standard output may be JSON."""
     print(f"{paint(prefix, style, sys.stderr)} {text}", file=sys.stderr)
+
+
+def tolerate_encoding() -> None:
+    """Escape the characters that standard output cannot encode, as a pipe on Windows may not."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
+        sys.stdout.reconfigure(errors="backslashreplace")
 
 
 def _is_terminal(stream: TextIO | None) -> bool:

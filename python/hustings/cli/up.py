@@ -17,6 +17,7 @@ from .._launch.node_options import free_ports
 from .._launch.records import state_dir as state_dir
 from .._local.nodes import node_dir, plan_voters
 from .._local.runners import package_env, runner_argv
+from .._platform.processes import start_time
 from ..config import Config
 from ..errors import ConfigError, HustingsError
 from ..registry import check_modules, import_tasks
@@ -154,7 +155,7 @@ def _launch(
         )
     pid = process.pid
     _children[pid] = process
-    place = {"name": name, "address": address, "pid": pid, "log": str(log), "born": _born(pid)}
+    place = {"name": name, "address": address, "pid": pid, "log": str(log), "born": start_time(pid)}
     return {**place, "options": options, "cwd": cwd or os.getcwd()}
 
 
@@ -233,16 +234,7 @@ def _is_ours(node: dict[str, Any]) -> bool:
     except HustingsError:
         pass
     born = node.get("born")
-    return born is not None and born == _born(node["pid"])
-
-
-def _born(pid: int) -> int | None:
-    """When the process started, in the kernel's ticks; ``None`` where that cannot be known."""
-    try:
-        text = Path(f"/proc/{pid}/stat").read_text(encoding="ascii", errors="replace")
-        return int(text.rpartition(")")[2].split()[19])
-    except (OSError, ValueError, IndexError):
-        return None
+    return born is not None and born == start_time(node["pid"])
 
 
 def _alive(pid: int) -> bool:

@@ -5,7 +5,6 @@ Nodes on the script's machine open the file. Others get a copy, and a call that 
 
 from __future__ import annotations
 
-import contextlib
 import importlib
 import os
 import pickle
@@ -17,6 +16,7 @@ from typing import Any
 import joblib._memmapping_reducer  # type: ignore[import-untyped,import-not-found,unused-ignore]
 
 from .. import _core
+from .._platform.files import has_lost_its_name
 from ..errors import HustingsError
 
 _copies: dict[int, tuple[weakref.ref[Any], int, str]] = {}
@@ -32,23 +32,13 @@ def reduce(is_local: Callable[[], bool], value: Any) -> Any:
     if backing is None or backing.mode not in ("r+", "w+") or not value.size:
         return NotImplemented
     path, address = str(backing.filename), value.ctypes.data
-    if backing.filename is None or not is_local() or not _is_named(address, path):
+    is_named = backing.filename is not None and os.path.exists(path)
+    if not is_named or not is_local() or has_lost_its_name(backing._mmap, address):
         return watch_copy, (numpy.array(value, subok=False), path)
     mapped = backing.offset, backing.nbytes
     # joblib's own reducer gets transposed and reversed views wrong.
     view = value.shape, value.dtype, address - backing.ctypes.data, value.strides
     return open_file, (path, _identity(path), mapped, view, isinstance(value, numpy.memmap))
-
-
-def _is_named(address: int, path: str) -> bool:
-    """Returns True if the file that is mapped at this address has not been removed or replaced."""
-    with contextlib.suppress(OSError), open("/proc/self/maps", "rb") as maps:
-        for line in maps:
-            if line.endswith(b"(deleted)\n"):
-                start, end = (int(x, 16) for x in line.split()[0].split(b"-"))
-                if start <= address < end:
-                    return False
-    return os.path.exists(path)
 
 
 def _identity(path: str) -> tuple[int, int]:

@@ -1,32 +1,27 @@
 //! Memory that processes on one machine share, for large arguments and results. It is written once, sealed, and mapped
-//! by its readers. The kernel frees it when the last process releases it or dies.
+//! by its readers. It is freed when the last process releases it.
 //!
-//! Other processes find a region through a file descriptor of a process that has it. Descriptors are few and results
-//! are kept for long, so only the newest regions of a process keep theirs, and those that are offered to somebody.
+//! Other processes find a region through a process that has its file open. Descriptors are few and results are kept for
+//! long, so only the newest regions of a process keep theirs, and those that are offered to somebody.
 
-use crate::platform::lock;
+use crate::platform::shared_memory::SharedFile;
+use crate::platform::{files, limits, lock};
 use bytes::Bytes;
 use hustings_core::ids::{BlobId, BlobRef};
+use memmap2::{MmapOptions, MmapRaw};
 use std::collections::{BTreeMap, VecDeque};
-use std::ffi::CString;
-use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Deref;
-use std::os::fd::{AsRawFd, FromRawFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 /// Above this size in bytes, a blob is shared rather than sent, where that is possible.
 pub const LEAST: usize = 64 << 10;
 /// Maximum number of regions that keep a descriptor without need, also as a share of all descriptors: one of so many.
-const MAX_OPEN: libc::rlim_t = 1_024;
-const SHARE_OF_FILES: libc::rlim_t = 8;
+const MAX_OPEN: u64 = 1_024;
+const SHARE_OF_FILES: u64 = 8;
 /// Maximum number of mappings in a process; further blobs are copied. The kernel allows 65,530 by default.
 const MAX_MAPPINGS: usize = 24_576;
-/// With these seals, no process can change the memory.
-const SEALS: libc::c_int =
-    libc::F_SEAL_SEAL | libc::F_SEAL_SHRINK | libc::F_SEAL_GROW | libc::F_SEAL_WRITE;
 
 /// Nodes and clients in one process share one copy.
 static REGIONS: Mutex<Regions> =
@@ -46,22 +41,21 @@ struct Regions {
 pub struct Region {
     blob: BlobRef,
     /// Open as long as `kept` or an [`OpenRegion`] has it.
-    file: Weak<File>,
-    kept: Mutex<Option<Arc<File>>>,
+    file: Weak<SharedFile>,
+    kept: Mutex<Option<Arc<SharedFile>>>,
     mapping: Mapping,
 }
 
 /// A region that is being written.
 pub(crate) struct Draft {
     blob: BlobRef,
-    file: File,
+    file: SharedFile,
 }
 
 /// A sealed file in this process's address space. If it is writable, changes are private.
 #[derive(Debug)]
 pub struct Mapping {
-    start: *mut u8,
-    size: usize,
+    memory: MmapRaw,
     is_writable: bool,
 }
 
@@ -69,29 +63,24 @@ pub struct Mapping {
 #[derive(Clone, Debug)]
 pub struct OpenRegion {
     region: Arc<Region>,
-    file: Arc<File>,
+    file: Arc<SharedFile>,
 }
 
-// SAFETY: the value only owns an address range. The memory of a read-only one never changes.
-unsafe impl Send for Mapping {}
-// SAFETY: as for `Send`.
-unsafe impl Sync for Mapping {}
-
 impl Mapping {
-    fn new(file: &File, size: usize, is_writable: bool) -> io::Result<Self> {
+    fn new(file: &SharedFile, size: usize, is_writable: bool) -> io::Result<Self> {
         if !has_room() {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        let protection = libc::PROT_READ | if is_writable { libc::PROT_WRITE } else { 0 };
+        let mut range = MmapOptions::new();
+        range.len(size);
         // Private, because Linux before 6.7 refuses a shared mapping of a sealed file. Its pages are still shared.
-        let (null, kind) = (std::ptr::null_mut(), libc::MAP_PRIVATE);
-        // SAFETY: a new mapping of a file that cannot shrink.
-        let start = unsafe { libc::mmap(null, size, protection, kind, file.as_raw_fd(), 0) };
-        if start == libc::MAP_FAILED {
-            return Err(io::Error::last_os_error());
-        }
+        // SAFETY: the file is sealed, so it neither changes nor shrinks.
+        let memory = match is_writable {
+            true => unsafe { range.map_copy(file.file()) }?.into(),
+            false => unsafe { range.map_copy_read_only(file.file()) }?.into(),
+        };
         MAPPINGS.fetch_add(1, Ordering::Relaxed);
-        Ok(Mapping { start: start.cast(), size, is_writable })
+        Ok(Mapping { memory, is_writable })
     }
 
     /// Maps the region that another process offers at `place`, and keeps no descriptor.
@@ -100,11 +89,11 @@ impl Mapping {
     }
 
     pub fn start(&self) -> *mut u8 {
-        self.start
+        self.memory.as_mut_ptr()
     }
 
     pub fn size(&self) -> usize {
-        self.size
+        self.memory.len()
     }
 
     pub fn is_writable(&self) -> bool {
@@ -114,8 +103,6 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: it was mapped with this size, and there are no references left.
-        unsafe { libc::munmap(self.start.cast(), self.size) };
         MAPPINGS.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -126,67 +113,32 @@ impl Draft {
         if !has_room() {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        let name = CString::new(name_of(blob.id))?;
-        let flags = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
-        // SAFETY: plain system calls; only `file` owns the new descriptor.
-        let file = unsafe {
-            match libc::memfd_create(name.as_ptr(), flags) {
-                -1 => return Err(io::Error::last_os_error()),
-                descriptor => File::from_raw_fd(descriptor),
-            }
-        };
-        Ok(Draft { blob, file })
+        Ok(Draft { blob, file: SharedFile::create(&label(blob))? })
     }
 
     pub(crate) fn write(&mut self, piece: &[u8]) -> io::Result<()> {
-        self.file.write_all(piece)
+        self.file.file().write_all(piece)
     }
 
     /// The content of a complete draft: as a region, or as a copy if it cannot be sealed or mapped.
     pub(crate) fn into_content(self) -> io::Result<Bytes> {
         let (file, size) = (Arc::new(self.file), self.blob.size as usize);
-        if let Ok(region) = seal(&file).and_then(|()| Region::map(self.blob, file.clone())) {
+        if let Ok(region) = file.seal().and_then(|()| Region::map(self.blob, file.clone())) {
             return Ok(region.content());
         }
         let mut copy = vec![0; size];
-        file.read_exact_at(&mut copy, 0).map(|()| copy.into())
+        files::read_exact_at(file.file(), &mut copy, 0).map(|()| copy.into())
     }
 }
 
-fn seal(file: &File) -> io::Result<()> {
-    // SAFETY: a plain system call on an owned descriptor.
-    match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, SEALS) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
-    }
-}
-
-/// Opens the file of a region at `place`. `None`: it is on another machine, may not be read, or is not this blob.
-fn open_file(place: &str, blob: BlobRef) -> Option<File> {
-    let numbers = place.strip_prefix("/proc/")?.split_once("/fd/")?;
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    if !is_number(numbers.0) || !is_number(numbers.1) {
-        return None;
-    }
-    // Checked first, because opening a device or a pipe can have effects.
-    let file = leads_to(place, blob.id).then(|| File::open(place).ok())??;
-    // The other process may have given the number to another region meanwhile.
-    if !leads_to(&format!("/proc/self/fd/{}", file.as_raw_fd()), blob.id) {
-        return None;
-    }
-    let found = file.metadata().ok()?;
-    // SAFETY: plain system calls.
-    let (seals, me) =
-        unsafe { (libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS), libc::geteuid()) };
-    // A process of the same user could change this process anyway, so the name is trusted without checking the content.
-    (seals != -1 && seals & SEALS == SEALS && found.uid() == me && found.len() == blob.size)
-        .then_some(file)
+fn open_file(place: &str, blob: BlobRef) -> Option<SharedFile> {
+    SharedFile::open(place, &label(blob), blob.size)
 }
 
 impl OpenRegion {
-    /// The path under which other processes on this machine find the region.
+    /// The text by which other processes on this machine find the region.
     pub fn place(&self) -> String {
-        format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
+        self.file.place()
     }
 
     /// A mapping whose changes are private.
@@ -226,7 +178,7 @@ impl Region {
         }
         let mut draft = Draft::begin(blob)?;
         pieces.into_iter().try_for_each(|piece| draft.write(piece))?;
-        seal(&draft.file)?;
+        draft.file.seal()?;
         Region::map(blob, Arc::new(draft.file))
     }
 
@@ -239,7 +191,7 @@ impl Region {
         Region::map(blob, Arc::new(open_file(place, blob)?)).ok().map(|opened| opened.region)
     }
 
-    fn map(blob: BlobRef, file: Arc<File>) -> io::Result<OpenRegion> {
+    fn map(blob: BlobRef, file: Arc<SharedFile>) -> io::Result<OpenRegion> {
         let mapping = Mapping::new(&file, blob.size as usize, false)?;
         let kept = Mutex::new(Some(file.clone()));
         let region = Arc::new(Region { blob, file: Arc::downgrade(&file), kept, mapping });
@@ -279,9 +231,9 @@ struct Content(Arc<Region>);
 
 impl AsRef<[u8]> for Content {
     fn as_ref(&self) -> &[u8] {
-        let Mapping { start, size, .. } = self.0.mapping;
+        let mapping = &self.0.mapping;
         // SAFETY: the mapping has this size and is never written to.
-        unsafe { std::slice::from_raw_parts(start, size) }
+        unsafe { std::slice::from_raw_parts(mapping.start(), mapping.size()) }
     }
 }
 
@@ -291,29 +243,17 @@ fn has_room() -> bool {
 
 /// Number of regions that may keep their descriptor.
 fn most_open() -> usize {
-    let mut files = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: a plain system call that writes to a live value.
-    unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut files) };
-    (files.rlim_cur / SHARE_OF_FILES).min(MAX_OPEN) as usize
+    limits::open_files().map_or(MAX_OPEN, |files| MAX_OPEN.min(files / SHARE_OF_FILES)) as usize
 }
 
-/// True if the descriptor at `place` is that of this blob's region now.
-fn leads_to(place: &str, id: BlobId) -> bool {
-    let wanted = format!("/memfd:{} (deleted)", name_of(id));
-    std::fs::read_link(place).is_ok_and(|target| target.as_os_str() == wanted.as_str())
-}
-
-fn name_of(id: BlobId) -> String {
-    format!("hustings-{id}")
+fn label(blob: BlobRef) -> String {
+    format!("hustings-{}", blob.id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::content::naming::name;
-
-    /// For tests that make so many regions that all others lose their descriptors.
-    static MANY: Mutex<()> = Mutex::new(());
 
     /// Forgets a region, so that this process opens the blob like another one. Other tests have regions too.
     fn forget(blob: BlobRef) {
@@ -343,33 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_descriptor_that_is_reused_meanwhile_gives_no_other_content() -> io::Result<()> {
-        let _alone = lock(&MANY);
-        let wanted = Region::make(name(b"wanted"), [&b"wanted"[..]])?;
-        let other = Region::make(name(b"others"), [&b"others"[..]])?;
-        let reused = OpenRegion { file: Arc::new(wanted.file.try_clone()?), ..wanted.clone() };
-        forget(wanted.blob());
-        std::thread::scope(|scope| {
-            let reader = scope.spawn(|| {
-                let open = || Region::open(&reused.place(), wanted.blob());
-                for opened in std::iter::repeat_with(open).flatten().take(5_000) {
-                    assert_eq!(opened.content(), b"wanted".as_slice());
-                }
-            });
-            for next in [&other, &wanted].into_iter().cycle().take_while(|_| !reader.is_finished())
-            {
-                // SAFETY: a plain system call on owned descriptors.
-                unsafe {
-                    libc::dup3(next.file.as_raw_fd(), reused.file.as_raw_fd(), libc::O_CLOEXEC)
-                };
-            }
-        });
-        Ok(())
-    }
-
-    #[test]
     fn old_regions_keep_their_content_and_give_back_their_descriptors() -> io::Result<()> {
-        let _alone = lock(&MANY);
         let most = most_open();
         let offered = Region::make(name(b"offered"), [&b"offered"[..]])?;
         let make = |i: usize| Region::make(name(&i.to_le_bytes()), [&i.to_le_bytes()[..]]);

@@ -1,6 +1,6 @@
 //! The source of a node's load: measured, or given with `loads=` so that one machine can simulate several.
 
-use super::Sampler;
+use crate::platform::measurements::Sampler;
 use hustings_core::error::{Error, Result};
 use hustings_core::load::Load;
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl LoadSource {
     /// True if the last sample contains a CPU value. A measured source needs two readings for that.
     pub(crate) fn has_reading(&self) -> bool {
         match self {
-            LoadSource::Measured(sampler) => sampler.compared,
+            LoadSource::Measured(sampler) => sampler.has_reading(),
             LoadSource::Constant(_) | LoadSource::Trace { .. } => true,
         }
     }
@@ -47,14 +47,14 @@ impl LoadSource {
     /// Sets the number of cores that thread tasks in this process use. They count as load, unlike the node's own use.
     pub(crate) fn set_of_tasks(&mut self, cores: f64) {
         if let LoadSource::Measured(sampler) = self {
-            sampler.of_tasks = cores;
+            sampler.set_of_tasks(cores);
         }
     }
 
     /// Number of cores that this node may use, as of the last sample.
     pub(crate) fn cores(&self) -> f64 {
         match self {
-            LoadSource::Measured(sampler) => sampler.allowed,
+            LoadSource::Measured(sampler) => sampler.cores(),
             _ => 1.0,
         }
     }

@@ -6,8 +6,9 @@ use super::routes::Route;
 use super::socket::{Socket, Wire, distrusted};
 use super::tunnel::{self, Pipe};
 use crate::clock::{Clock, START};
-use crate::net::{describe, local_socket};
+use crate::net::describe;
 use crate::platform::lock;
+use crate::platform::sockets;
 use crate::proto as pb;
 use crate::tls::Identity;
 use crate::tls::verify::{End, Expected, explain};
@@ -22,7 +23,7 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tonic::Code;
 use tonic::codegen::{Service, StdError};
@@ -65,7 +66,7 @@ impl Service<Uri> for Connector {
 impl Connector {
     async fn connect(&self, uri: Uri) -> Result<Socket, StdError> {
         if let Some(door) = &self.dialler.door {
-            return Ok(dial_node(door)?);
+            return Ok(Socket::dialled(Wire::Local(sockets::dial_async(door)?)));
         }
         let place = &uri.authority().map_or_else(String::new, ToString::to_string);
         if relayed_node(place).is_some() {
@@ -175,12 +176,6 @@ impl Connector {
             Err(io::Error::new(io::ErrorKind::TimedOut, problem).into())
         })
     }
-}
-
-fn dial_node(door: &str) -> io::Result<Socket> {
-    let stream = local_socket::dial(door)?;
-    stream.set_nonblocking(true)?;
-    Ok(Socket::dialled(Wire::Local(UnixStream::from_std(stream)?)))
 }
 
 /// Connects to `uri` and measures the round trip.

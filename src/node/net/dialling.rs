@@ -164,10 +164,8 @@ impl Dialler {
     }
 
     fn watchful(&self) -> Connector {
-        #[cfg_attr(not(target_os = "linux"), allow(unused_mut))]
         let mut connector = self.connector();
-        #[cfg(target_os = "linux")]
-        connector.tcp.set_tcp_user_timeout(Some(UNACKNOWLEDGED));
+        crate::platform::sockets::limit_unacknowledged(&mut connector.tcp, UNACKNOWLEDGED);
         connector
     }
 }

@@ -1,12 +1,8 @@
-//! The Unix socket on which a node serves its own tasks, as the runners see it.
+//! The local socket on which a node serves its own tasks, as the runners see it.
 //!
 //! On this socket, a runner reports when a task waits for other tasks. The connection starts with `S`. For each
 //! wait, the runner sends `p`; the node answers `y`, or `n` and the maximum number of waiting tasks. After the wait,
 //! the runner sends `r`; the node answers `y` once there is a free slot.
-
-use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::SocketAddr;
 
 /// Environment variable with the name of the socket, for runners.
 pub const SOCKET_VARIABLE: &str = "HUSTINGS_TASK_DOOR";
@@ -20,13 +16,3 @@ pub const PAUSE: u8 = b'p';
 pub const RESUME: u8 = b'r';
 /// The node agrees.
 pub const YES: u8 = b'y';
-
-/// An abstract socket address. It is not in the file system, so nothing is left of it when the process dies.
-pub fn address(name: &str) -> io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(name)
-}
-
-/// Connects to the node that runs this task.
-pub fn dial(name: &str) -> io::Result<std::os::unix::net::UnixStream> {
-    std::os::unix::net::UnixStream::connect_addr(&address(name)?)
-}

@@ -3,6 +3,7 @@
 
 use super::access::Caller;
 use super::tunnel::Pipe;
+use crate::platform::sockets::LocalStream;
 use crate::tls::verify::{End, explain};
 use crate::tls::{Identity, Role};
 use std::future::Future;
@@ -11,7 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 use tokio_rustls::TlsStream;
@@ -41,8 +42,8 @@ pub enum Wire {
     Plain(TcpStream),
     /// TLS.
     Secret(Box<TlsStream<TcpStream>>),
-    /// A Unix socket.
-    Local(UnixStream),
+    /// The local socket of a node and its tasks.
+    Local(LocalStream),
     /// A tunnel without TLS inside.
     Tunnel(Pipe),
     /// A tunnel with TLS inside.

@@ -58,8 +58,19 @@ unsafe impl GlobalAlloc for Allocator {
 pub(crate) fn trim() {
     mimalloc::collect(true);
     // SAFETY: malloc_trim(3) may be called at any time from any thread.
-    #[cfg(target_env = "gnu")]
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
     unsafe {
         libc::malloc_trim(0);
+    }
+}
+
+/// For a process that is a node and nothing else: its threads share two arenas of glibc's malloc, unless
+/// `MALLOC_ARENA_MAX` is set. With an arena for each thread, memory that one thread frees is lost for the others, and a
+/// busy node with `HUSTINGS_MALLOC=system` grows to four times what it uses.
+pub fn share_arenas() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+        // SAFETY: mallopt(3) may be called at any time.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, 2) };
     }
 }

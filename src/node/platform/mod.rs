@@ -1,12 +1,26 @@
-//! The process that a node runs in: memory, threads, locks, random numbers and time zones.
+//! The machine and the process that a node runs in. All that differs between operating systems is in this module.
+//!
+//! Linux has its own implementation of several parts. macOS uses portable ones, and Windows those that need no Unix.
+//! [`System`] chooses between them at run time, so that all can be tested under Linux.
 
-pub(crate) mod allocator;
+pub mod allocator;
 pub(crate) mod async_runtime;
 pub(crate) mod background;
+pub(crate) mod files;
 pub(crate) mod freeze;
+pub(crate) mod limits;
+pub mod measurements;
+pub mod own_process;
+pub mod process_tree;
 pub mod random;
+pub mod runners;
+pub mod shared_memory;
+pub mod sockets;
+mod system;
 pub mod time_zones;
 pub(crate) mod watch;
+
+pub use system::System;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -19,7 +19,6 @@ pub mod frame;
 mod gpus;
 mod output;
 mod pool_state;
-pub mod programs;
 mod reader;
 mod slot;
 pub mod stream;
@@ -30,6 +29,7 @@ mod turns;
 mod values;
 
 use crate::clock::Clock;
+use crate::platform::{process_tree, runners};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId};
@@ -188,6 +188,7 @@ impl Pool {
     /// Keeps `count` idle runners ready, as far as there are slots for them. Returns when they have started or failed
     /// to start.
     pub async fn keep_ready(&self, count: usize) {
+        let count = if runners::are_available() { count } else { 0 };
         self.inner.update(|roster, now, acts| roster.keep_ready(now, count, acts));
         self.inner.wait_until(|roster| !roster.is_starting()).await;
     }
@@ -343,7 +344,7 @@ impl Inner {
             // The send fails only if the node itself is gone.
             Act::End(ended) => drop(self.ended.send(ended)),
             Act::Weigh(processes) => {
-                let weigh = |(id, process)| Some((id, programs::own_memory(process)?));
+                let weigh = |(id, process)| Some((id, process_tree::own_memory(process)?));
                 let weights: Vec<_> = processes.into_iter().filter_map(weigh).collect();
                 self.update(|roster, now, acts| roster.on_weighed(now, &weights, acts));
             }

@@ -8,14 +8,15 @@
 //! progress. If a task forges such a line, it affects only itself.
 
 use crate::log::lines::{LOGBOOK, Line, Speaker, level, one_record};
+use crate::platform::runners::{self, Channel, Pipes};
 use bytes::Bytes;
 use hustings_core::ids::TaskId;
 use hustings_core::messages::Progress;
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum length of a line in bytes. A longer one is split.
 pub(crate) const MAX_LINE: usize = 8 << 10;
@@ -50,13 +51,10 @@ pub(super) trait AttemptTracker {
     fn progressed(&self, progress: Progress);
 }
 
-/// The reading ends of a runner's stdout and stderr.
-pub(super) type Pipes = [OwnedFd; 2];
-
 /// A runner's socket and pipes as one source of frames.
 pub(super) struct RunnerOutput<'a, W> {
-    socket: &'a UnixStream,
-    pipes: [Option<OwnedFd>; 2],
+    socket: &'a Channel,
+    pipes: [Option<File>; 2],
     /// Incomplete lines.
     open: [Vec<u8>; 2],
     tail: Tail,
@@ -64,8 +62,8 @@ pub(super) struct RunnerOutput<'a, W> {
     tracker: W,
     /// The present attempt, once it was needed.
     at_work: Option<AtWork>,
-    /// Timeout of a read in milliseconds; negative: none.
-    patience_ms: libc::c_int,
+    /// Timeout of a read.
+    patience: Option<Duration>,
 }
 
 /// The last bytes of the output, up to a limit.
@@ -78,7 +76,7 @@ struct Tail {
 impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
     /// Keeps the last `limit` bytes of each attempt's output.
     pub(super) fn new(
-        socket: &'a UnixStream,
+        socket: &'a Channel,
         pipes: Option<Pipes>,
         limit: usize,
         node: Arc<str>,
@@ -86,13 +84,13 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
     ) -> Self {
         let pipes = pipes.map_or([None, None], |pipes| pipes.map(Some));
         let tail = Tail { bytes: VecDeque::new(), limit, skipped: 0 };
-        let (open, at_work, patience_ms) = (Default::default(), None, -1);
-        RunnerOutput { socket, pipes, open, tail, node, tracker, at_work, patience_ms }
+        let (open, at_work, patience) = (Default::default(), None, None);
+        RunnerOutput { socket, pipes, open, tail, node, tracker, at_work, patience }
     }
 
     /// Sets the timeout of reads; they fail as `TimedOut`. `None`: no timeout.
     pub(super) fn set_patience(&mut self, milliseconds: Option<u16>) {
-        self.patience_ms = milliseconds.map_or(-1, libc::c_int::from);
+        self.patience = milliseconds.map(|ms| Duration::from_millis(ms.into()));
     }
 
     /// Returns the end of the output after an attempt has ended.
@@ -108,35 +106,14 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
         self.take_output()
     }
 
-    /// Waits until there is data; returns which sources have some.
-    fn wait(&self) -> io::Result<[bool; 3]> {
-        let of = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-        let pipe = |at: usize| of(self.pipes[at].as_ref().map_or(-1, AsRawFd::as_raw_fd));
-        // The kernel checks the sources in this order. So output that was written before a frame is seen together with
-        // the frame.
-        let mut sources = [of(self.socket.as_raw_fd()), pipe(0), pipe(1)];
-        // SAFETY: pointer and length belong to a live array; negative descriptors are ignored.
-        let count = unsafe {
-            libc::poll(sources.as_mut_ptr(), sources.len() as libc::nfds_t, self.patience_ms)
-        };
-        match count {
-            count if count < 0 => Err(io::Error::last_os_error()),
-            0 => Err(io::ErrorKind::TimedOut.into()),
-            _ => Ok(sources.map(|source| source.revents != 0)),
-        }
-    }
-
     /// Reads what is in a pipe, up to [`TURN`] bytes. Never blocks.
     fn drain(&mut self, stream: usize) {
         self.tracker.before_output();
         let mut piece = [0; PIECE];
         let mut taken = 0;
         while taken < TURN {
-            let Some(pipe) = &self.pipes[stream] else { return };
-            // SAFETY: pointer and length belong to a live array, and the descriptor is owned.
-            let count =
-                unsafe { libc::read(pipe.as_raw_fd(), piece.as_mut_ptr().cast(), piece.len()) };
-            match usize::try_from(count) {
+            let Some(pipe) = &mut self.pipes[stream] else { return };
+            match pipe.read(&mut piece) {
                 Ok(0) => self.pipes[stream] = None,
                 Ok(count) => {
                     taken += count;
@@ -145,7 +122,7 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
                         return;
                     }
                 }
-                Err(_) => match io::Error::last_os_error().kind() {
+                Err(error) => match error.kind() {
                     io::ErrorKind::Interrupted => {}
                     io::ErrorKind::WouldBlock => return,
                     _ => self.pipes[stream] = None,
@@ -223,7 +200,8 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
 impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
-            let [frames, printed, erred] = self.wait()?;
+            let [frames, printed, erred] =
+                runners::wait_for_any(self.socket, &self.pipes, self.patience)?;
             if printed {
                 self.drain(0);
             }
@@ -231,7 +209,10 @@ impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
                 self.drain(1);
             }
             if frames {
-                return (&mut &*self.socket).read(into);
+                match (&mut &*self.socket).read(into) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    read => return read,
+                }
             }
         }
     }

@@ -2,7 +2,8 @@
 
 use super::*;
 use std::io::Write;
-use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 struct Nobody;
 
@@ -20,18 +21,14 @@ impl AttemptTracker for Nobody {
 struct Bench {
     theirs: UnixStream,
     ours: UnixStream,
-    writers: [std::fs::File; 2],
+    writers: [io::PipeWriter; 2],
     pipes: Option<Pipes>,
 }
 
-fn pipe() -> (OwnedFd, std::fs::File) {
-    let mut fds = [0; 2];
-    // SAFETY: the kernel writes two descriptors, each of which gets exactly one owner here.
-    unsafe {
-        assert_eq!(libc::pipe2(fds.as_mut_ptr(), libc::O_CLOEXEC), 0);
-        assert_eq!(libc::fcntl(fds[0], libc::F_SETFL, libc::O_NONBLOCK), 0);
-        (OwnedFd::from_raw_fd(fds[0]), std::fs::File::from_raw_fd(fds[1]))
-    }
+fn pipe() -> (File, io::PipeWriter) {
+    let (reader, writer) = io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&reader, true).unwrap();
+    (OwnedFd::from(reader).into(), writer)
 }
 
 impl Bench {

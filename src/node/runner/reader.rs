@@ -2,13 +2,14 @@
 
 use super::batch::NodeEnd;
 use super::frame::{self, Frame, RunResult};
-use super::output::{AtWork, AttemptTracker, Pipes, RunnerOutput};
+use super::output::{AtWork, AttemptTracker, RunnerOutput};
 use super::pool_state::RunnerId;
 use super::stream::FrameReader;
 use super::streams::Outflow;
 use super::subprocess::Runner;
 use super::values::Handover;
 use super::{Act, Inner};
+use crate::platform::runners::Pipes;
 use bytes::Bytes;
 use hustings_core::messages::{Ended, Progress};
 use hustings_core::state::command::{Failure, Payload, Report};

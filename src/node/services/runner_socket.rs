@@ -1,19 +1,18 @@
-//! Lets a node's own tasks use the cluster, over a Unix socket that only its runners can open. They need no address and
+//! Lets a node's own tasks use the cluster, over a local socket that only its runners can open. They need no address and
 //! no certificate. A task may do what a script with a client certificate may do.
 
 use super::server;
 use crate::net::acceptor::Acceptor;
 use crate::net::access::{Caller, Entrance};
-use crate::net::local_socket::{PAUSE, RESUME, WAITS, YES, address};
+use crate::net::local_socket::{PAUSE, RESUME, WAITS, YES};
 use crate::net::socket::{Socket, Wire};
-use crate::platform::random::random_u64;
+use crate::platform::sockets::{LocalListener, LocalStream};
 use crate::runner::Pool;
 use crate::tls::{Identity, Role};
 use hustings_core::error::{Error, Result};
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -22,21 +21,16 @@ const WAITING: usize = 64;
 
 pub(crate) struct RunnerSocket {
     name: String,
-    listener: UnixListener,
+    listener: LocalListener,
 }
 
 impl RunnerSocket {
     /// Listens under a random name.
     pub(crate) fn open() -> Result<Self> {
-        let name = format!("hustings-tasks-{:016x}{:016x}", random_u64(), random_u64());
-        let listen = || {
-            let listener = std::os::unix::net::UnixListener::bind_addr(&address(&name)?)?;
-            listener.set_nonblocking(true)?;
-            UnixListener::from_std(listener)
-        };
-        let listener = listen();
-        let listener =
-            listener.map_err(|e| Error::Bind { address: name.clone(), reason: e.to_string() })?;
+        let (listener, name) = LocalListener::open().map_err(|e| Error::Bind {
+            address: "the socket for tasks".into(),
+            reason: e.to_string(),
+        })?;
         Ok(RunnerSocket { name, listener })
     }
 
@@ -68,17 +62,20 @@ impl RunnerSocket {
     ) {
         let places = Arc::new(Semaphore::new(Acceptor::NODE.connections));
         loop {
-            let Ok((mut stream, _)) = self.listener.accept().await else {
+            let Ok(caller) = self.listener.accept().await else {
                 tokio::time::sleep(crate::net::acceptor::ACCEPT_AGAIN).await;
-                continue;
-            };
-            let Some(process) = runner_at(&stream, &pool) else {
-                tracing::warn!("refused a connection for tasks: its process is no runner");
                 continue;
             };
             let Ok(place) = places.clone().try_acquire_owned() else { continue };
             let (me, pool, sender) = (me.clone(), pool.clone(), sender.clone());
             tokio::spawn(async move {
+                let found = tokio::time::timeout(Acceptor::NODE.patience, caller.identify()).await;
+                let found = found.ok().flatten().filter(|(_, process)| runs_tasks(*process, &pool));
+                let Some((mut stream, process)) = found else {
+                    return tracing::warn!(
+                        "refused a connection for tasks: its process is no runner"
+                    );
+                };
                 let first = tokio::time::timeout(Acceptor::NODE.patience, stream.read_u8()).await;
                 match first {
                     Ok(Ok(WAITS)) => {
@@ -98,13 +95,12 @@ impl RunnerSocket {
     }
 }
 
-/// The process at the other end, if it may run tasks: a runner, or this process because of its thread tasks.
-fn runner_at(stream: &UnixStream, pool: &Pool) -> Option<u32> {
-    let process = stream.peer_cred().ok()?.pid()?.unsigned_abs();
-    (process == std::process::id() || pool.processes().contains(&process)).then_some(process)
+/// True for a runner, and for this process because of its thread tasks.
+fn runs_tasks(process: u32, pool: &Pool) -> bool {
+    process == std::process::id() || pool.processes().contains(&process)
 }
 
-async fn hear_waits(mut stream: UnixStream, process: u32, pool: &Pool) -> io::Result<()> {
+async fn hear_waits(mut stream: LocalStream, process: u32, pool: &Pool) -> io::Result<()> {
     loop {
         match stream.read_u8().await? {
             PAUSE => match pool.pause(process) {

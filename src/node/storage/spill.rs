@@ -5,13 +5,12 @@
 //!
 //! The file consists of segments. Each is divided into slots of one size, and is given back when all are free.
 
-use crate::platform::lock;
+use crate::platform::{files, lock};
 use bytes::Bytes;
+use memmap2::{MmapOptions, MmapRaw};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex};
 
 /// Bytes of payloads that the state, and the log, keep in memory before further ones go to the file.
@@ -43,8 +42,7 @@ struct Segments {
 
 #[derive(Debug)]
 struct Segment {
-    /// The address of its mapping.
-    start: usize,
+    mapping: Arc<MmapRaw>,
     slot_bytes: usize,
     /// Offsets of the slots that were freed, and the end of those that were ever used.
     freed: Vec<u32>,
@@ -70,7 +68,7 @@ impl Spill {
         let (segment, offset, start) = spill.take_slot(slot_bytes(content.len())).ok()?;
         let (length, position) = (content.len() as u32, (segment * SEGMENT + offset) as u64);
         let slot = Slot { spill: spill.clone(), start, segment: segment as u32, length };
-        spill.file.write_all_at(content, position).ok().map(|()| Bytes::from_owner(slot))
+        files::write_all_at(&spill.file, content, position).ok().map(|()| Bytes::from_owner(slot))
     }
 
     /// A copy of a payload for a state that has `state_bytes` of them already.
@@ -82,10 +80,10 @@ impl Spill {
     /// Removes the pages that were read from this process's resident memory. They are mapped again on the next read.
     pub fn trim(&self) {
         let Some(spill) = &self.0 else { return };
-        let starts: Vec<usize> = lock(&spill.segments).all.iter().map(|one| one.start).collect();
-        for start in starts {
-            // SAFETY: the range is a shared mapping of the file, so its content does not change.
-            unsafe { libc::madvise(start as *mut _, SEGMENT, libc::MADV_DONTNEED) };
+        let all: Vec<_> = lock(&spill.segments).all.iter().map(|one| one.mapping.clone()).collect();
+        for mapping in all {
+            // SAFETY: it is a shared mapping of the file.
+            unsafe { files::release_pages(&mapping) };
         }
     }
 
@@ -139,21 +137,15 @@ impl SpillFile {
             true => open.remove(&number),
             false => open.insert(number),
         };
-        Ok((number, offset, segment.start + offset))
+        Ok((number, offset, segment.mapping.as_ptr() as usize + offset))
     }
 
     fn grow(&self, segments: &mut Segments) -> io::Result<usize> {
-        let (number, descriptor) = (segments.all.len(), self.file.as_raw_fd());
-        let (position, null) = ((number * SEGMENT) as libc::off_t, std::ptr::null_mut());
-        // SAFETY: a new mapping, of which only ranges that were written are read.
-        let start = unsafe {
-            libc::mmap(null, SEGMENT, libc::PROT_READ, libc::MAP_SHARED, descriptor, position)
-        };
-        if start == libc::MAP_FAILED {
-            return Err(io::Error::last_os_error());
-        }
-        let start = start as usize;
-        segments.all.push(Segment { start, slot_bytes: 0, freed: Vec::new(), used_bytes: 0 });
+        let (number, mut range) = (segments.all.len(), MmapOptions::new());
+        // The file may end before the mapping does; only ranges that were written are read.
+        range.offset((number * SEGMENT) as u64).len(SEGMENT);
+        let mapping = Arc::new(range.map_raw_read_only(&self.file)?);
+        segments.all.push(Segment { mapping, slot_bytes: 0, freed: Vec::new(), used_bytes: 0 });
         Ok(number)
     }
 
@@ -161,7 +153,7 @@ impl SpillFile {
         let mut segments = lock(&self.segments);
         let Segments { all, open, empty } = &mut *segments;
         let segment = &mut all[number];
-        segment.freed.push((start - segment.start) as u32);
+        segment.freed.push((start - segment.mapping.as_ptr() as usize) as u32);
         let open = open.entry(segment.slot_bytes).or_default();
         open.insert(number);
         // The last open segment of a size stays, so that a single payload that comes and goes costs no system call.
@@ -169,19 +161,7 @@ impl SpillFile {
             open.remove(&number);
             (segment.freed, segment.used_bytes) = (Vec::new(), 0);
             empty.push(number);
-            let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-            let (position, length) = ((number * SEGMENT) as libc::off_t, SEGMENT as libc::off_t);
-            // SAFETY: a plain system call for a range that nothing refers to. If it fails, the space is reused later.
-            unsafe { libc::fallocate(self.file.as_raw_fd(), mode, position, length) };
-        }
-    }
-}
-
-impl Drop for SpillFile {
-    fn drop(&mut self) {
-        for segment in &lock(&self.segments).all {
-            // SAFETY: every slot keeps this value alive, so none is left.
-            unsafe { libc::munmap(segment.start as *mut _, SEGMENT) };
+            files::discard(&self.file, (number * SEGMENT) as u64, SEGMENT as u64);
         }
     }
 }

@@ -1,13 +1,14 @@
 //! Reads and writes certificate and key files. Keys are read only if no other user can read them. Files are replaced
 //! atomically, with access for their owner only.
 
+use crate::platform::files;
 use hustings_core::error::{Error, Result};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+use std::time::SystemTime;
 
 /// The authority's certificate.
 pub const CA: &str = "ca.pem";
@@ -20,10 +21,6 @@ pub const KEY: &str = "key.pem";
 
 /// Maximum size of a file in bytes.
 const MAX_FILE: u64 = 1 << 20;
-/// Permission bits of other users.
-const OTHERS: u32 = 0o077;
-const FILE_MODE: u32 = 0o600;
-const FOLDER_MODE: u32 = 0o700;
 
 /// An error about `path`.
 pub fn problem(path: &Path, what: impl std::fmt::Display) -> Error {
@@ -73,13 +70,9 @@ pub fn read_certificates(path: &Path, remedy: &str) -> Result<Vec<CertificateDer
 /// Reads a key. Refuses it if other users can read the file.
 pub fn read_key(path: &Path, remedy: &str) -> Result<PrivateKeyDer<'static>> {
     let bytes = as_utf8(read(path, remedy)?);
-    let mode = fs::metadata(path).map_err(|e| problem(path, e))?.permissions().mode();
-    if mode & OTHERS != 0 {
-        let what = format!(
-            "mode {:04o}: others can read this key; chmod 600 {1}",
-            mode & 0o7777,
-            path.display()
-        );
+    if let Some(mode) = files::public_mode(&fs::metadata(path).map_err(|e| problem(path, e))?) {
+        let what =
+            format!("mode {mode:04o}: others can read this key; chmod 600 {}", path.display());
         return Err(problem(path, what));
     }
     if bytes.windows(9).any(|word| word == b"ENCRYPTED") {
@@ -94,18 +87,17 @@ pub fn read_key(path: &Path, remedy: &str) -> Result<PrivateKeyDer<'static>> {
 /// Creates a folder that only its owner can enter. An existing folder keeps its permissions, since its files are
 /// protected individually.
 pub(crate) fn make_folder(path: &Path) -> Result<()> {
-    let mut builder = fs::DirBuilder::new();
-    builder.recursive(true).mode(FOLDER_MODE).create(path).map_err(|e| problem(path, e))
+    files::create_private_folder(path).map_err(|e| problem(path, e))
 }
 
 /// Writes a file with mode 0600 atomically: readers see the old or the new content.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     let beside = path.with_extension(format!("new{}", std::process::id()));
     let written = (|| {
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&beside)?;
+        let mut file = files::private_options().write(true).create_new(true).open(&beside)?;
         file.write_all(bytes)?;
         file.sync_all()?;
+        drop(file);
         fs::rename(&beside, path)
     })();
     written.map_err(|e| {
@@ -114,13 +106,13 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     })
 }
 
-/// Identifies a version of a file: its times, size and inode.
-pub type Stamp = Option<(i64, i64, u64, u64)>;
+/// Identifies a version of a file: its time, size and number.
+pub type Stamp = Option<(Option<SystemTime>, u64, u64)>;
 
 /// The present stamp of a file; `None` if it is missing.
 pub fn stamp(path: &Path) -> Stamp {
     let meta = fs::metadata(path).ok()?;
-    Some((meta.mtime(), meta.mtime_nsec(), meta.size(), meta.ino()))
+    Some((meta.modified().ok(), meta.len(), files::file_number(&meta)))
 }
 
 #[cfg(test)]

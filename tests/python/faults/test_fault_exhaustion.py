@@ -17,7 +17,7 @@ import fault_tasks
 import hustings as hs
 from fault_views import settle
 from harness import SUPPORT, eventually, run_command
-from hustings.cli.usage import cpu_seconds
+from hustings._platform.usage import cpu_seconds
 from processes import Group, Spec
 
 GROUPS = Path("/sys/fs/cgroup/memory")

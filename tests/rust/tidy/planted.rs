@@ -84,6 +84,16 @@ fn services_stay_at_the_border_and_messages_do_not() {
 }
 
 #[test]
+fn only_the_platform_module_knows_the_operating_system() {
+    for line in ["use std::os::fd::AsFd;", "#[cfg(unix)]\nfn f() {}", "fn f() { libc::sync() }"] {
+        refused("src/node/runner/mod.rs", line, "operating systems");
+        refused("src/python/runner.rs", line, "operating systems");
+        accepted("src/node/platform/files.rs", line);
+        accepted("src/node/runner/output_tests.rs", line);
+    }
+}
+
+#[test]
 fn every_select_is_biased() {
     let biased = "fn f() { tokio::select! { biased; _ = a => {} } }";
     let random = "fn f() { tokio::select! { _ = a => {} } }";

@@ -106,6 +106,23 @@ const WALLS: &[Wall] = &[
         reason: "gRPC stays in the files that serve or make calls; others use hustings_core::proto",
     },
     Wall {
+        room: "src/",
+        except: &["src/node/platform/"],
+        names: &[
+            "libc",
+            "rustix",
+            "std::os",
+            "target_os",
+            "target_env",
+            "cfg(unix",
+            "cfg(windows",
+            "System::Linux",
+            "System::Mac",
+            "System::Windows",
+        ],
+        reason: "only node/platform/ differs between operating systems",
+    },
+    Wall {
         room: "src/sim/",
         except: &[],
         names: &["std::thread", "spawn_blocking"],
@@ -189,7 +206,10 @@ fn prose(path: &str, text: &str) -> Vec<Breach> {
 fn walls(path: &str, code: &Code) -> Vec<Breach> {
     let mut found = Vec::new();
     for wall in WALLS.iter().filter(|wall| path.starts_with(wall.room)) {
-        if wall.except.iter().any(|except| path.starts_with(except)) {
+        let is_everywhere = wall.room == "src/";
+        if wall.except.iter().any(|except| path.starts_with(except))
+            || (is_everywhere && path.ends_with("tests.rs"))
+        {
             continue;
         }
         for name in wall.names {

@@ -12,6 +12,7 @@ use hustings_core::messages::Assignment;
 use hustings_core::state::command::{Function, FunctionSource};
 use hustings_core::task::{Codec, Payload, Report, TaskSpec};
 use std::io::{PipeReader, PipeWriter, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Weak};
 
@@ -74,7 +75,8 @@ impl Bench {
         roster.on_spawned(NOW, ID, (process, Turn::take()), &mut acts);
         roster.on_ready(NOW, ID, PROTOCOL, &mut acts);
         let output = std::io::pipe().unwrap();
-        let runner = RunnerEnd::new([&output.1, &output.1]).unwrap();
+        let copy = || OwnedFd::from(output.1.try_clone().unwrap()).into();
+        let runner = RunnerEnd::new([copy(), copy()]).unwrap();
         let Frame::CanBatch { descriptor } = runner.announcement() else { panic!() };
         roster.on_can_batch(ID, NodeEnd::map(std::process::id(), descriptor));
         let seq = roster.last_number;

@@ -2,6 +2,7 @@
 //! interrupt.
 
 use super::{Phase, PoolState, Report, RunnerId};
+use crate::platform::runners;
 use crate::runner::gpus::Given;
 use crate::runner::slot::{Host, Job, Slot};
 use crate::runner::thread_slot::{Interrupt, ThreadSlot};
@@ -37,7 +38,7 @@ impl ThreadSlots {
 
     /// True if the attempt runs in a thread.
     pub(super) fn takes(&mut self, assignment: &Assignment) -> bool {
-        let taken = self.pool.is_some() && assignment.spec.in_thread;
+        let taken = self.pool.is_some() && (assignment.spec.in_thread || !runners::are_available());
         self.are_used |= taken;
         taken
     }

@@ -5,11 +5,13 @@
 //! The node's own use is known only if the process runs one node and nothing else. For the score, the CPU use of tasks
 //! still counts as load.
 
-use super::read;
 use super::window::Window;
+use super::{is_linux, read};
+use crate::platform::process_tree::figure;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use sysinfo::{Process, ProcessRefreshKind};
 
 /// The kernel counts in hundredths of a second, so a shorter time would be too inaccurate.
 const SPAN: Duration = Duration::from_secs(2);
@@ -20,19 +22,32 @@ const UTIME: usize = 14 - 3;
 
 #[derive(Debug)]
 pub(super) struct OwnCpu {
-    path: PathBuf,
+    /// `None`: the system has no kernel files.
+    path: Option<PathBuf>,
     window: Window,
+}
+
+impl Default for OwnCpu {
+    fn default() -> Self {
+        match is_linux() {
+            true => OwnCpu::new(Path::new("/")),
+            false => OwnCpu { path: None, window: Window::new(SPAN) },
+        }
+    }
 }
 
 impl OwnCpu {
     /// Measures the process whose kernel files are below `root`.
     pub(super) fn new(root: &Path) -> Self {
-        OwnCpu { path: root.join("proc/self/stat"), window: Window::new(SPAN) }
+        OwnCpu { path: Some(root.join("proc/self/stat")), window: Window::new(SPAN) }
     }
 
     /// Average number of cores used in the last seconds; 0 if the kernel does not say.
     pub(super) fn cores(&mut self, now: Duration) -> f64 {
-        let used_s = read(&self.path).as_deref().and_then(cpu_s);
+        let used_s = match &self.path {
+            Some(path) => read(path).as_deref().and_then(cpu_s),
+            None => portable_cpu_s(std::process::id()),
+        };
         let growth = used_s.and_then(|used| self.window.push(now, used));
         growth.map_or(0.0, |growth| growth.amount / growth.seconds)
     }
@@ -41,28 +56,43 @@ impl OwnCpu {
 /// The CPU time of a node's runners, or of its threads that run tasks. Both change over time.
 #[derive(Debug)]
 pub(crate) struct TasksCpu {
-    folder: PathBuf,
+    source: Source,
     seen_s: BTreeMap<u32, f64>,
     total_s: f64,
     window: Window,
 }
 
+#[derive(Debug)]
+enum Source {
+    /// The folder with the kernel's files of each process or thread.
+    Files(PathBuf),
+    Processes,
+    /// The system has no times of single threads, so the whole process counts while it has threads for tasks.
+    OwnProcess,
+}
+
 impl Default for TasksCpu {
     fn default() -> Self {
-        TasksCpu::below("/proc".into())
+        if is_linux() { TasksCpu::below("/proc".into()) } else { TasksCpu::new(Source::Processes) }
     }
 }
 
 impl TasksCpu {
     /// Measures threads of this process.
     pub(crate) fn of_threads() -> Self {
-        TasksCpu::below("/proc/self/task".into())
+        match is_linux() {
+            true => TasksCpu::below("/proc/self/task".into()),
+            false => TasksCpu::new(Source::OwnProcess),
+        }
     }
 
     /// Measures processes whose kernel files are in `folder`.
     pub(super) fn below(folder: PathBuf) -> Self {
-        let window = Window::new(SPAN);
-        TasksCpu { folder, seen_s: BTreeMap::new(), total_s: 0.0, window }
+        TasksCpu::new(Source::Files(folder))
+    }
+
+    fn new(source: Source) -> Self {
+        TasksCpu { source, seen_s: BTreeMap::new(), total_s: 0.0, window: Window::new(SPAN) }
     }
 
     /// Average number of cores that the processes or threads `ids` used in the last seconds.
@@ -73,9 +103,16 @@ impl TasksCpu {
     /// Like [`TasksCpu::cores`], but `None` before there are two readings.
     pub(super) fn known_cores(&mut self, now: Duration, ids: &[u32]) -> Option<f64> {
         let mut seen = BTreeMap::new();
-        for id in ids {
-            let stat = read(&self.folder.join(format!("{id}/stat")));
-            let Some(used_s) = stat.as_deref().and_then(cpu_s) else { continue };
+        let own = [std::process::id()];
+        let is_whole = matches!(self.source, Source::OwnProcess) && !ids.is_empty();
+        for id in if is_whole { &own } else { ids } {
+            let used_s = match &self.source {
+                Source::Files(folder) => {
+                    read(&folder.join(format!("{id}/stat"))).as_deref().and_then(cpu_s)
+                }
+                Source::Processes | Source::OwnProcess => portable_cpu_s(*id),
+            };
+            let Some(used_s) = used_s else { continue };
             // The time used before the first reading may be long ago, so it does not count.
             let before = self.seen_s.get(id).copied().unwrap_or(used_s);
             self.total_s += (used_s - before).max(0.0);
@@ -85,6 +122,13 @@ impl TasksCpu {
         let growth = self.window.push(now, self.total_s)?;
         Some(growth.amount / growth.seconds)
     }
+}
+
+/// User and system time of a process in seconds.
+fn portable_cpu_s(process: u32) -> Option<f64> {
+    let ms =
+        figure(process, ProcessRefreshKind::nothing().with_cpu(), Process::accumulated_cpu_time);
+    Some(ms? as f64 / 1_000.0)
 }
 
 /// User and system time in seconds. The name is in parentheses and may contain parentheses itself.
@@ -122,6 +166,16 @@ mod tests {
         assert_eq!(tasks.cores(at(2), &[1, 2]), 1.0, "over two seconds");
         assert_eq!(tasks.cores(at(4), &[2, 77]), 0.0, "one is gone, the other rests");
         std::fs::remove_dir_all(&root).unwrap();
+    }
+
+    #[test]
+    fn the_portable_sources_see_this_process_work() {
+        for source in [Source::Processes, Source::OwnProcess] {
+            let (mut tasks, own) = (TasksCpu::new(source), [std::process::id()]);
+            let mut readings =
+                (0..1_000_000).map(|ms| tasks.cores(Duration::from_millis(ms), &own));
+            assert!(readings.any(|cores| cores > 0.0));
+        }
     }
 
     #[test]

@@ -1,5 +1,4 @@
-"""What processes and the machine use, as Linux tells it: processor time, memory, how busy others
-are."""
+"""Measures processes and the machine for benchmarks: by Linux's own files, elsewhere by psutil."""
 
 from __future__ import annotations
 
@@ -9,6 +8,11 @@ import platform
 import time
 from pathlib import Path
 
+from . import IS_LINUX
+
+if not IS_LINUX:
+    import psutil
+
 
 def cpu_seconds(pid: int) -> float:
     """User and system time of a process so far; 0 once it is gone.
@@ -16,6 +20,10 @@ def cpu_seconds(pid: int) -> float:
     >>> cpu_seconds(os.getpid()) > 0
     True
     """
+    if not IS_LINUX:
+        with contextlib.suppress(psutil.Error):
+            return float(sum(psutil.Process(pid).cpu_times()[:2]))
+        return 0.0
     # The clock that clock_getcpuclockid(3) gives, to the nanosecond: /proc counts ticks of 10 ms.
     with contextlib.suppress(OSError):
         return time.clock_gettime(~pid << 3 | 2)
@@ -23,11 +31,16 @@ def cpu_seconds(pid: int) -> float:
 
 
 def peak_rss_mib(pid: int) -> float:
-    """The most memory that was resident in a process at once; 0 once it is gone.
+    """The most memory that was resident in a process at once; 0 once it is gone. Other systems than
+    Linux give the present amount.
 
     >>> peak_rss_mib(os.getpid()) > 1
     True
     """
+    if not IS_LINUX:
+        with contextlib.suppress(psutil.Error):
+            return float(psutil.Process(pid).memory_info().rss / (1 << 20))
+        return 0.0
     with contextlib.suppress(OSError):
         for line in Path(f"/proc/{pid}/status").read_text().splitlines():
             if line.startswith("VmHWM:"):
@@ -42,6 +55,10 @@ def children(pid: int) -> list[int]:
     True
     """
     found: list[int] = []
+    if not IS_LINUX:
+        with contextlib.suppress(psutil.Error):
+            found = [child.pid for child in psutil.Process(pid).children()]
+        return found
     with contextlib.suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):
             with contextlib.suppress(OSError):
@@ -62,6 +79,9 @@ class MachineTime:
 
     @staticmethod
     def _used() -> float:
+        if not IS_LINUX:
+            times = psutil.cpu_times()
+            return float(times.user + times.nice + times.system)
         with contextlib.suppress(OSError, ValueError):
             line = Path("/proc/stat").read_text().split("\n", 1)[0]
             fields = [int(x) for x in line.split()[1:9]]
@@ -88,7 +108,7 @@ def describe_machine() -> dict[str, str | int | float]:
                 break
     with contextlib.suppress(OSError, ValueError):
         memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
-    usable = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    usable = len(os.sched_getaffinity(0)) if IS_LINUX else os.cpu_count()
     return {
         "processor": model,
         "cores": usable or 1,

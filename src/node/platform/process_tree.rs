@@ -4,9 +4,11 @@
 //! program that a shell started is found even after the shell has ended. A daemon that has left both is not found and
 //! continues.
 
+use super::runners::{self, Signal};
+use super::system::is_linux;
 use std::collections::BTreeSet;
-use std::fs;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
 /// Maximum number of times that the process table is read again to find new programs.
 const ROUNDS: usize = 16;
@@ -14,26 +16,26 @@ const ROUNDS: usize = 16;
 /// A process, distinguished from a later one with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Program {
-    pub pid: i32,
-    /// Start time in clock ticks since the machine started.
+    pub pid: u32,
+    /// Start time: on Linux in clock ticks since the machine started, elsewhere in seconds since 1970.
     pub started: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Row {
     program: Program,
-    parent: i32,
-    group: i32,
+    parent: u32,
+    group: u32,
 }
 
 /// Finds the programs of the runner `root` that were started at `since` or later, and all programs below `roots`, which
 /// were found earlier.
-pub fn find(root: i32, roots: &[Program], since: u64) -> BTreeSet<Program> {
+pub fn find(root: u32, roots: &[Program], since: u64) -> BTreeSet<Program> {
     below(&table(), root, roots, since)
 }
 
 /// Kills the same programs. All are stopped first, so that none starts another one or reacts to the death of its child.
-pub fn end(root: i32, roots: &[Program], since: u64) {
+pub fn end(root: u32, roots: &[Program], since: u64) {
     let mut stopped = BTreeSet::new();
     for _ in 0..ROUNDS {
         let found = find(root, roots, since);
@@ -41,38 +43,39 @@ pub fn end(root: i32, roots: &[Program], since: u64) {
         if fresh.peek().is_none() {
             break;
         }
-        fresh.for_each(|program| send(program, libc::SIGSTOP));
+        // The table was read just now, and the system does not reuse ids immediately.
+        fresh.for_each(|program| runners::signal(program.pid, Signal::Stop));
         stopped.extend(found);
     }
-    stopped.iter().for_each(|program| send(program, libc::SIGKILL));
+    stopped.iter().for_each(|program| runners::signal(program.pid, Signal::Kill));
 }
 
-/// Converts the moment `ago` before now to the unit of [`Program::started`].
+/// In a runner: kills all its programs, and then this process.
+pub fn end_with_programs() {
+    let own = std::process::id();
+    end(own, &[], 0);
+    super::shared_memory::clean_up(true);
+    runners::signal(own, Signal::KillGroup);
+    runners::signal(own, Signal::Kill);
+}
+
+/// The lowest [`Program::started`] of a program that was started within the time `ago`.
 pub fn ticks(ago: Duration) -> u64 {
-    // SAFETY: plain system calls that write only into `now`.
-    let (now, per_second) = unsafe {
-        let mut now: libc::timespec = std::mem::zeroed();
-        libc::clock_gettime(UPTIME, &raw mut now);
-        (now, libc::sysconf(libc::_SC_CLK_TCK))
-    };
-    let now = Duration::new(now.tv_sec as u64, now.tv_nsec as u32);
-    (now.saturating_sub(ago).as_secs_f64() * per_second as f64) as u64
+    #[cfg(target_os = "linux")]
+    if is_linux() {
+        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let then = Duration::try_from(now).unwrap_or_default().saturating_sub(ago);
+        return (then.as_secs_f64() * rustix::param::clock_ticks_per_second() as f64) as u64;
+    }
+    // Under Linux, sysinfo adds two times that are both rounded down.
+    let margin = Duration::from_secs(cfg!(target_os = "linux").into());
+    UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(ago + margin).as_secs()
 }
 
-#[cfg(target_os = "linux")]
-const UPTIME: libc::clockid_t = libc::CLOCK_BOOTTIME;
-#[cfg(not(target_os = "linux"))]
-const UPTIME: libc::clockid_t = libc::CLOCK_MONOTONIC;
-
-fn send(program: &Program, signal: libc::c_int) {
-    // SAFETY: a plain system call. The table was read just now, and the system does not reuse ids immediately.
-    unsafe { libc::kill(program.pid, signal) };
-}
-
-fn below(table: &[Row], root: i32, roots: &[Program], since: u64) -> BTreeSet<Program> {
+fn below(table: &[Row], root: u32, roots: &[Program], since: u64) -> BTreeSet<Program> {
     let is_root = |row: &&Row| roots.contains(&row.program);
     let mut found: BTreeSet<Program> = table.iter().filter(is_root).map(|r| r.program).collect();
-    let mut known: BTreeSet<i32> = found.iter().map(|program| program.pid).collect();
+    let mut known: BTreeSet<u32> = found.iter().map(|program| program.pid).collect();
     known.insert(root);
     loop {
         let before = known.len();
@@ -90,16 +93,49 @@ fn below(table: &[Row], root: i32, roots: &[Program], since: u64) -> BTreeSet<Pr
     }
 }
 
-/// All live processes; empty on systems without `/proc`.
+/// All live processes.
 fn table() -> Vec<Row> {
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    if !is_linux() {
+        return portable_table();
+    }
+    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let row = |pid: i32| parse(pid, &fs::read_to_string(format!("/proc/{pid}/stat")).ok()?);
+    let row = |pid: u32| parse(pid, &std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?);
     numbers.filter_map(row).collect()
 }
 
+fn portable_table() -> Vec<Row> {
+    let Some(system) = read(ProcessesToUpdate::All, ProcessRefreshKind::nothing()) else {
+        return Vec::new();
+    };
+    let has_ended = |status| matches!(status, ProcessStatus::Zombie | ProcessStatus::Dead);
+    let live = system.processes().values().filter(|process| !has_ended(process.status()));
+    let rows = live.filter_map(|process| {
+        let program = Program { pid: process.pid().as_u32(), started: process.start_time() };
+        let (parent, group) = (process.parent()?.as_u32(), runners::group_of(program.pid)?);
+        Some(Row { program, parent, group })
+    });
+    rows.collect()
+}
+
+fn read(processes: ProcessesToUpdate<'_>, details: ProcessRefreshKind) -> Option<System> {
+    let mut system = System::new().ok()?;
+    system.refresh_processes_specifics(processes, false, details.without_tasks());
+    Some(system)
+}
+
+/// A figure of one process, by the portable interface.
+pub(super) fn figure(
+    pid: u32,
+    details: ProcessRefreshKind,
+    of: impl FnOnce(&sysinfo::Process) -> u64,
+) -> Option<u64> {
+    let pid = Pid::from_u32(pid);
+    read(ProcessesToUpdate::Some(&[pid]), details)?.process(pid).map(of)
+}
+
 /// Parses a line of `/proc/<pid>/stat`; `None` if the process has ended.
-fn parse(pid: i32, line: &str) -> Option<Row> {
+fn parse(pid: u32, line: &str) -> Option<Row> {
     // The program's name may contain any characters, including brackets.
     let mut fields = line.rsplit_once(')')?.1.split_ascii_whitespace();
     if matches!(fields.next()?, "Z" | "X") {
@@ -110,21 +146,23 @@ fn parse(pid: i32, line: &str) -> Option<Row> {
     Some(Row { program: Program { pid, started }, parent, group })
 }
 
-/// The private memory of a process in bytes, without files and shared memory.
+/// The resident memory of a process in bytes. Linux leaves out files and shared memory.
 pub(crate) fn own_memory(pid: u32) -> Option<u64> {
-    let line = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
-    let mut pages = line.split_ascii_whitespace().skip(1).map(|field| field.parse::<u64>());
-    let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
-    // SAFETY: a plain system call.
-    let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    Some(resident.saturating_sub(shared) * page as u64)
+    #[cfg(target_os = "linux")]
+    if is_linux() {
+        let line = std::fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
+        let mut pages = line.split_ascii_whitespace().skip(1).map(|field| field.parse::<u64>());
+        let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+        return Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64);
+    }
+    figure(pid, ProcessRefreshKind::nothing().with_memory(), sysinfo::Process::memory)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn row(pid: i32, parent: i32, group: i32, started: u64) -> Row {
+    fn row(pid: u32, parent: u32, group: u32, started: u64) -> Row {
         Row { program: Program { pid, started }, parent, group }
     }
 

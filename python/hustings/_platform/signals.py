@@ -1,5 +1,4 @@
-"""Waits for SIGTERM or SIGINT in the main thread without polling and without doing work in a
-handler."""
+"""Signals: waits for SIGTERM or SIGINT without polling and without doing work in a handler."""
 
 from __future__ import annotations
 
@@ -8,12 +7,25 @@ import signal
 import threading
 from collections.abc import Callable
 from types import FrameType
+from typing import Any
 
 CUT_SHORT = 3
 """The exit code of a process that did not finish what it had."""
 CAUGHT = (signal.SIGTERM, signal.SIGINT)
-_set_handler, _set_mask = signal.signal, signal.pthread_sigmask
-"""The originals: a runner notes what tasks change by these."""
+
+
+def _original(name: str) -> Callable[..., Any]:
+    """Return a function of ``signal``. Windows lacks some, and has no runners that call them."""
+
+    def missing(*_: object) -> None:
+        raise NotImplementedError(f"this system has no signal.{name}")
+
+    return getattr(signal, name, missing)
+
+
+# A runner replaces these functions, to note what tasks change by them.
+set_handler, set_mask = _original("signal"), _original("pthread_sigmask")
+set_timer, set_alarm = _original("setitimer"), _original("alarm")
 
 
 def leave_to_children(handler: Callable[[int, FrameType | None], object]) -> None:
@@ -25,18 +37,18 @@ def leave_to_children(handler: Callable[[int, FrameType | None], object]) -> Non
     forking = threading.local()
 
     def before() -> None:
-        forking.mask = _set_mask(signal.SIG_BLOCK, CAUGHT)
+        forking.mask = set_mask(signal.SIG_BLOCK, CAUGHT)
 
     def in_parent() -> None:
-        _set_mask(signal.SIG_SETMASK, forking.mask)
+        set_mask(signal.SIG_SETMASK, forking.mask)
 
     def in_child() -> None:
         for number in CAUGHT:
             if signal.getsignal(number) == handler:
                 at_end = signal.SIG_DFL if number == signal.SIGTERM else signal.default_int_handler
-                _set_handler(number, at_end)
+                set_handler(number, at_end)
                 signal.set_wakeup_fd(-1)
-        _set_mask(signal.SIG_SETMASK, forking.mask)
+        set_mask(signal.SIG_SETMASK, forking.mask)
 
     os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)
 

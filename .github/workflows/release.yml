@@ -1,0 +1,150 @@
+# A tag such as v0.1.0 is a release: it is built, tested on all systems, and published on PyPI with its manual.
+# Pull requests and manual runs do the same without publishing. CONTRIBUTING.md has the set-up.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  suite:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - name: The tag is the version
+        if: github.ref_type == 'tag'
+        run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: rustup update stable
+      - run: .ci/run
+      - run: make test-portable
+
+  linux-wheels:
+    strategy:
+      matrix:
+        os: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.os }}
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: |
+            3.10
+            3.11
+      - run: rustup update stable
+      - run: |
+          make wheels VERSIONS="3.10 3.11"
+          mkdir dist && cp target/versions/wheels/*/*.whl dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-${{ matrix.os }}
+          path: dist
+
+  other-wheels:
+    strategy:
+      matrix:
+        os: [macos-15, macos-15-intel, windows-2025]
+        python: ["3.10", "3.11"]
+    runs-on: ${{ matrix.os }}
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: rustup update stable --no-self-update
+      - name: Build; the wheel for 3.11 serves all later versions
+        env:
+          FEATURES: ${{ matrix.python == '3.10' && 'python' || 'abi3' }}
+        run: |
+          python -m pip install 'maturin>=1.9.4,<2'
+          maturin build --release --locked --interpreter python --features "$FEATURES" --out dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-${{ matrix.os }}-${{ matrix.python }}
+          path: dist
+
+  sdist:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14t"
+      - run: rustup update stable
+      - run: make test-sdist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-source
+          path: target/sdist
+
+  test-wheels:
+    needs: [linux-wheels, other-wheels]
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel, windows-2025]
+        python: ["3.10", "3.11", "3.12", "3.13", "3.14"]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: dist-${{ matrix.os }}*
+          merge-multiple: true
+          path: dist
+      - run: |
+          python -m pip install --no-index --no-deps --only-binary :all: --find-links dist hustings
+          python -m pip install 'hustings[viz]' pytest pytest-asyncio pytest-timeout
+          python -m pytest --timeout-method thread tests/python/systems/test_everywhere.py
+
+  site:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - run: make site
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: target/site/html
+
+  publish:
+    if: github.event_name == 'push'
+    needs: [suite, sdist, test-wheels, site]
+    runs-on: ubuntu-24.04
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: dist-*
+          merge-multiple: true
+          path: dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+
+  publish-site:
+    needs: publish
+    runs-on: ubuntu-24.04
+    environment: github-pages
+    permissions:
+      id-token: write
+      pages: write
+    steps:
+      - uses: actions/deploy-pages@v4

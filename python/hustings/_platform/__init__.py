@@ -1,0 +1,22 @@
+"""All that differs between operating systems. ``docs/platforms.md`` has the table of features.
+
+Linux has its own implementation of several functions, and macOS uses portable ones. The native
+module names the system, so that HUSTINGS_PLATFORM can select those of another one under Linux.
+"""
+
+from .. import _core
+
+IS_LINUX = _core.SYSTEM == "linux"
+HAS_PROCESSES = _core.SYSTEM != "windows"
+"""Whether nodes and runners can have processes of their own."""
+
+
+def require_processes(what: str, instead: str = "") -> None:
+    """Raise ``PlatformError`` on Windows. ``instead`` is a remedy that needs no WSL."""
+    if not HAS_PROCESSES:
+        from ..errors import PlatformError
+
+        raise PlatformError(
+            f"{what} is not available on Windows, where nodes and tasks run only in the script's "
+            f"own process; {instead + ', or ' if instead else ''}run hustings in WSL"
+        )

@@ -1,0 +1,82 @@
+"""File locks, private temporary files, and the files behind mappings."""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import stat
+import tempfile
+import weakref
+from pathlib import Path
+
+from .. import _core
+from . import IS_LINUX
+
+
+def lock(descriptor: int, *, shared: bool = False, wait: bool = True) -> None:
+    """Lock an open file or folder until it is closed. Without ``wait``, raises ``BlockingIOError``.
+
+    Only runners and launchers lock files in Python, and Windows has neither.
+    """
+    import fcntl
+
+    kind = fcntl.LOCK_SH if shared else fcntl.LOCK_EX
+    fcntl.flock(descriptor, kind if wait else kind | fcntl.LOCK_NB)
+
+
+def private_folder(prefix: str) -> Path:
+    """Return this user's temporary folder of that name. Raises ``PermissionError`` if others can
+    use it."""
+    # Machines may share their temporary folder, but not its locks.
+    path = Path(tempfile.gettempdir(), f"{prefix}-{os.getuid()}-{os.uname().nodename}")
+    path.mkdir(mode=0o700, exist_ok=True)
+    status = path.lstat()
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:
+        raise PermissionError(f"{path} is not this user's private folder; remove it, or set TMPDIR")
+    return path
+
+
+class TemporaryPath:
+    """A file that other processes of this user can open by ``path``. It lasts as long as this
+    object, and at most as long as this process."""
+
+    def __init__(self, content: bytes) -> None:
+        """Raises ``OSError``."""
+        if IS_LINUX:
+            file = tempfile.TemporaryFile()  # noqa: SIM115
+            weakref.finalize(self, file.close).atexit = False
+            file.write(content)
+            file.flush()
+            self.path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
+            return
+        # The native module removes the files of processes that have ended.
+        descriptor, self.path = tempfile.mkstemp("", f"{os.getpid()}.", _core.shared_folder())
+        weakref.finalize(self, _remove, self.path, os.getpid()).atexit = False
+        with open(descriptor, "wb") as named:
+            named.write(content)
+
+
+def _remove(path: str, owner: int) -> None:
+    if os.getpid() == owner:
+        with contextlib.suppress(OSError):
+            os.remove(path)
+
+
+def has_lost_its_name(mapping: mmap.mmap, address: int) -> bool:
+    """Return True if the file of a mapping, which contains ``address``, was removed or replaced."""
+    with contextlib.suppress(OSError):
+        if not IS_LINUX:
+            # A mapping keeps its file open. Another removed file of the same size counts too.
+            return any(_is_removed(int(x), mapping.size()) for x in os.listdir("/dev/fd"))
+        with open("/proc/self/maps", "rb") as maps:
+            ranges = (x.split()[0].split(b"-") for x in maps if x.endswith(b"(deleted)\n"))
+            return any(int(start, 16) <= address < int(end, 16) for start, end in ranges)
+    return False
+
+
+def _is_removed(descriptor: int, size: int) -> bool:
+    with contextlib.suppress(OSError):
+        status = os.fstat(descriptor)
+        return stat.S_ISREG(status.st_mode) and (status.st_nlink, status.st_size) == (0, size)
+    return False

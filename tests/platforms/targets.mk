@@ -1,0 +1,85 @@
+# Other systems on a Linux x86-64 machine: part of the Makefile. The targets install what they need below $(CROSS), and
+# Debian's packages as root. They need micromamba, for a Rust with the source of its library and a Python for Windows.
+
+CROSS := $(abspath target/cross)
+CROSS_RUST := 1.96.0
+IN_CROSS = $(IN_VENV) env PATH="$(CROSS)/rust/bin:$(abspath $(BIN)):$$PATH" CARGO_TARGET_DIR=$(CROSS)/build
+CONDA_FORGE = micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
+
+# $(call cross_wheel,TARGET,FOLDER): the wheel for Python 3.11 and later. No library is prebuilt for these targets.
+cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile emulated --locked \
+	--features abi3 --target $(1) --auditwheel skip --compatibility linux --out $(2)
+# $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
+guest_packages = $(BIN)/python -m pip install --disable-pip-version-check --quiet --upgrade --only-binary :all: \
+	--python-version 3.11 $(1:%=--platform %) --target $(2) $(3)
+GUEST_PACKAGES := cloudpickle matplotlib pytest pytest-asyncio pytest-timeout
+GUEST_TESTS := -m pytest -v -p no:cacheprovider --timeout 900 --timeout-method thread \
+	tests/python/systems/test_everywhere.py
+WITH_LINUX_NODES = $(IN_VENV) $(BIN)/python tests/platforms/with_linux_nodes.py
+
+.PHONY: check-macos test-portable test-arm64 test-windows
+
+$(CROSS)/rust/.done:
+	@command -v micromamba >/dev/null || { echo "micromamba is missing; see https://mamba.readthedocs.io"; exit 1; }
+	$(CONDA_FORGE) $(@D) $(patsubst %,%=$(CROSS_RUST),rust rust-src rust-std-aarch64-apple-darwin)
+	touch $@
+
+# --- macOS ---
+
+check-macos: $(VENV)/.zig $(CROSS)/rust/.done  ## cargo check and clippy for macOS on arm64; nothing is run
+	$(BIN)/python -m pip install --disable-pip-version-check --quiet cargo-zigbuild
+	$(IN_CROSS) cargo-zigbuild clippy --locked --workspace --features abi3 --target aarch64-apple-darwin -- -D warnings
+	$(IN_CROSS) cargo-zigbuild check --locked --workspace --features abi3 --target aarch64-apple-darwin
+
+test-portable: $(VENV)/.installed  ## the tests under Linux, with the implementations that macOS uses
+	HUSTINGS_PLATFORM=macos $(MAKE) test
+
+# --- Linux on arm64 ---
+
+ARM := $(CROSS)/arm64
+ARM_PLATFORMS := linux_aarch64 manylinux2014_aarch64 manylinux_2_28_aarch64
+ARM_SITE := $(ARM)/root/usr/local/lib/python3.11/dist-packages
+ARM_APT = apt-get -qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o Dir::State=$(ARM)/state \
+	-o Dir::State::status=$(ARM)/state/status -o Dir::Cache=$(ARM)/cache -o Dir::Etc::sourceparts=$(ARM)/sources
+
+# Debian 12's Python is unpacked, not installed. Other sources of this machine may have no packages for arm64.
+$(ARM)/.python: | $(BIN)/python
+	mkdir -p $(ARM)/{state/lists/partial,cache/archives/partial,sources,root}
+	touch $(ARM)/state/status
+	for file in /etc/apt/sources.list.d/debian.*; do ! test -f $$file || cp $$file $(ARM)/sources; done
+	$(ARM_APT) update
+	$(ARM_APT) install --yes --download-only --no-install-recommends python3.11 libgcc-s1 libstdc++6
+	for package in $(ARM)/cache/archives/*.deb; do dpkg -x $$package $(ARM)/root; done
+	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),$(GUEST_PACKAGES))
+	touch $@
+
+test-arm64: $(VENV)/.installed $(CROSS)/rust/.done $(ARM)/.python  ## a wheel for Linux on arm64, tested under qemu
+	$(call install,qemu-aarch64,qemu-user)
+	$(call install,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
+	export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc; \
+	$(call cross_wheel,aarch64-unknown-linux-gnu,$(ARM)/wheel)
+	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),--no-deps $(ARM)/wheel/*.whl)
+	$(WITH_LINUX_NODES) tests/platforms/with_qemu $(ARM)/root $(ARM)/root/usr/bin/python3.11 $(GUEST_TESTS)
+
+# --- Windows ---
+
+WINDOWS := $(CROSS)/windows
+WINDOWS_SITE := $(WINDOWS)/python/Lib/site-packages
+# numpy needs the C library that comes with Python.
+IN_WINE = env WINEPREFIX=$(WINDOWS)/wine WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml=;ucrtbase=n,b'
+
+$(WINDOWS)/.python: tests/platforms/process_prng.c | $(BIN)/python $(CROSS)/rust/.done
+	$(call install,wine,wine wine64)
+	$(call install,x86_64-w64-mingw32-gcc,gcc-mingw-w64-x86-64-win32)
+	$(CONDA_FORGE) $(WINDOWS)/python --platform win-64 python=3.11
+	$(call guest_packages,win_amd64,$(WINDOWS_SITE),$(GUEST_PACKAGES) colorama)
+	$(IN_WINE) wineboot --init
+	$(IN_WINE) wine winecfg -v win10
+	x86_64-w64-mingw32-gcc -shared $< -ladvapi32 -o $(WINDOWS)/wine/drive_c/windows/system32/bcryptprimitives.dll
+	touch $@
+
+test-windows: $(VENV)/.installed $(CROSS)/rust/.done $(WINDOWS)/.python  ## a wheel for Windows, tested under Wine
+	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel)
+	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
+	@# Python under Wine needs pipes as its standard streams.
+	true | $(WITH_LINUX_NODES) $(IN_WINE) wine $(WINDOWS)/python/python.exe $(GUEST_TESTS) 2>&1 | cat

@@ -1,0 +1,152 @@
+"""The tests that each system must pass. `make test-arm64` and `make test-windows` run this file."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+import guest_tasks
+import hustings as hs
+from hustings._platform import HAS_PROCESSES
+
+WAIT_S = 300
+"""An emulated interpreter takes many seconds to start."""
+
+without_processes = pytest.mark.skipif(HAS_PROCESSES, reason="this system refuses nothing")
+
+
+def local(n, **options):
+    return hs.Cluster.local(n, tasks=["guest_tasks"], config=hs.Config.ci(), **options)
+
+
+def command(*words):
+    return subprocess.run([sys.executable, "-m", "hustings", *words], capture_output=True)
+
+
+@pytest.fixture
+def other_nodes():
+    """The addresses of nodes on Linux x86-64 if the make target gives them, with their system."""
+    if given := os.environ.get("LINUX_NODES"):
+        yield given, "linux"
+        return
+    with local(1, name="other") as cluster:
+        yield cluster.nodes[0].address, sys.platform
+
+
+def test_five_nodes_elect_run_tasks_lose_their_leader_and_finish(tmp_path):
+    gate = tmp_path / "open"
+    with local(5, isolated=HAS_PROCESSES) as c:
+        first = c.wait_leader(WAIT_S)
+        assert guest_tasks.square.submit(3).result(WAIT_S) == 9
+        futures = [guest_tasks.square_after.submit(str(gate), x) for x in range(50)]
+        c.flush(WAIT_S)
+        c.kill(c.leader)
+        gate.touch()
+        assert [f.result(WAIT_S) for f in futures] == [x * x for x in range(50)]
+        assert c.wait_leader(WAIT_S).name != first.name
+
+
+def test_a_simulation_is_plotted(tmp_path):
+    from matplotlib import pyplot
+
+    pyplot.switch_backend("agg")
+    result = hs.Simulation(5, seed=7, script=[(5, "kill", "leader")]).run(seconds=20)
+    assert len(result.events.failovers()) == 1
+    hs.viz.elections(result.events)
+    pyplot.savefig(tmp_path / "election.png")
+    pyplot.close("all")
+    picture = pyplot.imread(tmp_path / "election.png")
+    assert (picture[..., :3] < 0.9).any(axis=-1).mean() > 0.02, "the picture is blank"
+
+
+def test_a_client_sends_and_receives_a_large_value(other_nodes):
+    addresses, system = other_nodes
+    data = os.urandom(20 << 20)
+    with hs.Cluster.connect(addresses, timeout=WAIT_S) as c:
+        where, result = c.submit("guest.reverse", data).result(WAIT_S)
+    assert where == system
+    assert result == data[::-1]
+
+
+def test_a_task_submits_tasks_times_out_and_takes_a_large_value():
+    data = os.urandom(3 << 20)
+    with local(1, slots=1):
+        assert guest_tasks.sum_of_squares.submit(4).result(WAIT_S) == 14
+        with pytest.raises(hs.TaskTimeoutError):
+            guest_tasks.spin.submit().result(WAIT_S)
+        assert guest_tasks.reverse.submit(data).result(WAIT_S)[1] == data[::-1]
+        assert (guest_tasks.process.submit().result(WAIT_S) != os.getpid()) is HAS_PROCESSES
+
+
+def test_a_cluster_goes_on_from_its_data_directory(tmp_path):
+    gate, data = tmp_path / "open", os.urandom(3 << 20)
+    options = {"data_dir": tmp_path / "data", "isolated": HAS_PROCESSES, "on_exit": "cancel"}
+    with local(3, **options) as c:
+        waiting = guest_tasks.square_after.submit(str(gate), 7).task_id
+        kept = guest_tasks.reverse.options(keep="1h").submit(data)
+        kept.result(WAIT_S)
+        c.flush(WAIT_S)
+    gate.touch()
+    with local(3, **options) as c:
+        assert c.future(waiting).result(WAIT_S) == 49
+        assert c.future(kept.task_id).result(WAIT_S)[1] == data[::-1]
+
+
+def test_a_data_directory_has_one_user(tmp_path):
+    first, second = (hs.Node(name, data_dir=tmp_path, slots=0) for name in "ab")
+    with hs.Node.start_all([first], WAIT_S), pytest.raises(hs.DataDirLockedError):
+        second.bind()
+
+
+def test_nodes_measure_their_load_and_speak_tls(tmp_path):
+    hs.certs.create_authority(tmp_path / "ca")
+    for role, name in [("peer", "a"), ("client", "me")]:
+        hs.certs.issue(role, name, ca=tmp_path / "ca", out=tmp_path / name)
+    node = hs.Node(tls=tmp_path / "a", tasks=["guest_tasks"], slots=1)
+    with hs.Node.start_all([node], WAIT_S):
+        assert node.load["available_mb"] > 0
+        with hs.Cluster.connect(node.address, tls=tmp_path / "me", timeout=WAIT_S) as c:
+            assert c.submit("guest.square", 5).result(WAIT_S) == 25
+
+
+def test_the_module_asks_for_the_gil():
+    assert getattr(sys, "_is_gil_enabled", lambda: True)()
+
+
+def test_the_command_simulates(tmp_path):
+    done = command("sim", "--at", "5:kill:leader", "--replay", str(tmp_path / "election.html"))
+    assert done.returncode == 0, done.stderr
+    assert "<html" in (tmp_path / "election.html").read_text("utf-8")
+
+
+@without_processes
+@pytest.mark.parametrize(
+    "start",
+    [
+        lambda: hs.Cluster.local(1, isolated=True),
+        lambda: hs.Cluster.local(1, initializer=print),
+        lambda: hs.Cluster.local(1, max_tasks_per_runner=1),
+        lambda: hs.Node(memory=1e9),
+        lambda: hs.Node().notify_failure(1),
+        lambda: hs.Cluster.ssh(["host.invalid"]),
+        lambda: hs.Cluster.slurm(),
+        lambda: hs.Cluster.attach(),
+    ],
+)
+def test_what_needs_processes_is_refused(start):
+    with pytest.raises(hs.PlatformError, match=r"not available on Windows.*WSL"):
+        start()
+
+
+@without_processes
+def test_a_generator_is_refused():
+    with local(1) as c, pytest.raises(hs.PlatformError, match=r"return a list, or .*WSL"):
+        list(c.stream(guest_tasks.count_to, 3))
+
+
+@without_processes
+@pytest.mark.parametrize("name", ["node", "up", "down", "demo", "bench"])
+def test_a_command_that_needs_processes_is_refused(name):
+    done = command(name)
+    assert (done.returncode, b"WSL" in done.stderr) == (2, True), done.stderr
