@@ -26,8 +26,8 @@ import tempfile
 from pathlib import Path
 
 import hustings as hs
+from hustings._platform.usage import cpu_seconds
 from hustings.cli.bench import Bench
-from hustings.cli.usage import cpu_seconds
 
 COUNTS = "BUDGET_COUNTS"
 """Names the folder with the counts of each process."""

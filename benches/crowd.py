@@ -23,7 +23,7 @@ from typing import Any
 from rig import first_result, nothing, wait_for
 
 import hustings as hs
-from hustings.cli.usage import cpu_seconds, describe_machine
+from hustings._platform.usage import cpu_seconds, describe_machine
 
 VOTERS = 5
 PATIENCE_S = 120.0

@@ -16,7 +16,7 @@ from typing import Any
 
 from rig import rss_mib
 
-from hustings.cli.usage import cpu_seconds
+from hustings._platform.usage import cpu_seconds
 
 GOALS = {
     "wheel_mb": 12.0,

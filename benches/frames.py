@@ -24,7 +24,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 import numpy as np
 
-from hustings.cli.usage import cpu_seconds
+from hustings._platform.usage import cpu_seconds
 from processes import descendants
 
 FRAME_MB = 60

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any
 
 import hustings as hs
+from hustings._platform.usage import peak_rss_mib
 from hustings.bench_tasks import nothing
 from hustings.cli.bench import Bench
-from hustings.cli.usage import peak_rss_mib
 
 WINDOW = 20_000
 """Calls under way at once."""

@@ -20,7 +20,7 @@ from rig import nothing
 
 import hustings as hs
 from hustings import certs
-from hustings.cli.usage import cpu_seconds
+from hustings._platform.usage import cpu_seconds
 from processes import Group, Spec, free_ports
 
 WARM_UP = 1_000

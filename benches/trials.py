@@ -22,7 +22,7 @@ from rig import (
 )
 
 import hustings as hs
-from hustings.cli.usage import cpu_seconds
+from hustings._platform.usage import cpu_seconds
 
 Result = dict[str, Any]
 

@@ -13,7 +13,10 @@ from pathlib import Path
 from typing import TypeVar
 
 import hustings as hs
+from hustings._platform import IS_LINUX
 
+SHARED_MEMORY = "/memfd:hustings-" if IS_LINUX else "/hustings-values-"
+"""Part of the name that /proc gives to the memory of a large value."""
 SUPPORT = Path(__file__).resolve().parent
 """Working directory of subprocesses, so that they can import the task modules by name."""
 ROOT = SUPPORT.parents[1]

@@ -12,7 +12,6 @@ import warnings
 from collections.abc import Sequence
 from typing import Any
 
-from .._platform import require_processes
 from . import terminal
 from .arguments import (
     ID_HELP,
@@ -57,6 +56,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     terminal.tolerate_encoding()
     try:
         if words[0] in _WITH_PROCESSES:
+            from .._platform import require_processes
+
             require_processes(f"`hustings {words[0]}`", "start nodes with hs.Node in a script")
         return int(arguments.run(arguments))
     except KeyboardInterrupt:

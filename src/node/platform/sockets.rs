@@ -1,7 +1,7 @@
 //! The local socket between a node and its tasks, which knows the process at the other end, and options of TCP.
 //!
 //! Linux has abstract Unix sockets, of which nothing is left when a process dies. Elsewhere it is a port on loopback.
-//! Its name, `PORT/SECRET`, is only in the environment of tasks, and a caller first sends the secret and its process id.
+//! Its name, `PORT/SECRET`, is only in the environment of tasks. A caller first sends the secret and its process id.
 
 use super::random::random_u64;
 use hyper_util::client::legacy::connect::HttpConnector;

@@ -1,5 +1,5 @@
-//! Lets a node's own tasks use the cluster, over a local socket that only its runners can open. They need no address and
-//! no certificate. A task may do what a script with a client certificate may do.
+//! Lets a node's own tasks use the cluster, over a local socket that only its runners can open. They need no address
+//! and no certificate. A task may do what a script with a client certificate may do.
 
 use super::server;
 use crate::net::acceptor::Acceptor;

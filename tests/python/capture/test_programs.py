@@ -26,6 +26,7 @@ def address() -> Iterator[str]:
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: path.stem)
+@pytest.mark.slow
 def test_it_says_the_same_as_with_a_process_pool(
     program: Path, address: str, tmp_path: Path
 ) -> None:

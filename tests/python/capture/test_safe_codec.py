@@ -108,6 +108,7 @@ def anything(draw: st.DrawFn, depth: int = 3) -> Any:
 
 @settings(max_examples=200, deadline=None)
 @given(anything())
+@pytest.mark.slow
 def test_what_comes_back_is_the_same(value: Any) -> None:
     assert alike(_core.safe_loads(dumps(value)), value)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness import SUPPORT, alive, eventually, run_script
+from hustings._platform import IS_LINUX
 
 MAIN = """
 import dataclasses
@@ -154,21 +155,22 @@ def test_an_unused_import_exits_cleanly_and_imports_little() -> None:
 
 
 ORPHANS = """
-import os, hustings as hs, sample_tasks
+import os, sys, hustings as hs, sample_tasks
 c = hs.Cluster.local(2, isolated=True, config=hs.Config.ci())
 c.wait_leader()
 runner = sample_tasks.runner_pid.submit().result(60)
 stuck = [sample_tasks.loop_for_ever.submit() for _ in range(3)]
 while not any(m.running for m in c.members()):
     pass
-c.freeze("n2")
+if sys.argv[1] == "frozen":
+    c.freeze("n2")
 print(runner, *(n.pid for n in c.nodes), flush=True)
 os.kill(os.getpid(), 9)
 """
 
 
 def test_a_killed_script_leaves_no_node_and_no_runner_not_even_a_frozen_one() -> None:
-    done = run_script(ORPHANS)
+    done = run_script(ORPHANS, "frozen" if IS_LINUX else "busy")  # see docs/platforms.md
     assert done.returncode == -signal.SIGKILL, done.stderr
     pids = [int(word) for word in done.stdout.split()]
     assert len(pids) == 3

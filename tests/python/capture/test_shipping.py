@@ -312,6 +312,7 @@ def test_a_call_stays_the_same_when_the_script_imports_more(address, tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(tmp_path):
     write(tmp_path, helper("script"))
     config = hs.Config(limits=hs.Limits(feature_level=5))

@@ -61,6 +61,7 @@ def test_percentiles_are_values_that_occurred() -> None:
     assert at == {"p50": 500.0 + 1, "p90": 900.0, "p99": 990.0, "p99.9": 999.0, "max": 1000.0}
 
 
+@pytest.mark.slow
 def test_a_short_bench_measures_every_section(tmp_path: Path) -> None:
     out = tmp_path / "bench.json"
     small = ("--tasks", "200", "--rounds", "1", "--seconds", "0.2", "--out", str(out), "--json")

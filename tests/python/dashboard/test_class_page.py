@@ -142,6 +142,7 @@ def test_a_class_kills_leaders_and_heals_them_by_keyboard(
         assert tab.complaints == looking.complaints == []
 
 
+@pytest.mark.slow
 def test_a_projector_shows_all_nodes_and_their_assignments_and_steals(browser: Any) -> None:  # noqa: F811
     config = hs.Config.ci(placement="random")
     options = {"name": "projector", "slots": 1, "loads": hs.loads.constant(), "config": config}

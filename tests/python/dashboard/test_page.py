@@ -312,6 +312,7 @@ def test_a_page_whose_node_ends_says_so_and_finds_it_again(browser: Any) -> None
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_a_page_whose_node_dies_moves_to_another_nodes_page(
     browser: Any, cluster: hs.Cluster, address: str
 ) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 import hustings as hs
 import sample_tasks
 from fault_views import check_one_leader_per_term, settle, wait_successor
@@ -13,6 +15,7 @@ TABLES = 40
 """Rankings that are told, each drawn anew by the noise."""
 
 
+@pytest.mark.slow
 def test_row_18_noise_moves_no_leadership(record_property: Any) -> None:
     noise = hs.loads.noise(0.8, 0.2, seed=5)
     # Scores that are hardly smoothed: ranks change at every look.

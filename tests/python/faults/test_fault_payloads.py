@@ -40,6 +40,7 @@ def largest(fits: Callable[[int], bool]) -> int:
     return low
 
 
+@pytest.mark.slow
 def test_row_30_arguments_at_the_limit_pass_and_one_byte_more_is_refused(
     group: hs.Cluster,
 ) -> None:

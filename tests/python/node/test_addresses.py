@@ -169,6 +169,7 @@ def test_a_worker_that_reconnects_late_learns_where_the_voters_are(start, tmp_pa
         assert "handed_back" not in [event.kind for event in future.history()]
 
 
+@pytest.mark.slow
 def test_a_worker_renews_until_its_token_is_revoked(start, tls, tmp_path):
     voter, admit = addresses(2)
     ca, own = tmp_path / "ca", tmp_path / "own"

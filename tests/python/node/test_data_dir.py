@@ -189,6 +189,7 @@ def test_a_voter_whose_majority_is_lost_for_ever_goes_on_alone_and_new_nodes_joi
         assert client.metrics()["lost"] == 0
 
 
+@pytest.mark.slow
 def test_all_voters_are_killed_at_once_under_load_and_every_task_has_its_one_outcome(
     voters: Voters,
 ) -> None:

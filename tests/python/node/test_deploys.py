@@ -67,6 +67,7 @@ def test_a_removed_node_says_how_it_can_come_back(tmp_path: Path) -> None:
         eventually(lambda: whole(client), 60)
 
 
+@pytest.mark.slow
 def test_a_task_outlives_more_orderly_stops_than_it_may_have_crashes(
     tmp_path: Path, gate: Any
 ) -> None:
@@ -211,6 +212,7 @@ def test_a_node_that_finds_nobody_says_whom_it_asked(tmp_path: Path) -> None:
         node.wait(60)
 
 
+@pytest.mark.slow
 def test_up_starts_those_again_that_died(tmp_path: Path) -> None:
     here = {"HUSTINGS_STATE_DIR": str(tmp_path)}
     options = ("--profile", "ci", "--data-dir", str(tmp_path / "data"))

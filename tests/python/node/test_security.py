@@ -309,6 +309,7 @@ def test_rapid_resets_end_the_connection_and_nobody_else_s() -> None:
     node.stop(5)
 
 
+@pytest.mark.slow
 def test_certs_on_the_command_line_step_by_step(tmp_path: Path) -> None:
     ca, out = tmp_path / "ca", tmp_path / "tls"
     made = run_command("certs", "init", str(ca), "--json")

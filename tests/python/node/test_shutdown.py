@@ -90,6 +90,7 @@ def test_what_is_cut_off_runs_elsewhere_and_the_code_says_so(
         assert client.metrics()["succeeded"] == 9
 
 
+@pytest.mark.slow
 def test_nodes_that_are_all_stopped_at_once_do_not_wait_for_each_other(
     tmp_path: Path, record_property: Any
 ) -> None:

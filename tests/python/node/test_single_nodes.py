@@ -34,6 +34,7 @@ def test_a_founder_that_waits_alone_names_both_ways_to_start_several():
     node.abort()
 
 
+@pytest.mark.slow
 def test_founders_start_in_a_loop_and_the_cell_can_run_again(tmp_path):
     free, rounds = free_addresses(5), []
     for count, folder in (3, None), (3, None), (3, tmp_path), (3, tmp_path), (5, None):

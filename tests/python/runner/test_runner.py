@@ -22,6 +22,7 @@ import cloudpickle
 import pytest
 
 from hustings import RemoteTaskError, _core, exceptions
+from hustings._platform import IS_LINUX
 from hustings._runner import execution, limits
 from hustings.pickling import dumps_result
 
@@ -502,6 +503,7 @@ def test_a_runner_started_by_hand_says_so() -> None:
     assert process.returncode == 1
 
 
+@pytest.mark.skipif(not IS_LINUX, reason="elsewhere a runner watches only the process of its node")
 def test_a_runner_ends_when_its_node_hangs_up_even_in_an_endless_loop() -> None:
     def sized(data: bytes) -> bytes:
         return struct.pack("<I", len(data)) + data

@@ -11,6 +11,7 @@ from workflow_trials import run_on_processes, simulate
 SEEDS = range(150)
 
 
+@pytest.mark.slow
 def test_simulated_programs_do_what_their_interpreter_says(tmp_path):
     assert {seed: found for seed in SEEDS if (found := simulate(seed, tmp_path))} == {}
 

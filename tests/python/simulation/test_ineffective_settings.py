@@ -130,6 +130,7 @@ def values_of(name, place):
 
 
 @pytest.mark.parametrize("place", PLACES)
+@pytest.mark.slow
 def test_a_changed_setting_has_an_effect_or_causes_a_warning(place):
     run, words = prepare(place, {})
     unchanged, warned, silent = run(), {}, []

@@ -32,6 +32,7 @@ def test_tasks_come_out_once_whatever_fails_and_both_sides_of_the_border_say_so(
     assert found["lost"] == found["double"] == found["invented"] == found["contradicting"] == []
 
 
+@pytest.mark.slow
 def test_a_voter_that_came_back_empty_and_died_before_it_had_its_seat_gets_it_later():
     # n1 does not start on a rotten disk, and its empty successor dies at once. Without n2 the
     # cluster goes on only if n1 has a seat after all.
@@ -56,6 +57,7 @@ def test_a_voter_that_came_back_empty_and_died_before_it_had_its_seat_gets_it_la
     assert any(47e6 < at_us < 60e6 for at_us in accepted)
 
 
+@pytest.mark.slow
 def test_a_leader_that_comes_back_with_less_than_it_sent_votes_for_who_has_it() -> None:
     # What the leader's slow disk had not synced is gone with its power, and the only other voter
     # has it. That one suspects the leader, and has to ask it for its vote all the same.
@@ -105,6 +107,7 @@ def test_malformed_rows_are_refused_by_number_and_field(row, text):
         _core.check_history([row])
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_tasks_in_two_processes():
     command = [sys.executable, "-m", "hustings", "sim", "--json", "--seed", "3", "--seconds", "30"]
     command += ["--nodes", "3", "--workers", "1", "--tasks", "3", "--failing-disks"]

@@ -105,7 +105,7 @@ def test_nodes_measure_their_load_and_speak_tls(tmp_path):
         hs.certs.issue(role, name, ca=tmp_path / "ca", out=tmp_path / name)
     node = hs.Node(tls=tmp_path / "a", tasks=["guest_tasks"], slots=1)
     with hs.Node.start_all([node], WAIT_S):
-        assert node.load["available_mb"] > 0
+        assert 0 < node.load["memory_available"] < 1
         with hs.Cluster.connect(node.address, tls=tmp_path / "me", timeout=WAIT_S) as c:
             assert c.submit("guest.square", 5).result(WAIT_S) == 25
 

@@ -16,7 +16,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
-from harness import eventually
+from harness import SHARED_MEMORY, eventually
 
 MIB = 1 << 20
 
@@ -146,7 +146,7 @@ def shared_memories(pid: int) -> int:
     for file in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):  # closed meanwhile
             files.append(os.readlink(file))
-    return sum(file.startswith("/memfd:hustings-") for file in files)
+    return sum(SHARED_MEMORY in file for file in files)
 
 
 def test_many_large_results_do_not_use_up_the_files_of_a_node() -> None:

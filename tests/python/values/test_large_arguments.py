@@ -10,7 +10,7 @@ import pytest
 
 import hustings as hs
 import shared_tasks as tasks
-from harness import eventually
+from harness import SHARED_MEMORY, eventually
 
 
 @pytest.fixture(scope="module", params=[False, True], ids=["threads", "isolated"])
@@ -25,7 +25,7 @@ def test_the_same_array_is_one_piece_of_memory_for_all_tasks(cluster: hs.Cluster
     frame = tasks.make_frame()
     places = hs.gather([cluster.submit(tasks.mapped, frame) for _ in range(6)], timeout=60)
     ((name, _),) = places[0]
-    assert name.startswith("/memfd:hustings-")
+    assert SHARED_MEMORY in name
     assert len({tuple(place) for place in places}) == 1
 
 

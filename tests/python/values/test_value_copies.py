@@ -69,6 +69,7 @@ def test_a_rolling_restart_in_memory_loses_nothing(tmp_path, gate, stop):
         backlog.check()
 
 
+@pytest.mark.slow
 def test_every_voter_may_be_replaced_without_waiting_for_the_new_one(tmp_path, gate):
     config = hs.Config.ci()
     with hs.Cluster.local(3, config=config, data_dir=tmp_path / "nodes", slots=1) as cluster:
@@ -121,6 +122,7 @@ def test_arguments_are_freed_after_a_restart_as_without_one(tmp_path, gate):
         assert eventually(lambda: not files_of(group["n1"]))
 
 
+@pytest.mark.slow
 def test_a_result_is_downloaded_after_an_outage_of_all_voters(tmp_path):
     with group_in(tmp_path) as group, connect(group) as cluster:
         futures = [cluster.submit(lambda i: bytes([i]) * 8_000_000, i) for i in range(12)]

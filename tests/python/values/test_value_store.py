@@ -11,7 +11,7 @@ import pytest
 
 import hustings as hs
 import shared_tasks
-from harness import eventually, run_command, run_script
+from harness import SHARED_MEMORY, eventually, run_command, run_script
 from processes import Group, Spec
 
 MIB = 1 << 20
@@ -45,6 +45,7 @@ def test_results_expire_in_an_idle_cluster(tmp_path):
         assert store(cluster)["values"] == 0
 
 
+@pytest.mark.slow
 def test_a_mass_cancellation_frees_the_store(tmp_path):
     with small_store(limits={"blobs_bytes": 64 * MIB}, data_dir=tmp_path) as cluster:
         later = cluster.options(delay=3600)
@@ -123,7 +124,7 @@ def test_a_result_is_mapped_by_the_next_task_and_may_be_changed_there():
     with small_store() as cluster:
         ones = cluster.submit(np.ones, 300_000)
         [(name, _)] = cluster.submit(shared_tasks.mapped, ones).result(60)
-        assert "memfd:hustings" in name
+        assert SHARED_MEMORY in name
         assert cluster.submit(shared_tasks.overwrite, ones).result(60) == 7
         assert cluster.submit(shared_tasks.total, ones).result(60) == 300_000
         assert ones.result(60).flags.writeable
@@ -151,6 +152,7 @@ with hs.Cluster.local(1, isolated=True, slots=1, config=config) as cluster:
 """
 
 
+@pytest.mark.slow
 def test_there_may_be_more_shared_arrays_than_file_descriptors():
     done = run_script(MANY_ARRAYS, "400")
     assert done.returncode == 0, done.stderr
@@ -159,7 +161,7 @@ def test_there_may_be_more_shared_arrays_than_file_descriptors():
 def test_a_closed_cluster_frees_its_values():
     def regions():
         gc.collect()
-        return Path("/proc/self/maps").read_text().count("memfd:hustings-")
+        return Path("/proc/self/maps").read_text().count(SHARED_MEMORY)
 
     before = regions()
     with hs.Cluster.local(1) as cluster:
@@ -236,6 +238,7 @@ def test_arguments_of_tasks_that_are_cancelled_at_once_leave_room_for_others():
         assert eventually(lambda: store(cluster)["values"] == 0, timeout=20)
 
 
+@pytest.mark.slow
 def test_results_of_scripts_that_have_left_expire():
     with small_store(3, limits={"outcome_ttl_s": 1}) as cluster:
         for node in cluster.nodes * 4:

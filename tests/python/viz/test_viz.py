@@ -140,6 +140,7 @@ def test_any_source_will_do_and_an_axes_is_reused() -> None:
         assert draw(log, ax) is ax
 
 
+@pytest.mark.slow
 def test_four_pictures_share_a_figure() -> None:
     import matplotlib.pyplot as plt
 

@@ -68,7 +68,8 @@ pub(crate) fn network_file_system(path: &Path) -> Option<&'static str> {
         target_os = "linux" => network_kind(i128::from(found.f_type)),
         _ => {
             let name = found.f_fstypename.map(|letter| letter as u8);
-            ["nfs", "smb", "afp", "webdav"].into_iter().find(|kind| name.starts_with(kind.as_bytes()))
+            let kinds = ["nfs", "smb", "afp", "webdav"];
+            kinds.into_iter().find(|kind| name.starts_with(kind.as_bytes()))
         }
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn open(place: &str, label: &str) -> Option<File> {
     let file = leads_to(place, label).then(|| File::open(place).ok())??;
     // The other process may have given the number to another file meanwhile.
     let is_same = leads_to(&format!("/proc/self/fd/{}", file.as_raw_fd()), label);
-    // A process of the same user could change this process anyway, so the label is trusted without checking the content.
+    // A process of the same user could change this process anyway, so the content is not checked against the label.
     let is_ours = file.metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
     (is_same && is_ours && fcntl_get_seals(&file).ok()?.contains(SEALS)).then_some(file)
 }
