@@ -52,7 +52,7 @@ from ._local.nodes import (
     wait_admitted,
 )
 from ._local.runners import pack_initializer, runner_env, runner_settings
-from ._platform import require_processes
+from ._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from ._portable import refuse_import
 from ._runner.limits import DOOR
 from .certs import check_folder
@@ -233,6 +233,8 @@ class Cluster(BaseCluster):
             cores=cores() / (each * count),
             initializer=pack_initializer(initializer, initargs, with_script=True),
         )
+        if not HAS_PROCESSES:
+            prepared[LOCAL_ONLY] = "1"
         nodes: list[LocalNode] = []
         for i, load in enumerate(resolve(loads, names)):
             options: dict[str, Any] = {

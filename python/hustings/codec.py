@@ -14,6 +14,7 @@ from types import CellType, FunctionType, MethodType
 from typing import Any
 
 from . import _core, _mapped_pickle, exceptions
+from ._platform.references import explain_foreign_path
 from .errors import (
     CancelledError,
     CodecRefusedError,
@@ -252,7 +253,11 @@ def decode(codec: str, body: bytes) -> Any:
     """The value of an outcome. A large body that is not JSON comes as another kind of buffer."""
     if codec == "pickle":
         body, buffers = _mapped_pickle.split(body)
-        return pickle.loads(body, buffers=buffers)
+        try:
+            return pickle.loads(body, buffers=buffers)
+        except NotImplementedError as error:
+            explain_foreign_path(error)
+            raise
     if codec == "safe":
         return _core.safe_loads(body)
     if codec == "json":

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
+from ._platform.references import name_in_os
+
 if TYPE_CHECKING:
     from ._portable import MainModule
 
@@ -69,7 +71,7 @@ def reference_of(fn: Any) -> str | None:
     module = getattr(fn, "__module__", None)
     if not module or module == "__main__" or not is_named(fn) or not can_be_imported(module):
         return None
-    return f"{module}:{fn.__qualname__}"
+    return name_in_os(fn) or f"{module}:{fn.__qualname__}"
 
 
 @functools.lru_cache(maxsize=4096)

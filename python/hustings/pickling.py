@@ -17,7 +17,9 @@ from typing import Any, ClassVar
 import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
 from . import _typing_objects, _unpickling, exceptions
-from .names import can_be_imported, here, is_installed, is_task, named, sentinel_name, unwrap
+from ._platform import HAS_PROCESSES
+from ._platform.references import name_in_os
+from .names import can_be_imported, find, here, is_installed, is_task, named, sentinel_name, unwrap
 
 DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""
@@ -98,6 +100,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         kind = type(obj)
         if kind is object:
             return self._reduce_sentinel(obj)
+        if not HAS_PROCESSES and (reference := name_in_os(obj)):
+            return find, (reference,)
         reduce = self._reducers.get(kind)
         if reduce is None:
             if issubclass(kind, type):

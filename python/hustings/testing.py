@@ -262,6 +262,9 @@ class _Seat:
     def next(self) -> None:
         """There is one attempt only."""
 
+    def decline(self) -> None:
+        """There is no other node."""
+
     def expose(self) -> None:
         """Nothing interrupts the attempt."""
 

@@ -205,6 +205,11 @@ impl ThreadSeat {
         loaded
     }
 
+    /// Treats the failure of the present attempt as one to load its function, so that other nodes get the task.
+    fn decline(&self) {
+        self.failed_to_load.store(true, Ordering::Relaxed);
+    }
+
     /// Allows interrupts of the present attempt. One that came earlier was only noted: see `is_timed_out`.
     fn expose(&self) {
         self.seat.control().seq = self.seq();

@@ -9,6 +9,8 @@ from .. import _core
 IS_LINUX = _core.SYSTEM == "linux"
 HAS_PROCESSES = _core.SYSTEM != "windows"
 """Whether nodes and runners can have processes of their own."""
+LOCAL_ONLY = "HUSTINGS_LOCAL_ONLY"
+"""Marks the nodes of a ``Cluster.local`` on Windows. No other node would run what they refuse."""
 
 
 def require_processes(what: str, instead: str = "") -> None:

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import importlib.util
 import logging
 import operator
 import os
 import sys
 import warnings
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from .._platform import require_processes
+from .._platform.references import explain_foreign_path
 from .._shipping.packages import package_of
 from ..errors import HustingsWarning
 from .limits import here
 
 if TYPE_CHECKING:
+    from .._shipping.bundle import Bundle
     from .shipped import Finder
 
 Packages = Mapping[str, tuple[str, str]]
@@ -25,6 +31,8 @@ _compared: tuple[Packages, int, list[str]] | None = None
 """The last packages, the number of modules at that time, and the warnings about them."""
 _stale: dict[str, tuple[int, list[str]]] = {}
 """The same for the last bundle, by its name."""
+_same = ""
+"""The last bundle whose files this process has."""
 
 
 def _node() -> str:
@@ -61,6 +69,29 @@ def other_sources(name: str, content: Any) -> list[str]:
         _stale.clear()
         _stale[name] = len(sys.modules), [text] if stale else []
     return _stale.get(name, (0, []))[1]
+
+
+def require_same_files(name: str, content: Any) -> None:
+    """On Windows, where no runner unpacks a bundle: raise ``PlatformError`` if a task needs it."""
+    global _same
+    if _same != name:
+        from .._shipping.bundle import Bundle
+
+        bundle = Bundle(memoryview(content))
+        if bundle.manifest.folder is not None:
+            require_processes(f"files= for node {_node()}", "give the data as arguments")
+        if other := ", ".join(x for x in bundle.manifest.modules if not _has_source(x, bundle)):
+            require_processes(f"shipping {other} to node {_node()}", "install the same files there")
+        _same = name
+
+
+def _has_source(module: str, bundle: Bundle) -> bool:
+    """Return True if this process has, or would import, the bundle's version of a module."""
+    with contextlib.suppress(ImportError, OSError, ValueError):
+        spec = importlib.util.find_spec(module)
+        if spec is not None and spec.origin is not None:
+            return Path(spec.origin).read_bytes() == bundle.source_of(module)
+    return False
 
 
 class _Call:
@@ -110,6 +141,8 @@ def explain(error: BaseException, packages: Packages, shipped: Finder | None) ->
             error.args = error.errno, error.strerror
         else:
             _note(error, f"on node {_node()}; data files of the script travel only by files=")
+    elif isinstance(error, NotImplementedError):
+        explain_foreign_path(error)
     for text in other_versions(packages):
         _note(error, text)
 

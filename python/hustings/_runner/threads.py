@@ -16,9 +16,9 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
 from .. import tracing
-from .._platform import require_processes
+from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from .._portable import PortableFunction, entered
-from ..errors import HustingsError, TaskTimeoutError
+from ..errors import HustingsError, PlatformError, TaskTimeoutError
 from ..imports import asyncio
 from . import alarm, coroutine, execution, hooks
 from .limits import here
@@ -41,6 +41,7 @@ class Seat(Protocol):
     def begin(self, thread: int, native: int, /) -> None: ...
     def next(self) -> Work | None: ...
     def function(self) -> Any: ...
+    def decline(self) -> None: ...
     def expose(self) -> None: ...
     def shield(self) -> bool: ...
     def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None: ...
@@ -107,6 +108,10 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
             if seat.is_cancelled(attempt["fencing_token"]):
                 raise asyncio.CancelledError("the task was cancelled before it began")
             fn = seat.function()
+            if not HAS_PROCESSES and "bundle" in attempt:
+                from .differences import require_same_files
+
+                require_same_files(*attempt["bundle"])
             if not isinstance(fn, PortableFunction):
                 return _answer(seat, fn, codec, payload, attempt)
             if fn.packages is not None:
@@ -120,6 +125,8 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
         # An interrupt may have come between the last step of the task and the shield.
         _shield(seat)
         here.end()
+        if not HAS_PROCESSES and isinstance(error, PlatformError) and not seat.told(LOCAL_ONLY):
+            seat.decline()
         execution.explain(error, attempt.get("packages"))
         return execution.describe_failure(_told(seat, attempt, error), codec)
 

@@ -44,8 +44,9 @@ def report(text: str, style: Style, prefix: str = "hustings:") -> None:
 
 def tolerate_encoding() -> None:
     """Escape the characters that standard output cannot encode, as a pipe on Windows may not."""
-    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
-        sys.stdout.reconfigure(errors="backslashreplace")
+    out = sys.stdout
+    if isinstance(out, io.TextIOWrapper) and (out.errors == "strict" or out.encoding != "utf-8"):
+        out.reconfigure(errors="backslashreplace")
 
 
 def _is_terminal(stream: TextIO | None) -> bool:

@@ -1,8 +1,10 @@
 """The tests that each system must pass. `make test-arm64` and `make test-windows` run this file."""
 
 import os
+import queue
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -69,6 +71,24 @@ def test_a_client_sends_and_receives_a_large_value(other_nodes):
     assert result == data[::-1]
 
 
+def test_the_functions_of_os_are_those_of_the_node(other_nodes):
+    addresses, system = other_nodes
+    path, join, joined = os.path, os.path.join, "a\\b" if system == "win32" else "a/b"
+    with hs.Cluster.connect(addresses, allow_pickle=True, ship_code=False, timeout=WAIT_S) as c:
+        assert c.submit(os.getpid).result(WAIT_S) > 0
+        assert c.submit(join, "a", "b").result(WAIT_S) == joined
+        both = c.submit(lambda: [path.join("a", "b"), join("a", "b")])
+        assert both.result(WAIT_S) == [joined, joined]
+
+
+@pytest.mark.skipif(os.name != "nt" or "LINUX_NODES" not in os.environ, reason="needs two systems")
+def test_a_path_of_another_system_is_explained(other_nodes):
+    with hs.Cluster.connect(other_nodes[0], allow_pickle=True, ship_code=False) as c:
+        for future in (c.submit(str, Path("a")), c.submit(Path, "a")):
+            with pytest.raises(NotImplementedError, match="send a path as text"):
+                future.result(WAIT_S)
+
+
 def test_a_task_submits_tasks_times_out_and_takes_a_large_value():
     data = os.urandom(3 << 20)
     with local(1, slots=1):
@@ -103,9 +123,15 @@ def test_nodes_measure_their_load_and_speak_tls(tmp_path):
     hs.certs.create_authority(tmp_path / "ca")
     for role, name in [("peer", "a"), ("client", "me")]:
         hs.certs.issue(role, name, ca=tmp_path / "ca", out=tmp_path / name)
-    node = hs.Node(tls=tmp_path / "a", tasks=["guest_tasks"], slots=1)
+    loads = queue.SimpleQueue()
+
+    def score(load):
+        loads.put(load)
+        return 0.5
+
+    node = hs.Node(tls=tmp_path / "a", tasks=["guest_tasks"], slots=1, score_fn=score)
     with hs.Node.start_all([node], WAIT_S):
-        assert 0 < node.load["memory_available"] < 1
+        assert loads.get(timeout=WAIT_S).available_mb > 0
         with hs.Cluster.connect(node.address, tls=tmp_path / "me", timeout=WAIT_S) as c:
             assert c.submit("guest.square", 5).result(WAIT_S) == 25
 
@@ -118,6 +144,14 @@ def test_the_command_simulates(tmp_path):
     done = command("sim", "--at", "5:kill:leader", "--replay", str(tmp_path / "election.html"))
     assert done.returncode == 0, done.stderr
     assert "<html" in (tmp_path / "election.html").read_text("utf-8")
+
+
+def test_the_command_prints_any_text_in_any_encoding(monkeypatch):
+    monkeypatch.setenv("PYTHONIOENCODING", "cp1252:surrogateescape")
+    with local(1) as c:
+        assert c.submit(int, "→").exception(WAIT_S)
+        done = command("failed", "--connect", c.nodes[0].address)
+    assert rb"\u2192" in done.stdout, done.stderr
 
 
 @without_processes

@@ -35,7 +35,7 @@ impl PoolState {
             };
             let said = said.map_or_else(String::new, |said| format!("; it said: {said}"));
             let words = format!("no runner could be started in {rounds} tries: {why}{said}");
-            self.refuse_waiting(false, &words, acts);
+            self.refuse_waiting(false, &Report::Crashed(words), acts);
         }
     }
 }

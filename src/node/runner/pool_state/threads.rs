@@ -10,10 +10,11 @@ use crate::runner::{Act, Inner};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::messages::Assignment;
+use hustings_core::state::command::Failure;
 use std::collections::BTreeSet;
 use std::sync::Weak;
 
-/// Maximum number of abandoned threads that still run. Beyond it, thread attempts fail until some of these threads have
+/// Maximum number of abandoned threads that still run. Beyond it, thread attempts are refused until some of these threads have
 /// ended.
 const MAX_GIVEN_UP: usize = 32;
 
@@ -80,17 +81,29 @@ impl PoolState {
         }
         let words = format!(
             "{MAX_GIVEN_UP} threads of this node did not end when they should, so it starts no more; run what cannot \
-             be interrupted with run_in=\"process\""
+             be interrupted"
         );
-        self.refuse_waiting(true, &words, acts);
+        // After a crash the next attempt gets a process. Where there is none, it needs another node.
+        let report = if runners::are_available() {
+            Report::Crashed(format!("{words} with run_in=\"process\""))
+        } else {
+            Report::NotLoaded(Failure {
+                type_name: "hustings.errors.PlatformError".into(),
+                message: format!("{words} in WSL"),
+                traceback: String::new(),
+                pickled: Bytes::new(),
+                retry: Default::default(),
+            })
+        };
+        self.refuse_waiting(true, &report, acts);
     }
 
     /// Ends all waiting attempts that need a thread, or those that need a process.
-    pub(super) fn refuse_waiting(&mut self, in_thread: bool, words: &str, acts: &mut Vec<Act>) {
+    pub(super) fn refuse_waiting(&mut self, in_thread: bool, report: &Report, acts: &mut Vec<Act>) {
         let all = std::mem::take(&mut self.waiting).into_iter();
         let (refused, rest): (Vec<Job>, Vec<Job>) = all.partition(|job| job.in_thread == in_thread);
         self.waiting = rest.into();
-        acts.extend(refused.iter().map(|job| job.end_unbegun(Report::Crashed(words.to_owned()))));
+        acts.extend(refused.iter().map(|job| job.end_unbegun(report.clone())));
     }
 
     /// The first waiting attempt that a free runner or thread can run, and that runner's id.
