@@ -13,11 +13,11 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from .._platform import require_processes
+from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
 from .._shipping.packages import package_of
 from ..errors import HustingsWarning
-from .limits import here
+from .limits import IMPORTED_AT, here
 
 if TYPE_CHECKING:
     from .._shipping.bundle import Bundle
@@ -33,6 +33,8 @@ _stale: dict[str, tuple[int, list[str]]] = {}
 """The same for the last bundle, by its name."""
 _same = ""
 """The last bundle whose files this process has."""
+_loaded: dict[str, list[bytes]] = {}
+"""The sources of modules as they were when, or just before, this process imported them."""
 
 
 def _node() -> str:
@@ -57,7 +59,7 @@ def other_versions(packages: Packages) -> list[str]:
 
 def other_sources(name: str, content: Any) -> list[str]:
     """Return a warning if a task in a thread of its node may have used older modules."""
-    if _stale.get(name, (0, []))[0] != len(sys.modules):
+    if HAS_PROCESSES and _stale.get(name, (0, []))[0] != len(sys.modules):
         from .._shipping.bundle import Bundle
         from .shipped import stale_modules
 
@@ -81,7 +83,8 @@ def require_same_files(name: str, content: Any) -> None:
         if bundle.manifest.folder is not None:
             require_processes(f"files= for node {_node()}", "give the data as arguments")
         if other := ", ".join(x for x in bundle.manifest.modules if not _has_source(x, bundle)):
-            require_processes(f"shipping {other} to node {_node()}", "install the same files there")
+            remedy = "install the same files there and restart its script"
+            require_processes(f"shipping {other} to node {_node()}", remedy)
         _same = name
 
 
@@ -90,7 +93,13 @@ def _has_source(module: str, bundle: Bundle) -> bool:
     with contextlib.suppress(ImportError, OSError, ValueError):
         spec = importlib.util.find_spec(module)
         if spec is not None and spec.origin is not None:
-            return Path(spec.origin).read_bytes() == bundle.source_of(module)
+            path = Path(spec.origin)
+            # By lines, since Git on Windows changes their endings.
+            lines, status = path.read_bytes().splitlines(), path.stat()
+            is_old = max(status.st_mtime, status.st_ctime) < IMPORTED_AT
+            if module not in sys.modules or (module not in _loaded and is_old):
+                _loaded[module] = lines
+            return _loaded.get(module) == lines == bundle.source_of(module).splitlines()
     return False
 
 

@@ -107,11 +107,11 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
                 raise TaskTimeoutError
             if seat.is_cancelled(attempt["fencing_token"]):
                 raise asyncio.CancelledError("the task was cancelled before it began")
-            fn = seat.function()
             if not HAS_PROCESSES and "bundle" in attempt:
                 from .differences import require_same_files
 
                 require_same_files(*attempt["bundle"])
+            fn = seat.function()
             if not isinstance(fn, PortableFunction):
                 return _answer(seat, fn, codec, payload, attempt)
             if fn.packages is not None:

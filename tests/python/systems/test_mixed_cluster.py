@@ -11,7 +11,8 @@ from harness import SUPPORT, eventually
 
 WORKER = """
 import sys, hustings as hs
-node = hs.Node("windows", join=[sys.argv[1]], slots=40, allow_pickle=True, tasks=["guest_tasks"])
+options = dict(slots=40, allow_pickle=True, tasks=["guest_tasks"], labels={"system": "windows"})
+node = hs.Node("windows", join=[sys.argv[1]], **options)
 with hs.Node.start_all([node], 60):
     sys.stdin.read()
 """
@@ -60,6 +61,21 @@ def test_tasks_get_the_files_of_their_script(mixed, lacks, tmp_path):
     command = [sys.executable, "client.py", mixed.nodes[0].address, *files]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert (done.stdout, done.stderr) == ("new\n", "")
+
+
+def test_only_the_loaded_version_of_a_module_counts(mixed, tmp_path):
+    def run_on_windows(version):
+        write_project(tmp_path, version)
+        source = (tmp_path / "helper.py").read_bytes()
+        (tmp_path / "worker/helper.py").write_bytes(source + b"\r\n")
+        pinned = CLIENT.replace("c.submit", "c.options(labels={'system': 'windows'}).submit")
+        (tmp_path / "client.py").write_text(pinned)
+        command = [sys.executable, "client.py", mixed.nodes[0].address]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+        return done.stdout + done.stderr
+
+    assert run_on_windows("first") == "first\n"
+    assert "restart its script" in run_on_windows("the second")
 
 
 def test_generators_run_on_the_other_node(mixed):
