@@ -9,6 +9,7 @@ import os
 import pickle
 import socket
 import struct
+import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -289,7 +290,8 @@ def test_nesting_without_end(address: str, strict: hs.Cluster, submit: Any) -> N
     with pytest.raises(hs.NotSerializableError, match="nested deeper than 64"):
         strict.submit("square", nested)
     payload = b'{"args": [' + b"[" * 10_000 + b"]" * 10_000 + b'], "kwargs": {}}'
-    with pytest.raises(RecursionError):
+    # Python 3.14 decodes as deep as its stack allows, and then the function gets the list.
+    with pytest.raises(RecursionError if sys.version_info < (3, 14) else TypeError):
         strict._client.call("square", None, "json").submit(payload).result(30)
     assert strict.submit("square", 3).result(30) == 9
 

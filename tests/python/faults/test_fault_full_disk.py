@@ -38,11 +38,10 @@ def test_row_13_a_full_disk_ends_one_node_and_room_brings_it_back(small_disk: Pa
         eventually(lambda: client.snapshot().quorum.startswith("3 of 3"), 60)
         known = [client.submit("fault_tasks.echo", str(n)) for n in range(20)]
         assert [f.result(60) for f in known] == [str(n) for n in range(20)]
-        with filler.open("wb") as file:
+        with filler.open("wb", buffering=0) as file:
             try:
                 while True:
                     file.write(bytes(1 << 16))
-                    file.flush()
             except OSError:
                 pass
         # Larger tasks, until its log would have to grow.

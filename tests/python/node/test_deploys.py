@@ -27,7 +27,8 @@ def is_ready(place: str) -> bool:
     try:
         with urllib.request.urlopen(f"http://{place}/readyz", timeout=5) as answer:
             return answer.status == 200
-    except urllib.error.HTTPError:
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
         return False
 
 
