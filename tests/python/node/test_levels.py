@@ -37,6 +37,7 @@ def restart(node: NodeProcess, *options: str) -> None:
     ids=["leader first", "leader last"],
 )
 def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_first: bool) -> None:
+    pytest.importorskip("tomllib")
     (tmp_path / "old.toml").write_text(OLD)
     old = ("--config", str(tmp_path / "old.toml"))
     spec = Spec(tmp_path, tasks=["sample_tasks"], profile="ci", cwd=SUPPORT, options=old)

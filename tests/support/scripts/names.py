@@ -49,14 +49,14 @@ class Money:
 class Shape(abc.ABC):
     kinds: typing.ClassVar = {}
 
-    def __init_subclass__(cls, *, name):
-        Shape.kinds[name] = cls
+    def __init_subclass__(cls, *, kind):
+        Shape.kinds[kind] = cls
 
     @abc.abstractmethod
     def area(self): ...
 
 
-class Square(Shape, name="square"):
+class Square(Shape, kind="square"):
     def __init__(self, side):
         self.side = side
 
