@@ -14,7 +14,8 @@ from types import CellType, FunctionType, MethodType
 from typing import Any
 
 from . import _core, _mapped_pickle, exceptions
-from ._platform.references import explain_foreign_path
+from ._platform import HAS_PROCESSES
+from ._platform.references import explain_foreign_path, has_own_modules
 from .errors import (
     CancelledError,
     CodecRefusedError,
@@ -95,7 +96,8 @@ def encode_pickle(
     except Exception:
         pass
     else:
-        if not (_core.mentions(body, b"__main__") or _core.mentions(body, _SENTINEL)):
+        is_plain = not (_core.mentions(body, b"__main__") or _core.mentions(body, _SENTINEL))
+        if is_plain and (HAS_PROCESSES or not has_own_modules(body)):
             return body, _NO_NAMES
     from .pickling import dumps
 

@@ -10,6 +10,7 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Mapping, Sequence
+from importlib.machinery import ModuleSpec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +18,7 @@ from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
 from .._shipping.packages import package_of
 from ..errors import HustingsWarning
-from .limits import IMPORTED_AT, here
+from .limits import here
 
 if TYPE_CHECKING:
     from .._shipping.bundle import Bundle
@@ -33,8 +34,8 @@ _stale: dict[str, tuple[int, list[str]]] = {}
 """The same for the last bundle, by its name."""
 _same = ""
 """The last bundle whose files this process has."""
-_loaded: dict[str, list[bytes]] = {}
-"""The sources of modules as they were when, or just before, this process imported them."""
+_loaded: dict[str, tuple[ModuleSpec | None, list[bytes] | None]] = {}
+"""The source of each module as it was imported, if that is known. A reload gives a new spec."""
 
 
 def _node() -> str:
@@ -83,23 +84,26 @@ def require_same_files(name: str, content: Any) -> None:
         if bundle.manifest.folder is not None:
             require_processes(f"files= for node {_node()}", "give the data as arguments")
         if other := ", ".join(x for x in bundle.manifest.modules if not _has_source(x, bundle)):
-            remedy = "install the same files there and restart its script"
+            remedy = "restart its script with the files that the task was submitted with"
             require_processes(f"shipping {other} to node {_node()}", remedy)
         _same = name
 
 
 def _has_source(module: str, bundle: Bundle) -> bool:
     """Return True if this process has, or would import, the bundle's version of a module."""
+    from .._shipping.project import is_edited
+
     with contextlib.suppress(ImportError, OSError, ValueError):
         spec = importlib.util.find_spec(module)
         if spec is not None and spec.origin is not None:
-            path = Path(spec.origin)
             # By lines, since Git on Windows changes their endings.
-            lines, status = path.read_bytes().splitlines(), path.stat()
-            is_old = max(status.st_mtime, status.st_ctime) < IMPORTED_AT
-            if module not in sys.modules or (module not in _loaded and is_old):
-                _loaded[module] = lines
-            return _loaded.get(module) == lines == bundle.source_of(module).splitlines()
+            lines = Path(spec.origin).read_bytes().splitlines()
+            imported = spec if module in sys.modules else None
+            known, loaded = _loaded.get(module, (None, None))
+            if imported is None or loaded is None or (known is not None and known is not spec):
+                loaded = None if imported and is_edited(spec) else lines
+            _loaded[module] = imported, loaded
+            return loaded == bundle.source_of(module).splitlines()
     return False
 
 

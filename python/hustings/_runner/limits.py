@@ -14,8 +14,6 @@ DEFAULT_PAYLOAD_LIMIT = 64 << 10
 """``limits.blob_bytes`` where the node does not say."""
 DOOR, NODE = "HUSTINGS_TASK_DOOR", "HUSTINGS_TASK_NODE"
 """Variables that tell a runner the way to its node."""
-IMPORTED_AT = time.time()
-"""When this process imported hustings' nodes, which is about when it imported its own modules."""
 
 
 class Terms(NamedTuple):

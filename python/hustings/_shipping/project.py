@@ -49,7 +49,7 @@ class Project:
                 self._seen[name] = spec
                 if not self._add(spec, is_imported=True):
                     self.version += self._paths.pop(name, None) is not None
-                elif name in self._paths and _is_edited(spec):
+                elif name in self._paths and is_edited(spec):
                     self.edited.append(name)
 
     def add_named_in(self, code: CodeType, package: str | None) -> None:
@@ -107,10 +107,10 @@ class Project:
 
 class _ReadingLoader(SourceFileLoader):
     def set_data(self, *_: object, **__: object) -> None:
-        """Writes no bytecode, because :func:`_is_edited` takes that for an import."""
+        """Writes no bytecode, because :func:`is_edited` takes that for an import."""
 
 
-def _is_edited(spec: ModuleSpec) -> bool:
+def is_edited(spec: ModuleSpec) -> bool:
     """Return True if the bytecode that the import has left is that of another source."""
     if type(spec.loader) is not SourceFileLoader or not spec.cached or sys.dont_write_bytecode:
         return False

@@ -1,5 +1,7 @@
 """The tests that each system must pass. `make test-arm64` and `make test-windows` run this file."""
 
+import functools
+import importlib
 import os
 import queue
 import subprocess
@@ -79,6 +81,9 @@ def test_the_functions_of_os_are_those_of_the_node(other_nodes):
         assert c.submit(join, "a", "b").result(WAIT_S) == joined
         both = c.submit(lambda: [path.join("a", "b"), join("a", "b")])
         assert both.result(WAIT_S) == [joined, joined]
+        assert c.submit(functools.partial(join, "a"), "b").result(WAIT_S) == joined
+        assert c.submit(functools.reduce, join, ["a", "b"]).result(WAIT_S) == joined
+        assert c.submit(functools.partial(os.getpid)).result(WAIT_S) > 0
 
 
 @pytest.mark.skipif(os.name != "nt" or "LINUX_NODES" not in os.environ, reason="needs two systems")
@@ -171,6 +176,20 @@ def test_the_command_prints_any_text_in_any_encoding(monkeypatch):
 def test_what_needs_processes_is_refused(start):
     with pytest.raises(hs.PlatformError, match=r"not available on Windows.*WSL"):
         start()
+
+
+@without_processes
+def test_a_node_in_the_script_has_a_module_that_was_reloaded(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    for value in (1, 22):
+        (tmp_path / "reloaded.py").write_text(f"def value(): return {value}")
+        module = importlib.reload(importlib.import_module("reloaded"))
+        node = hs.Node(slots=1, allow_pickle=True)
+        with (
+            hs.Node.start_all([node], WAIT_S),
+            hs.Cluster.connect(node.address, allow_pickle=True, timeout=WAIT_S) as c,
+        ):
+            assert c.submit(module.value).result(WAIT_S) == value
 
 
 @without_processes
