@@ -16,6 +16,7 @@ import pytest
 import hustings as hs
 import runner_tasks as tasks
 from harness import alive, eventually
+from hustings._platform import IS_LINUX
 
 
 @pytest.fixture(scope="module")
@@ -117,6 +118,8 @@ def test_a_timeout_spares_the_programs_of_earlier_tasks(one: hs.Cluster, tmp_pat
     mark, other = tmp_path / "mark", tmp_path / "other"
     pid = one.submit(tasks.leave_program, str(mark)).result(30)
     eventually(mark.exists)
+    if not IS_LINUX:
+        time.sleep(3)  # the start times of programs are known only in whole seconds
     late = one.options(timeout=0.5).submit(tasks.run_through_shell, str(other), "child")
     assert isinstance(late.exception(30), hs.TaskTimeoutError)
     assert runs(mark)

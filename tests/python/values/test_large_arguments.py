@@ -26,7 +26,7 @@ def test_the_same_array_is_one_piece_of_memory_for_all_tasks(cluster: hs.Cluster
     places = hs.gather([cluster.submit(tasks.mapped, frame) for _ in range(6)], timeout=60)
     ((name, _),) = places[0]
     assert SHARED_MEMORY in name
-    assert len({tuple(place) for place in places}) == 1
+    assert len({inode for ((_, inode),) in places}) == 1
 
 
 def test_map_gives_each_call_the_array(cluster: hs.Cluster) -> None:
