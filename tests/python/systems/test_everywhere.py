@@ -1,7 +1,6 @@
 """The tests that each system must pass. `make test-arm64` and `make test-windows` run this file."""
 
 import functools
-import importlib
 import os
 import queue
 import subprocess
@@ -178,18 +177,22 @@ def test_what_needs_processes_is_refused(start):
         start()
 
 
+RELOADS = """
+import importlib, pathlib, hustings as hs
+for value in (1, 22):
+    pathlib.Path("reloaded.py").write_text(f"def value(): return {value}")
+    importlib.invalidate_caches()
+    module = importlib.reload(importlib.import_module("reloaded"))
+    node = hs.Node(slots=1, allow_pickle=True)
+    with hs.Node.start_all([node], 300), hs.Cluster.connect(node.address, allow_pickle=True) as c:
+        print(c.submit(module.value).result(300))
+"""
+
+
 @without_processes
-def test_a_node_in_the_script_has_a_module_that_was_reloaded(tmp_path, monkeypatch):
-    monkeypatch.syspath_prepend(tmp_path)
-    for value in (1, 22):
-        (tmp_path / "reloaded.py").write_text(f"def value(): return {value}")
-        module = importlib.reload(importlib.import_module("reloaded"))
-        node = hs.Node(slots=1, allow_pickle=True)
-        with (
-            hs.Node.start_all([node], WAIT_S),
-            hs.Cluster.connect(node.address, allow_pickle=True, timeout=WAIT_S) as c,
-        ):
-            assert c.submit(module.value).result(WAIT_S) == value
+def test_a_node_in_the_script_has_a_module_that_was_reloaded(tmp_path):
+    done = subprocess.run([sys.executable, "-c", RELOADS], cwd=tmp_path, capture_output=True)
+    assert done.stdout.split() == [b"1", b"22"], done.stderr
 
 
 @without_processes
