@@ -176,7 +176,12 @@ fn child() {
             send(Frame::Want { seq, index: 0, in_pieces: mode != "near" });
             let body = frames.read_body().expect("an answer").expect("an answer");
             let (way, content) = match frame::decode(body).expect("a frame") {
-                Frame::Place { place } => ("mapped", std::fs::read(place).expect("memory")),
+                Frame::Place { place } => {
+                    // On Linux a place is a whole path.
+                    let folder = hustings_node::platform::shared_memory::folder();
+                    let path = folder.unwrap_or_default().join(place);
+                    ("mapped", std::fs::read(path).expect("memory"))
+                }
                 Frame::Piece { body } => ("sent", body.to_vec()),
                 other => panic!("{other:?}"),
             };

@@ -14,8 +14,8 @@ use hustings_core::state::command::Failure;
 use std::collections::BTreeSet;
 use std::sync::Weak;
 
-/// Maximum number of abandoned threads that still run. Beyond it, thread attempts are refused until some of these threads have
-/// ended.
+/// Maximum number of abandoned threads that still run. Beyond it, thread attempts are refused until some of these
+/// threads have ended.
 const MAX_GIVEN_UP: usize = 32;
 
 /// The threads that run attempts.
