@@ -166,8 +166,8 @@ def test_a_task_that_takes_too_much_memory_has_an_outcome_of_its_own() -> None:
             future.result(30)
         assert isinstance(raised.value, (hs.TaskLostError, MemoryError))
         assert future.attempt == 2
-        # Each takes less than a quarter of the limit, which a runner that stays has free.
-        after = [c.submit(tasks.take, 45, keep=True).result(30) for _ in range(6)]
+        size = 60 if IS_LINUX else 45  # elsewhere the runner's libraries count as its memory
+        after = [c.submit(tasks.take, size, keep=True).result(30) for _ in range(6)]
         assert len(set(after)) > 1, "what tasks leave behind is not charged to the next"
 
 

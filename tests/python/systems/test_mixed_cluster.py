@@ -87,7 +87,7 @@ def test_a_node_without_threads_loses_no_task(mixed):
     def block():
         import time
 
-        time.sleep(600)
+        time.sleep(600)  # a thread cannot be interrupted here; the test does not wait for it
 
     stuck = [mixed.options(timeout=0.2, retries=0).submit(block) for _ in range(50)]
     assert all(isinstance(future.exception(60), hs.TaskTimeoutError) for future in stuck)

@@ -653,7 +653,7 @@ fn slots_follow_the_tightest_quota_of_all_ancestors_and_the_pinned_cores() {
 #[test]
 fn a_pinned_thread_may_use_the_cores_it_is_pinned_to() {
     if !is_linux() {
-        return;
+        return; // The portable implementation does not read the affinity.
     }
     let pinned = std::thread::spawn(|| {
         // SAFETY: all-zero is a valid `cpu_set_t`. The calls access only this set and affect only this thread.
