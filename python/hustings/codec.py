@@ -15,7 +15,7 @@ from typing import Any
 
 from . import _core, _mapped_pickle, exceptions
 from ._platform import HAS_PROCESSES
-from ._platform.references import explain_foreign_path, has_own_modules
+from ._platform.references import explain_foreign_path, mentions_os
 from .errors import (
     CancelledError,
     CodecRefusedError,
@@ -97,7 +97,7 @@ def encode_pickle(
         pass
     else:
         is_plain = not (_core.mentions(body, b"__main__") or _core.mentions(body, _SENTINEL))
-        if is_plain and (HAS_PROCESSES or not has_own_modules(body)):
+        if is_plain and (HAS_PROCESSES or not mentions_os(body)):
             return body, _NO_NAMES
     from .pickling import dumps
 

@@ -31,7 +31,7 @@ def name_in_os(value: Any) -> str | None:
     return _NAMES.get(id(value))
 
 
-def has_own_modules(body: bytes) -> bool:
+def mentions_os(body: bytes) -> bool:
     """Return True if a pickle of protocol 5 may name a value that has a :func:`name_in_os`."""
     return any(_core.mentions(body, name) for name in _MODULES)
 
