@@ -844,10 +844,12 @@ class Future(Generic[_R]):
     def result(self, timeout: Duration | None = None) -> _R: ...
     def exception(self, timeout: Duration | None = None) -> BaseException | None: ...
     def done(self) -> bool:
-        """Whether it has its outcome; asks as ``state`` does."""
+        """Whether the task has its outcome. A future created from an id asks the leader, and
+        returns ``False`` if there is none."""
     def running(self) -> bool:
-        """Accepted by the cluster and without an outcome; of a task that was asked for by its id:
-        it has begun. Asks as ``state`` does."""
+        """Whether the task is accepted and has no outcome, even if it is still queued. A future
+        created from an id asks the leader whether the task runs, and returns ``False`` if there is
+        no leader."""
     def _finish(self) -> None:
         """Moves the clock of a cluster of ``hustings.testing`` until it is done; elsewhere does
         nothing."""

@@ -973,7 +973,8 @@ class Cluster(BaseCluster):
         return found
 
     def restart(self, node: AnyNode | None) -> LocalNode:
-        """Starts a killed node again, empty and under a new id."""
+        """Starts a killed or stopped node again. With a data directory it keeps its id and its
+        state; without one it starts empty, under a new id."""
         found = self._local_node(node)
         assert self._local is not None
         fresh = self._local.restart(found, before_enter=self._links.reapply)

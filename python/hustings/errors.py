@@ -74,7 +74,8 @@ from ._durations import MAX_S, Duration, as_seconds, show
 
 
 class HustingsError(Exception):
-    """The root of everything hustings raises on its own account."""
+    """Base class of hustings' errors. A bad argument may raise a plain ``TypeError`` or
+    ``ValueError`` instead."""
 
 
 class HustingsWarning(UserWarning):

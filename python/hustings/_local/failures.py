@@ -29,11 +29,12 @@ class RandomFailures:
     Args:
         mtbf_s: Mean seconds from a node's repair to its next failure, in [0.01, 1e9].
         mttr_s: Mean seconds from a node's failure to its repair, in [0.01, 1e9].
-        kinds: What may happen, each equally likely: ``"kill"`` (and a restart, empty and under a
-            new id), ``"freeze"`` (and a resume), ``"partition"`` (the node alone on one side, and a
-            healing). A simulation also knows ``"one_way"``, ``"loss"``, ``"delay"``, ``"clock"``,
-            ``"handover"`` and ``"move"``, and with simulated disks ``"power_cut"``, ``"torn"``,
-            ``"rot"``, ``"full"``, ``"sync_error"`` and ``"slow_disk"``.
+        kinds: What may happen, each equally likely: ``"kill"`` (and a restart; a node without a
+            disk returns empty, under a new id), ``"freeze"`` (and a resume), ``"partition"`` (the
+            node alone on one side, and a healing). A simulation also knows ``"one_way"``,
+            ``"loss"``, ``"delay"``, ``"clock"``, ``"handover"`` and ``"move"``, and with simulated
+            disks ``"power_cut"``, ``"torn"``, ``"rot"``, ``"full"``, ``"sync_error"`` and
+            ``"slow_disk"``.
         seed: Of the generator, from 0 to 2**64 - 1. In a simulation the same seed gives the same
             failures; on a live cluster the same plan, but the machine's clock decides the moments.
         spare_majority: Never have so many voters down at once that the rest is no majority; such a
