@@ -177,7 +177,7 @@ class InvalidTaskIdError(HustingsError, ValueError):
 
 class TaskIdExpiredError(InvalidTaskIdError):
     """No outcome of that id is kept any more. Its task ran, or is so old that nobody can say
-    whether it did; an id never runs twice."""
+    whether it did. The call is not run again."""
 
 
 class NoTaskError(HustingsError, LookupError):
