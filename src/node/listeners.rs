@@ -4,6 +4,7 @@ use crate::dashboard::{self, Scrape, Served};
 use crate::net::access::Entrance;
 use crate::net::{address, listen};
 use crate::options::NodeOptions;
+use crate::platform::spawn;
 use crate::services::enrolment::{self, EnrolmentServer};
 use crate::services::server::{self, Services};
 use crate::tls::authority::Authority;
@@ -69,7 +70,7 @@ impl Listeners {
         self.http.serve(scrape);
         let serve = |listener, entrance| {
             let serving = server::serve(services.clone(), listener, self.tls.clone(), entrance);
-            tokio::spawn(serving);
+            spawn(serving);
         };
         match self.clients {
             Some((listener, address)) => {
@@ -79,7 +80,7 @@ impl Listeners {
             None => serve(self.listener, Entrance::Common),
         }
         if let Some(enrolment) = self.enrolment {
-            tokio::spawn(enrolment.serve(services.peer.view.clone()));
+            spawn(enrolment.serve(services.peer.view.clone()));
         }
     }
 }

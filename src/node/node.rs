@@ -8,8 +8,9 @@ use crate::membership::{ClusterView, Entry, Lifecycle};
 use crate::net::{address, wire};
 use crate::options::NodeOptions;
 use crate::platform::freeze::Freeze;
-use crate::platform::lock;
+use crate::platform::{lock, spawn_on};
 use crate::services::status;
+use crate::shutdown::Shutdown;
 use crate::startup::{self, Parts};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
@@ -24,13 +25,25 @@ use hustings_core::state::schedules::Schedule;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
+use tokio::task::JoinHandle;
 
 const MAX_THREADS: usize = 2;
 
 /// Number of runtime threads of one node. With few cores, a second thread only adds wake-ups.
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, MAX_THREADS)
+}
+
+// The body of an `async fn` is compiled in each crate that awaits it, with all that it awaits. These two functions are
+// not async, so that the node is compiled once, here.
+
+fn start_on(runtime: &Runtime, options: NodeOptions) -> JoinHandle<Result<Parts>> {
+    spawn_on(runtime.handle(), startup::start(options))
+}
+
+fn drain_on(runtime: &Handle, shutdown: Arc<Shutdown>, grace: Duration) -> JoinHandle<bool> {
+    spawn_on(runtime, async move { shutdown.drain(grace).await })
 }
 
 pub struct Node {
@@ -55,7 +68,7 @@ impl Node {
             .enable_all()
             .build()
             .map_err(|e| Error::Runner { problem: format!("no threads: {e}") })?;
-        let started = runtime.spawn(startup::start(options)).await;
+        let started = start_on(&runtime, options).await;
         match started {
             Ok(Ok(parts)) => {
                 let handle = runtime.handle().clone();
@@ -67,7 +80,7 @@ impl Node {
                     on_failure: Mutex::default(),
                 });
                 let (view, lifecycle) = (node.parts.view.clone(), node.parts.lifecycle.clone());
-                handle.spawn(end_when_broken(Arc::downgrade(&node), view, lifecycle));
+                spawn_on(&handle, end_when_broken(Arc::downgrade(&node), view, lifecycle));
                 Ok(node)
             }
             Ok(Err(error)) => {
@@ -167,7 +180,7 @@ impl Node {
         let shutdown = self.parts.shutdown.clone();
         let drained = match self.handle() {
             Some(handle) => {
-                let draining = handle.spawn(async move { shutdown.drain(grace).await });
+                let draining = drain_on(&handle, shutdown, grace);
                 draining.await.unwrap_or(false)
             }
             None => true,
@@ -265,7 +278,7 @@ impl Node {
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
         let shutdown = self.parts.shutdown.clone();
         let Some(handle) = self.handle() else { return Err(self.stopped()) };
-        let drained = handle.spawn(async move { shutdown.drain(timeout).await });
+        let drained = drain_on(&handle, shutdown, timeout);
         drained.await.map_err(|_| self.stopped())
     }
 
@@ -351,14 +364,14 @@ impl Node {
         Error::Stopped { what: format!("node {}", self.parts.view.me.name) }
     }
 
-    fn handle(&self) -> Option<tokio::runtime::Handle> {
+    fn handle(&self) -> Option<Handle> {
         let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
         runtime.as_ref().map(|runtime| runtime.handle().clone())
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<()> {
         let handle = self.handle().ok_or_else(|| self.stopped())?;
-        handle.spawn(task);
+        spawn_on(&handle, task);
         Ok(())
     }
 }

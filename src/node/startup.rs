@@ -31,6 +31,7 @@ use crate::net::worker_transport::GrpcWorkerTransport;
 use crate::options::NodeOptions;
 use crate::platform::measurements::usable_memory;
 use crate::platform::random::random_u64;
+use crate::platform::spawn;
 use crate::raft::{Consensus, ConsensusOptions, Replica};
 use crate::registry::OwnFunctions;
 use crate::runner::streams::StreamLimits;
@@ -177,7 +178,7 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
         cluster_id: view.cluster_id.clone(),
         observers,
     });
-    tokio::spawn(task_loop.run(inputs));
+    spawn(task_loop.run(inputs));
 
     let admission = Arc::new(AdmissionCalls {
         view: view.clone(),
@@ -240,11 +241,11 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
     let (tls, authority) = (listeners.tls.clone(), listeners.authority.clone());
     let services = services(&parts, &admission, state, authority.clone());
     listeners.serve(&services, scrape(&parts, &clock, (tally, spans), tls.clone()));
-    tokio::spawn(server::serve_tunnels(services.clone(), tunnels, tls.clone()));
+    spawn(server::serve_tunnels(services.clone(), tunnels, tls.clone()));
     if let Some(tls) = tls {
         let (admission, driver, lifecycle) =
             (admission.clone(), parts.driver.clone(), parts.lifecycle.clone());
-        tokio::spawn(Renewal { tls, authority, admission, driver, lifecycle }.run());
+        spawn(Renewal { tls, authority, admission, driver, lifecycle }.run());
     }
     socket.serve(&me.name, services, parts.pool.clone());
     spawn_upkeep(&parts, clock, admission, options.load, options.own_score);
@@ -359,7 +360,7 @@ fn spawn_upkeep(
     own_score: Option<Arc<OwnScore>>,
 ) {
     let Parts { config, driver, leader, pool, .. } = parts;
-    tokio::spawn(leader.clone().follow(driver.clone()));
+    spawn(leader.clone().follow(driver.clone()));
     let scoring = Scoring {
         config: config.clone(),
         clock,
@@ -370,9 +371,9 @@ fn spawn_upkeep(
         own_score,
     };
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
-    tokio::spawn(scoring.run(source, pool.clone()));
+    spawn(scoring.run(source, pool.clone()));
     if parts.view.me.slots > 0 {
-        tokio::spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
+        spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
     }
 }
 
@@ -421,7 +422,7 @@ async fn start_consensus(
 ) -> Result<Arc<Consensus>> {
     let (applied, mut changes) = mpsc::unbounded_channel();
     let driver = driver.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         while let Some((index, changes)) = changes.recv().await {
             driver.handle(Event::Applied { index, changes });
         }
@@ -455,7 +456,7 @@ fn start_pool(
     env.push((NODE_VARIABLE.to_owned(), me.address_for_clients().to_owned()));
     let (pauses, mut paused) = mpsc::unbounded_channel();
     let driver = driver.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         while let Some(event) = paused.recv().await {
             driver.handle(event);
         }

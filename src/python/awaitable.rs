@@ -23,7 +23,7 @@ impl Runtime for Here {
     type JoinHandle = JoinHandle<()>;
 
     fn spawn<F: Future<Output = ()> + Send + 'static>(future: F) -> JoinHandle<()> {
-        tokio::spawn(future)
+        hustings_node::platform::spawn(future)
     }
 
     fn spawn_blocking<F: FnOnce() + Send + 'static>(f: F) -> JoinHandle<()> {

@@ -14,6 +14,7 @@ use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::node_text;
 use hustings_node::client::{Handle, Phase, Settled};
 use hustings_node::log::names::name_of;
+use hustings_node::platform::spawn_on;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -228,7 +229,7 @@ impl Future {
                 }
                 let cancel =
                     async move { home.client.cancel(&[id], false, CANCEL_TIMEOUT).await.map(drop) };
-                drop(process(py)?.handle().spawn(cancel));
+                drop(spawn_on(process(py)?.handle(), cancel));
             }
             Ok(())
         }

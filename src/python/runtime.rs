@@ -11,7 +11,7 @@ use hustings_node::clock::Clock;
 use hustings_node::log::filter::Filter;
 use hustings_node::log::lines::LOGBOOK;
 use hustings_node::log::subscriber;
-use hustings_node::platform::lock;
+use hustings_node::platform::{lock, spawn_on};
 use pyo3::prelude::*;
 use std::future::Future;
 use std::mem::ManuallyDrop;
@@ -196,7 +196,7 @@ impl Process {
     ) -> PyResult<T> {
         let cell = Arc::new(Cell { value: Mutex::new(Slot::Empty), filled: Condvar::new() });
         let filler = Filler(cell.clone());
-        let task = self.handle.spawn(async move {
+        let task = spawn_on(&self.handle, async move {
             let value = future.await;
             filler.fill(value);
         });
@@ -355,7 +355,7 @@ pub(super) fn shut_down(py: Python<'_>) {
         let (done, ended) = std::sync::mpsc::channel::<()>();
         for item in live {
             let done = done.clone();
-            process.handle.spawn(async move {
+            spawn_on(&process.handle, async move {
                 item.end().await;
                 drop(done);
             });

@@ -6,6 +6,7 @@ use super::runtime::{Resident, parse_timeout, process, wait_sliced};
 use super::{errors, outcome};
 use hustings_core::error::Error;
 use hustings_node::client::{Item, Reader};
+use hustings_node::platform::spawn_on;
 use pyo3::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -75,7 +76,7 @@ impl ItemReader {
             let (home, id) = (self.home.clone(), handle.id());
             let cancel =
                 async move { home.client.cancel(&[id], true, CANCEL_TIMEOUT).await.map(drop) };
-            drop(process.handle().spawn(cancel));
+            drop(spawn_on(process.handle(), cancel));
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use hustings_core::state::command::{Outcome, Payload, TaskSpec};
 use hustings_node::client::answers::{Answer, of_outcomes, of_submit};
 use hustings_node::driver::sessions::OUTBOX;
 use hustings_node::driver::{Cancellation, Input, Request};
+use hustings_node::platform::spawn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -110,7 +111,7 @@ impl Connection {
     fn upload_and_submit(&self, world: &Arc<World>, spec: Arc<TaskSpec>, blob: BlobRef) {
         let (world, place) = (world.clone(), self.place.clone());
         let (says, tell) = (self.says.downgrade(), self.tell.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             if !upload(&world, &place, blob).await {
                 let _ = tell.send(Some(Answer::MissingValue(spec.id)));
             } else if let Some(says) = says.upgrade() {
@@ -200,11 +201,11 @@ impl Client {
         let (says, said) = unbounded_channel();
         let (tell, hears) = unbounded_channel();
         let closed = Input::StreamClosed(session, stream);
-        tokio::spawn(speak(world.clone(), place.clone(), said, (closed, tell.clone())));
+        spawn(speak(world.clone(), place.clone(), said, (closed, tell.clone())));
         let _ = says.send(Input::SubmitOpened(session, stream, submit));
         let _ = says.send(Input::OutcomesOpened(session, stream, outcomes));
-        tokio::spawn(listen(world.clone(), answers, tell.clone(), of_submit));
-        tokio::spawn(listen(world.clone(), told, tell.clone(), of_outcomes));
+        spawn(listen(world.clone(), answers, tell.clone(), of_submit));
+        spawn(listen(world.clone(), told, tell.clone(), of_outcomes));
         self.heard = world.elapsed();
         let breaks = world.elapsed() + exponential(&mut self.chance, self.work.connection);
         Connection { place, tell, says, hears, breaks }
@@ -407,7 +408,7 @@ impl Client {
             let kill = self.chance.below(2) == 0;
             let world = self.world.clone();
             let (answer, answered) = oneshot::channel::<Cancellation>();
-            tokio::spawn(async move {
+            spawn(async move {
                 let Ok(Cancellation { cancelled, .. }) = answered.await else { return };
                 if cancelled.await.is_ok_and(|cancelled| cancelled == [task]) {
                     world.note(Fact::Task(TaskFact::CancelConfirmed { task, kill }));
@@ -484,7 +485,7 @@ impl Client {
         if self.downloading.insert(task) {
             self.crowd.unfinished.fetch_add(1, SeqCst);
             let (world, downloaded) = (self.world.clone(), self.downloaded.0.clone());
-            tokio::spawn(async move {
+            spawn(async move {
                 download(&world, task, blob).await;
                 let _ = downloaded.send(task);
             });

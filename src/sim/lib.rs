@@ -54,6 +54,7 @@ use hustings_core::ids::{LogIndex, NodeId};
 use hustings_core::record::RecordKind;
 use hustings_core::rng::SeededRng;
 use hustings_node::platform::random;
+use hustings_node::platform::spawn;
 use invariants::{Observer, Violation};
 use loads::{Loads, ScoreFn};
 use messages::{LogTail, Message, Recorder, Wait};
@@ -295,23 +296,23 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
         let work = spec.work.clone().unwrap_or_default();
         let chance = SeededRng::seeded(spec.seed ^ (number as u64 + 1).rotate_left(32));
         let client = Client::new(world.clone(), crowd.clone(), work, number, chance);
-        tokio::spawn(client.run());
+        spawn(client.run());
     }
     if spec.work.is_some() {
-        tokio::spawn(audit::run(world.clone()));
+        spawn(audit::run(world.clone()));
     }
     if spec.work.as_ref().is_some_and(|work| work.schedules) {
-        tokio::spawn(timetable::keep(world.clone(), crowd.clone()));
+        spawn(timetable::keep(world.clone(), crowd.clone()));
     }
     let (ledger, director) = (Arc::new(Ledger::default()), Director { nodes });
-    tokio::spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
-    tokio::spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
-    tokio::spawn(workload::dispatch(world.clone(), config.election.clone()));
-    let mut playing = vec![tokio::spawn(director.clone().play(spec.script))];
+    spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
+    spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
+    spawn(workload::dispatch(world.clone(), config.election.clone()));
+    let mut playing = vec![spawn(director.clone().play(spec.script))];
     for name in names.iter().chain(&workers) {
         if let Some(failures) = spec.failures.clone() {
             let failing = director.clone().fail_by_chance(name.clone(), failures, spec.duration);
-            playing.push(tokio::spawn(failing));
+            playing.push(spawn(failing));
         }
     }
     let score_failed = spec.score_fn.map(|own| own.failed).unwrap_or_default();

@@ -6,6 +6,7 @@ use crate::nodes::member;
 use crate::script::Director;
 use crate::world::World;
 use hustings_core::record::{Cause, Record};
+use hustings_node::platform::spawn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +68,7 @@ pub(super) async fn announce(world: Arc<World>, name: Arc<str>) {
             for (other_name, other) in world.living() {
                 let (wire, post, me) = (wire.clone(), post.clone(), me.clone());
                 let there = world.address_of(&other_name);
-                tokio::spawn(async move {
+                spawn(async move {
                     if !matches!(wire.carry(&other.life, me.id, other.id).await, Sent::Arrived) {
                         return;
                     }

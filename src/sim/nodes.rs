@@ -18,6 +18,7 @@ use hustings_core::record::{Cause, Record};
 use hustings_core::state::command::{AssignCause, Member};
 use hustings_node::blobs::local::Medium;
 use hustings_node::platform::random::random_u64;
+use hustings_node::platform::spawn;
 use hustings_node::raft::{Consensus, ConsensusOptions};
 use hustings_node::storage::raft_types::EncodedBatch;
 use hustings_node::storage::{Storage, Stores};
@@ -140,7 +141,7 @@ impl Nodes {
             medium,
             started,
         };
-        tokio::spawn(self.clone().end_with_disk(name.clone(), post.clone()));
+        spawn(self.clone().end_with_disk(name.clone(), post.clone()));
         world.take_post(name, post.clone());
         world.note(Fact::Started { node: id });
         world.record(id, name, Record::new(RecordKind::NodeStarted));
@@ -155,7 +156,7 @@ impl Nodes {
             self.kill(name).await;
             return Ok(());
         };
-        tokio::spawn(watch_applied(world, name.clone(), post.clone(), place, number, changes));
+        spawn(watch_applied(world, name.clone(), post.clone(), place, number, changes));
         self.measure(name, post);
         Ok(())
     }
@@ -182,7 +183,7 @@ impl Nodes {
     fn measure(&self, name: &Arc<str>, post: SimVoter) {
         let (loads, score_fn) = (self.loads.get(name).cloned(), self.score_fn.clone());
         let config = self.config.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             match loads {
                 Some(loads) => measure(loads, score_fn, config, post).await,
                 // All nodes measure the same.
@@ -273,10 +274,10 @@ impl Nodes {
             other => other?,
         }
         if self.world.has_moved(&name) {
-            tokio::spawn(moves::announce(self.world.clone(), name.clone()));
+            spawn(moves::announce(self.world.clone(), name.clone()));
         }
         if id != post.id {
-            tokio::spawn(take_seat(self.world.clone(), name, id));
+            spawn(take_seat(self.world.clone(), name, id));
         }
         Ok(true)
     }
@@ -287,7 +288,7 @@ impl Nodes {
         let leads = |(_, post): &(Arc<str>, SimVoter)| post.consensus.view().ready;
         for (_, leader) in self.world.living().into_iter().filter(leads) {
             let (id, member) = (post.id, member(&self.world, post.id, name));
-            tokio::spawn(async move {
+            spawn(async move {
                 // The answer does not matter here: the invariants check the group afterwards.
                 let _ = match seated {
                     true => leader.consensus.seat(member).await,

@@ -20,6 +20,7 @@ use hustings_node::driver::committer::Committer;
 use hustings_node::driver::leadership::LeaderTracker;
 use hustings_node::driver::{DriverHandle, Host, Request, TaskLoop, TaskLoopOptions};
 use hustings_node::log::history::History;
+use hustings_node::platform::spawn;
 use hustings_node::raft::{Consensus, Replica};
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,12 +133,12 @@ impl Place {
             cluster_id: Arc::default(),
             observers: Vec::new(),
         });
-        tokio::spawn(live(life.clone(), task_loop.run(inputs)));
+        spawn(live(life.clone(), task_loop.run(inputs)));
         let load = Load { cpu_available: IDLE, ..Load::default() };
         driver.handle(Event::Measured { load, score: IDLE });
-        tokio::spawn(copy_rows(world.clone(), place.clone(), name.clone(), history));
-        tokio::spawn(live(life, place.leader.clone().follow(driver)));
-        tokio::spawn(place.clone().stay_joined(world.clone()));
+        spawn(copy_rows(world.clone(), place.clone(), name.clone(), history));
+        spawn(live(life, place.leader.clone().follow(driver)));
+        spawn(place.clone().stay_joined(world.clone()));
         world.take_place(&name, place.clone());
         Ok(place)
     }

@@ -8,6 +8,7 @@ use crate::world::{Incarnation, World};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Assignment, Ended};
 use hustings_core::state::command::{Function, Report};
+use hustings_node::platform::spawn;
 use hustings_node::runner::executor::TaskExecutor;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -65,7 +66,7 @@ impl Runners {
         world.note(Fact::Task(TaskFact::Began { node, task, token }));
         world.tell(Kind::Started, task, &name, Some(token));
         let (life, ends, busy) = (self.life.clone(), self.ends.clone(), self.busy.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 biased;
                 // A runner does not outlive its node.

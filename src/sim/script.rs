@@ -8,6 +8,7 @@ use hustings_core::ids::NodeId;
 use hustings_core::record::{Cause, Record};
 use hustings_node::net::faults::LinkFault;
 use hustings_node::platform::random::random_u64;
+use hustings_node::platform::spawn;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -265,7 +266,7 @@ impl Director {
         let to = to.and_then(|who| self.id(who));
         let leader = self.name(&Who::Leader).and_then(|name| self.world().post(&name));
         if let Some(leader) = leader {
-            tokio::spawn(async move {
+            spawn(async move {
                 // The next leader shows whether the transfer succeeded.
                 let _ = leader.consensus.transfer_leader(to, HandoverReason::Requested).await;
             });

@@ -16,6 +16,7 @@ use hustings_node::net::worker_transport::{
     Answers, End, LeaderMessage, LeaderMessages, LeaderTransport, WorkAsked, WorkerTransport,
     digest, end_of,
 };
+use hustings_node::platform::spawn;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -97,7 +98,7 @@ impl WorkerTransport for Wire {
             let back = Arc::new(WayBack { wire: wire.clone(), thief: place.clone() });
             let upstream = Upstream::new(&hello, stream, outbox, back);
             place.driver.tell(Input::UpstreamOpened(Box::new(upstream)));
-            tokio::spawn(read(wire.clone(), place.clone(), stream, heard));
+            spawn(read(wire.clone(), place.clone(), stream, heard));
             let (back, node, life) = (wire.clone(), to.id, place.life.clone());
             let answers = UnboundedReceiverStream::new(answers).map(move |answer| {
                 let (wire, life) = (back.clone(), life.clone());
@@ -154,7 +155,7 @@ impl LeaderTransport for WayBack {
     fn ask_for_work(&self, asked: WorkAsked) {
         let back = self.wire.reversed(&self.thief);
         let leader = self.wire.world.place_of(self.wire.me);
-        tokio::spawn(async move {
+        spawn(async move {
             let Some(leader) = leader else { return };
             let slip = back.world.sends(Content::new("work request", 0), back.me, asked.leader);
             let sent = back.carry(&leader.life, back.me, asked.leader).await;

@@ -10,6 +10,7 @@ use hustings_core::ids::{LogIndex, NodeId, TaskId};
 use hustings_core::state::command::{Batch, Command};
 use hustings_node::net::faults::LinkFault;
 use hustings_node::platform::random::random_range;
+use hustings_node::platform::spawn;
 use hustings_node::raft::View;
 use hustings_node::storage::raft_types::{EncodedBatch, Entry};
 use openraft::EntryPayload;
@@ -93,7 +94,7 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     loop {
         world.clock.sleep(every).await;
         for (_, post) in ready(&world) {
-            tokio::spawn(write_once(world.clone(), ledger.clone(), post));
+            spawn(write_once(world.clone(), ledger.clone(), post));
         }
     }
 }
@@ -164,7 +165,7 @@ pub(super) async fn read(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
         let last = posts.len().saturating_sub(1) as u64;
         let drawn = posts.into_iter().nth(random_range(0..=last) as usize);
         if let Some((_, post)) = drawn {
-            tokio::spawn(read_once(world.clone(), ledger.clone(), post));
+            spawn(read_once(world.clone(), ledger.clone(), post));
         }
     }
 }

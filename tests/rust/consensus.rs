@@ -15,6 +15,7 @@ use hustings_node::net::dialling::Dialler;
 use hustings_node::net::grpc_raft_transport::GrpcRaftTransport;
 use hustings_node::net::raft_transport::Lane;
 use hustings_node::net::wire_raft;
+use hustings_node::platform::spawn;
 use hustings_node::proto;
 use hustings_node::proto::peer_service_server::{PeerService, PeerServiceServer};
 use hustings_node::raft::{Consensus, ConsensusOptions};
@@ -230,7 +231,7 @@ fn start_node(
         let incoming =
             tonic::transport::server::TcpIncoming::from(listener).with_nodelay(Some(true));
         let server = tonic::transport::Server::builder().add_service(service);
-        tokio::spawn(server.serve_with_incoming(incoming));
+        spawn(server.serve_with_incoming(incoming));
         (consensus, address)
     });
     consensus.set_score(score, Load::default());

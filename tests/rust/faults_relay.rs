@@ -8,6 +8,7 @@ use hustings_core::ids::{ClusterId, NodeId};
 use hustings_node::net::dialling::Dialler;
 use hustings_node::net::grpc_raft_transport::GrpcRaftTransport;
 use hustings_node::net::raft_transport::{Dialled, Lane, PeerError, RaftTransport, Target};
+use hustings_node::platform::spawn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -28,10 +29,10 @@ impl Relay {
         let address = listener.local_addr().unwrap().to_string();
         let (swallows, resets) = (Arc::new(AtomicBool::new(false)), Arc::new(Notify::new()));
         let (target, hole, reset) = (target.to_owned(), swallows.clone(), resets.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 let Ok(far) = TcpStream::connect(&target).await else { continue };
-                tokio::spawn(carry(near, far, hole.clone(), reset.clone()));
+                spawn(carry(near, far, hole.clone(), reset.clone()));
             }
         });
         Relay { address, swallows, resets }
@@ -103,10 +104,10 @@ async fn try_time_of_notice(break_it: impl Fn(&Relay)) -> Option<Duration> {
     let ttl = Duration::from_secs(2);
     let answer = peers.poll(&target, question(), ttl).await;
     assert!(answer.is_ok(), "{answer:?}");
-    let tether = tokio::spawn(peers.tether(&target));
+    let tether = spawn(peers.tether(&target));
     // A stream of appends that waits for an answer, as in replication.
     let appends = peers.append(&target, Lane::Replication, futures::stream::pending().boxed());
-    let appends = tokio::spawn(appends);
+    let appends = spawn(appends);
     for_condition("the tether to hold", async || {
         let answered = peers.poll(&target, question(), ttl).await.is_ok();
         (answered && !tether.is_finished()).then_some(())

@@ -2,9 +2,8 @@
 //! load of the machine.
 //!
 //! Every workload runs twice, the second time with more tasks, and the difference is counted. So the cost of starting
-//! does not matter. `cargo test --profile quick --test instructions -- --nocapture` prints the counts. If you make a
-//! task cheaper, lower its limit. If you must make it more expensive, say why.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! does not matter. `make test-rust ONLY="instructions --nocapture"` prints the counts. If you make a task cheaper,
+//! lower its limit. If you must make it more expensive, say why.
 
 use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use hustings_core::state::ClusterState;
@@ -137,12 +136,13 @@ fn count(workload: &str, tasks: usize) -> f64 {
     let out = Process::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "a_workload_runs", "--test-threads=1"])
+        .args(["--exact", "instructions::a_workload_runs", "--test-threads=1"])
         .env(CHOICE, format!("{workload}:{tasks}"))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&out.stderr);
     assert!(out.status.success(), "{workload}: {said}{}", String::from_utf8_lossy(&out.stdout));
+    assert!(String::from_utf8_lossy(&out.stdout).contains("1 passed"), "{workload} did not run");
     let line = said.lines().find_map(|line| line.split_once("Collected : "));
     let (_, number) = line.unwrap_or_else(|| panic!("callgrind counted nothing: {said}"));
     number.trim().parse().unwrap()
@@ -151,11 +151,8 @@ fn count(workload: &str, tasks: usize) -> f64 {
 #[test]
 fn tasks_cost_no_more_instructions_than_written() {
     let version = Process::new("valgrind").arg("--version").output();
-    let Ok(version) = version.map(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned())
-    else {
-        eprintln!("SKIPPED: no valgrind here (Debian: apt install valgrind)");
-        return;
-    };
+    let version = version.expect("valgrind is missing; install the package valgrind").stdout;
+    let version = String::from_utf8_lossy(&version).trim().to_owned();
     let mut dearer = BTreeMap::new();
     for Bound { workload, tasks: (few, many), most } in BOUNDS {
         let per_task = (count(workload, *many) - count(workload, *few)) / (many - few) as f64;

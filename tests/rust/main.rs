@@ -10,6 +10,7 @@ mod consensus;
 mod execution;
 mod faults_crossed;
 mod faults_relay;
+mod instructions;
 mod places;
 mod scenarios;
 mod security;

@@ -37,12 +37,12 @@ fn spec(nodes: usize, seconds: f64, script: Vec<Step>) -> Spec {
 }
 
 /// Runs the simulation with several seeds. All promises must hold, and the cluster must serve at the end.
-fn check(row: &str, make: impl Fn() -> Spec, figure: impl Fn(&Run) -> String) {
+fn check(fault: &str, make: impl Fn() -> Spec, figure: impl Fn(&Run) -> String) {
     for seed in 1..=5 {
         let run = simulate(Spec { seed, reads: 20.0, ..make() }).unwrap();
-        assert!(run.violations.is_empty(), "{row}, seed {seed}: {:#?}", run.violations);
-        assert!(run.healed.is_some(), "{row}, seed {seed}: not healed");
-        eprintln!("{row}, seed {seed}: {}", figure(&run));
+        assert!(run.violations.is_empty(), "{fault}, seed {seed}: {:#?}", run.violations);
+        assert!(run.healed.is_some(), "{fault}, seed {seed}: not healed");
+        eprintln!("{fault}, seed {seed}: {}", figure(&run));
     }
 }
 
@@ -55,7 +55,7 @@ fn gap_ms(reign: &LeadershipPeriod) -> f64 {
 }
 
 #[test]
-fn row_4_a_leader_frozen_past_its_lease_comes_back_as_a_follower() {
+fn a_leader_frozen_past_its_lease_comes_back_as_a_follower() {
     let script = || vec![at(5.0, Action::Freeze(Who::Leader)), at(9.0, Action::Resume(named(1)))];
     check(
         "frozen leader",
@@ -69,7 +69,7 @@ fn row_4_a_leader_frozen_past_its_lease_comes_back_as_a_follower() {
 }
 
 #[test]
-fn row_6_without_a_majority_nothing_is_acknowledged_and_with_it_all_goes_on() {
+fn without_a_majority_nothing_is_acknowledged_and_with_it_all_goes_on() {
     let down = (3..=5).map(|n| at(5.0, Action::Kill(named(n))));
     let up = (3..=5).map(|n| at(15.0, Action::Restart(named(n))));
     let script: Vec<Step> = down.chain(up).collect();
@@ -90,7 +90,7 @@ fn row_6_without_a_majority_nothing_is_acknowledged_and_with_it_all_goes_on() {
 }
 
 #[test]
-fn row_7_a_leader_in_the_minority_stops_and_the_majority_elects() {
+fn a_leader_in_the_minority_stops_and_the_majority_elects() {
     let groups = vec![vec![named(1), named(5)], vec![named(2), named(3), named(4)]];
     let script = vec![at(5.0, Action::Partition(groups)), at(12.0, Action::Heal)];
     check(
@@ -105,7 +105,7 @@ fn row_7_a_leader_in_the_minority_stops_and_the_majority_elects() {
 }
 
 #[test]
-fn row_8_a_leader_that_speaks_but_does_not_hear_is_replaced_once() {
+fn a_leader_that_speaks_but_does_not_hear_is_replaced_once() {
     for (what, deaf) in [("deaf leader", true), ("mute leader", false)] {
         let wires = (2..=5).map(|n| match deaf {
             true => at(5.0, cut(named(n), named(1))),
@@ -127,7 +127,7 @@ fn row_8_a_leader_that_speaks_but_does_not_hear_is_replaced_once() {
 }
 
 #[test]
-fn row_9_partial_partitions_leave_one_stable_leader() {
+fn partial_partitions_leave_one_stable_leader() {
     // Two voters are disconnected from each other, and both see the third.
     let wedge = vec![at(5.0, cut(named(1), named(2))), at(5.0, cut(named(2), named(1)))];
     // Each voter sees only its neighbours.
@@ -155,7 +155,7 @@ fn row_9_partial_partitions_leave_one_stable_leader() {
 }
 
 #[test]
-fn row_15_loss_and_delay_slow_things_down_and_break_nothing() {
+fn loss_and_delay_slow_things_down_and_break_nothing() {
     let ms = Duration::from_millis;
     for loss in [0.01, 0.1, 0.3] {
         let fault = LinkFault { drop_ratio: loss, ..LinkFault::default() };
@@ -184,7 +184,7 @@ fn row_15_loss_and_delay_slow_things_down_and_break_nothing() {
 }
 
 #[test]
-fn row_16_a_black_hole_is_noticed_without_any_reset() {
+fn a_black_hole_is_noticed_without_any_reset() {
     let script = vec![at(5.0, Action::Isolate(Who::Leader)), at(12.0, Action::Heal)];
     check(
         "black hole",
@@ -198,7 +198,7 @@ fn row_16_a_black_hole_is_noticed_without_any_reset() {
 }
 
 #[test]
-fn row_17_a_clock_at_double_or_half_speed_breaks_no_promise() {
+fn a_clock_at_double_or_half_speed_breaks_no_promise() {
     for rate in [0.5, 2.0] {
         let script =
             (1..=3).map(|n| at(5.0, Action::ClockRate(named(n), rate))).collect::<Vec<_>>();
@@ -221,8 +221,7 @@ fn noisy() -> Vec<Loads> {
 }
 
 #[test]
-#[ignore = "minutes: `make test-slow`"]
-fn row_18_noise_does_not_move_leadership() {
+fn noise_does_not_move_leadership() {
     let hour = || Spec { loads: noisy(), writes: 1.0, ..spec(5, 1_200.0, vec![]) };
     check("white noise", hour, |run| {
         let moves = run.reigns.len() - 1;
@@ -232,8 +231,7 @@ fn row_18_noise_does_not_move_leadership() {
 }
 
 #[test]
-#[ignore = "minutes: `make test-slow`"]
-fn row_18_liars_do_not_hold_leadership_hostage() {
+fn liars_do_not_hold_leadership_hostage() {
     for claimed in [f64::NAN, f64::INFINITY, -1.0, 1e9, 1.0] {
         let liar = move || {
             let mut loads = noisy();
@@ -253,7 +251,7 @@ fn row_18_liars_do_not_hold_leadership_hostage() {
 }
 
 #[test]
-fn row_19_whoever_changes_the_group_and_when_no_two_majorities_miss_each_other() {
+fn whoever_changes_the_group_and_when_no_two_majorities_miss_each_other() {
     let groups = vec![vec![named(1), named(2)], vec![named(3), named(4), named(5)]];
     let script = vec![
         at(5.0, Action::Partition(groups)),

@@ -5,6 +5,7 @@ use crate::execution::own_argv;
 use hustings_core::state::command::{FunctionSource, Outcome};
 use hustings_core::trace::TraceContext;
 use hustings_node::client::{Client, Handle, Settled, TaskSpec};
+use hustings_node::platform::spawn;
 use hustings_node::{Node, NodeOptions};
 use opentelemetry_proto::tonic::collector::trace::v1 as service;
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
@@ -54,7 +55,7 @@ impl Collector {
         let server = tonic::transport::Server::builder()
             .add_service(TraceServiceServer::new(Told(told)))
             .serve_with_incoming(TcpListenerStream::new(listener));
-        tokio::spawn(server);
+        spawn(server);
         Collector { endpoint, heard }
     }
 

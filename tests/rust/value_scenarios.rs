@@ -1,5 +1,5 @@
 //! Simulated clusters whose tasks have large arguments and results, with a small store and with faults. The tests and
-//! `make sim-values` share them.
+//! the suite `sim-values` share them.
 
 use hustings_sim::failures::{FAILURE_KINDS, FailureKind, Failures};
 use hustings_sim::loads::Loads;

@@ -115,7 +115,7 @@ fn in_every_order_the_leader_is_replaced_in_the_middle_of_a_steal() {
 }
 
 #[test]
-#[ignore = "minutes: `cargo test --release -p hustings-core every_order -- --ignored --nocapture`"]
+#[ignore = "minutes: `make suite NAME=exhaustive`"]
 fn in_every_order_three_nodes_and_more_faults_at_once() {
     check(3, 3, (2, 0, 0, 0));
     check(2, 3, (2, 1, 0, 0));
@@ -123,14 +123,14 @@ fn in_every_order_three_nodes_and_more_faults_at_once() {
 }
 
 #[test]
-#[ignore = "longer than half an hour: `cargo test --release -p hustings-core every_order -- --ignored --nocapture`"]
+#[ignore = "longer than half an hour: `make suite NAME=exhaustive`"]
 fn in_every_order_all_faults_at_once() {
     check(2, 2, (2, 1, 1, 1));
     check(3, 2, (2, 1, 0, 1));
 }
 
 #[test]
-#[ignore = "minutes: `cargo test --release -p hustings-core every_order -- --ignored --nocapture`"]
+#[ignore = "minutes: `make suite NAME=exhaustive`"]
 fn in_every_order_copies_and_more_faults_at_once() {
     check_copies(2, 1, (1, 1, 0, 0));
     check_copies(2, 1, (1, 0, 1, 0));

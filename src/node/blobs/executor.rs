@@ -5,7 +5,7 @@ use super::Values;
 use super::bodies::Bodies;
 use crate::content::naming::name_in_steps;
 use crate::net::value_transport::{Put, TransferError};
-use crate::platform::lock;
+use crate::platform::{lock, spawn};
 use crate::runner::executor::TaskExecutor;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -61,7 +61,7 @@ impl BlobExecutor {
         let (transfers, bodies) = Default::default();
         let executor = BlobExecutor { values, runners, transfers, bodies };
         let reporter = executor.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             loop {
                 let end = tokio::select! {
                     biased;
@@ -85,7 +85,7 @@ impl BlobExecutor {
     ) {
         let this = self.clone();
         let mut transfers = lock(&self.transfers);
-        let spawned = tokio::spawn(async move {
+        let spawned = spawn(async move {
             let result = transfer.await;
             // Locked until the runners have the attempt, so that a kill finds it in one place or the other.
             let mut transfers = lock(&this.transfers);

@@ -17,6 +17,7 @@ mod voters;
 
 use crate::clock::Clock;
 use crate::net::value_transport::ValueTransport;
+use crate::platform::spawn;
 use crate::raft::Consensus;
 use cache::Cache;
 use futures::future::BoxFuture;
@@ -77,8 +78,8 @@ impl Values {
         let values =
             Values { me, config, clock, consensus, driver, transport, local, cache, voters };
         let values = Arc::new(values);
-        tokio::spawn(values.clone().maintain());
-        tokio::spawn(values.clone().verify_inherited());
+        spawn(values.clone().maintain());
+        spawn(values.clone().verify_inherited());
         values
     }
 

@@ -2,6 +2,7 @@
 
 use super::Values;
 use crate::net::value_transport::TransferError;
+use crate::platform::spawn;
 use futures::future::join_all;
 use hustings_core::ids::{BlobRef, NodeId};
 use hustings_core::values::ValueCommand;
@@ -23,7 +24,7 @@ impl Values {
             let now = self.clock.now();
             self.cache.expire(now);
             while let Some(blob) = self.local.with(|copies, _| copies.next_repair(now)) {
-                tokio::spawn(self.clone().repair(blob));
+                spawn(self.clone().repair(blob));
             }
             let due = self.local.with(|copies, _| copies.next_deadline());
             let wait = due.map_or(IDLE_ROUND, |due| due.since(now).min(IDLE_ROUND));

@@ -4,6 +4,7 @@ use super::voters::{Voter, copy_to_majority};
 use super::{DriverPort, Values};
 use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
 use crate::platform::random::random_u64;
+use crate::platform::spawn;
 use bytes::Bytes;
 use hustings_core::ids::{BlobRef, NodeId};
 use hustings_core::values::uploads::{Denial, HEADROOM, Purpose};
@@ -178,7 +179,7 @@ impl Values {
         };
         if (purpose, lease) == (Purpose::Argument, Lease::ONCE) {
             // The task comes later in the log. If the value is not listed then, the client uploads it again.
-            tokio::spawn(is_listed);
+            spawn(is_listed);
         } else if !is_listed.await {
             return Err(changed());
         }

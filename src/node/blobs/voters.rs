@@ -1,7 +1,7 @@
 //! The other voters as places for blobs. A silent one must neither hold up tasks nor use up this node's connections.
 
 use crate::net::value_transport::{Peer, Transfer, TransferError};
-use crate::platform::lock;
+use crate::platform::{lock, spawn};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hustings_core::ids::NodeId;
@@ -88,7 +88,7 @@ where
         let (id, turn, copy) = (voter.peer.id, voter.copies.clone().acquire_owned(), copy(voter));
         async move {
             let turn = turn.await;
-            let copying = tokio::spawn(async move {
+            let copying = spawn(async move {
                 let _turn = turn;
                 copy.await.map(|()| id)
             });

@@ -11,7 +11,7 @@ use super::peers::{Grpc, STATUS_TIMEOUT};
 use crate::clock::Clock;
 use crate::net::describe;
 use crate::net::succession::{self, named_in};
-use crate::platform::lock;
+use crate::platform::{lock, spawn};
 use crate::proto::{OutcomesRequest, SubmitRequest};
 use hustings_core::error::Error;
 use std::sync::Arc;
@@ -159,7 +159,7 @@ async fn hear_outcomes(
                 };
                 settle_all(settlements);
                 for fetch in fetches {
-                    tokio::spawn(fetch_and_settle(shared.clone(), fetch));
+                    spawn(fetch_and_settle(shared.clone(), fetch));
                 }
                 shared.ids_ready.notify_one();
             }
@@ -191,7 +191,7 @@ async fn hear_answers(
                 };
                 settle_all(answered.settlements);
                 for id in answered.missing {
-                    tokio::spawn(upload_again(shared.clone(), id));
+                    spawn(upload_again(shared.clone(), id));
                 }
                 if answered.follow {
                     shared.ids_ready.notify_one();

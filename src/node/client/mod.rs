@@ -59,10 +59,11 @@ pub use crate::proto::{Refusal, Schedule, TaskSpec};
 
 use crate::net::address;
 use crate::net::dialling::Dialler;
-use crate::platform::lock;
 use crate::platform::watch::{Sender, channel};
+use crate::platform::{lock, spawn};
 use crate::proto::{Record, StatusResponse};
 use crate::tls::Tls;
+use futures::future::BoxFuture;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{FunctionHash, SessionId, TaskId};
@@ -242,7 +243,12 @@ pub struct Client {
 
 impl Client {
     /// Connects; returns once a node answers.
-    pub async fn connect(addresses: &[String], options: ClientOptions) -> Result<Client> {
+    pub fn connect(addresses: &[String], options: ClientOptions) -> BoxFuture<'_, Result<Client>> {
+        // Boxed, so that the connection is compiled here and not again in each crate that awaits this.
+        Box::pin(Client::open(addresses, options))
+    }
+
+    async fn open(addresses: &[String], options: ClientOptions) -> Result<Client> {
         let seeds = address::check_all(addresses)?;
         let dialler = match &options.door {
             Some(door) => Dialler::of_task(door),
@@ -258,11 +264,11 @@ impl Client {
         *lock(&shared.connected) = Some(found.address.clone());
         shared.heed_rules(found.rules);
         if shared.options.watch {
-            tokio::spawn(watch::watch_members(shared.clone()));
+            spawn(watch::watch_members(shared.clone()));
         }
         let (run, uncache) =
             (connection::run(shared.clone(), found), parts::uncache_dropped(shared.clone()));
-        let task = tokio::spawn(async move { tokio::join!(run, uncache).0 });
+        let task = spawn(async move { tokio::join!(run, uncache).0 });
         Ok(Client { shared, task: Mutex::new(Some(task)) })
     }
 

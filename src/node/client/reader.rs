@@ -14,7 +14,7 @@ use super::handle::Handle;
 use super::identity::Backoff;
 use super::{Client, Shared};
 use crate::content::naming::link;
-use crate::platform::lock;
+use crate::platform::{lock, spawn};
 use crate::proto::{self, TaskState};
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
@@ -119,7 +119,7 @@ impl Client {
                 inner.tell_all();
             }
         })?;
-        tokio::spawn(read_on(self.shared.clone(), inner.clone()));
+        spawn(read_on(self.shared.clone(), inner.clone()));
         Ok(Reader { inner })
     }
 }

@@ -5,7 +5,7 @@ use super::Shared;
 use super::found::own_id;
 use super::peers::STATUS_TIMEOUT;
 use crate::log::names;
-use crate::platform::lock;
+use crate::platform::{lock, spawn};
 use crate::proto::{Record, WatchRequest};
 use hustings_core::ids::NodeId;
 use hustings_core::record::Fields;
@@ -118,7 +118,7 @@ pub(super) async fn watch_members(shared: Arc<Shared>) {
             };
             if new {
                 let (shared, watched) = (shared.clone(), watched.clone());
-                tokio::spawn(async move {
+                spawn(async move {
                     tokio::select! { biased;
                         _ = shared.closing.acquire() => {}
                         () = watch_member(&shared, &address) => {}

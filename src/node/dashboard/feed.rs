@@ -10,6 +10,7 @@ use crate::client::json;
 use crate::client::messages::Record;
 use crate::client::words::condense;
 use crate::client::{Client, ClientOptions};
+use crate::platform::spawn;
 use hustings_core::error::{Error, Result};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -118,7 +119,7 @@ impl Feed {
             viewers: AtomicUsize::new(0),
             asking: AtomicUsize::new(0),
         });
-        tokio::spawn(feed.clone().run());
+        spawn(feed.clone().run());
         feed
     }
 

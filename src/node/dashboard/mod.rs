@@ -20,6 +20,7 @@ pub use trouble::{Texts, answer as answer_page};
 
 use crate::client;
 use crate::net::listen::resolve;
+use crate::platform::spawn;
 use hustings_core::error::{Error, Result};
 use page::About;
 use server::Site;
@@ -115,16 +116,16 @@ impl Listeners {
     pub(crate) fn serve(self, scrape: Scrape) {
         let address = scrape.view.me.address_for_clients().to_owned();
         if let Some((listener, open)) = self.metrics {
-            tokio::spawn(scrape.metrics.clone().keep_up());
+            spawn(scrape.metrics.clone().keep_up());
             // Prometheus uses host names. If metrics are open to the network, the check of names would protect nothing.
             let names = if open { guard::Names::Any } else { guard::Names::Loopback };
             let site: Arc<dyn Site> = Arc::new(scrape);
-            tokio::spawn(server::serve(listener, site, names));
+            spawn(server::serve(listener, site, names));
         }
         if let Some((listener, _)) = self.page {
             let site: Arc<dyn Site> =
                 Arc::new(page::Page::start(address, self.page_tls, self.about));
-            tokio::spawn(server::serve(listener, site, guard::Names::Loopback));
+            spawn(server::serve(listener, site, guard::Names::Loopback));
         }
     }
 }

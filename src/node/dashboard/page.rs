@@ -9,6 +9,7 @@ use crate::client::json;
 use crate::client::messages::TaskInfo;
 use crate::client::words;
 use crate::clock::Clock;
+use crate::platform::spawn;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -126,7 +127,7 @@ fn stream(feed: &Arc<Feed>, line: Arc<Line>) -> Answer {
     };
     line.stream();
     let (messages, taken) = mpsc::channel::<Bytes>(1);
-    tokio::spawn(async move {
+    spawn(async move {
         loop {
             let message = next_message(&mut viewer, &messages).await;
             let Some(message) = message else { return };

@@ -3,6 +3,7 @@
 
 use super::answer::{self, Answer};
 use super::guard::{self, Names};
+use crate::platform::spawn;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
@@ -71,7 +72,7 @@ pub(crate) async fn serve(listener: TcpListener, site: Arc<dyn Site>, names: Nam
         };
         let Ok(seat) = seats.clone().try_acquire_owned() else { continue };
         let site = site.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             converse(socket, site, names).await;
             drop(seat);
         });

@@ -1,6 +1,7 @@
 //! Passes the task loop's batches to Raft in the order in which they were proposed.
 
 use super::handle::DriverHandle;
+use crate::platform::spawn;
 use crate::raft::Consensus;
 use futures::future::{BoxFuture, OptionFuture};
 use hustings_core::ids::Term;
@@ -36,7 +37,7 @@ pub(super) fn propose(
 ) {
     let (commands, driver) = (batch.commands.clone(), driver.clone());
     let outcome = OptionFuture::from(commit.map(|commit| commit.commit(term, batch)));
-    tokio::spawn(async move {
+    spawn(async move {
         let is_committed = outcome.await.unwrap_or(false);
         driver.handle(Event::ProposalEnded { term, commands, is_committed });
     });
@@ -46,7 +47,7 @@ pub(super) fn propose(
 /// the caller is disconnected when this leadership ends and asks the next leader.
 pub(super) fn confirm(commit: Option<Arc<dyn Commit>>, then: Event, driver: &DriverHandle) {
     let (Some(commit), driver) = (commit, driver.clone()) else { return };
-    tokio::spawn(async move {
+    spawn(async move {
         for _ in 0..CONFIRMATIONS {
             if commit.confirm().await {
                 return driver.handle(then);
@@ -68,10 +69,10 @@ impl Committer {
         let (batches, mut waiting) =
             mpsc::unbounded_channel::<(Term, Batch, oneshot::Sender<bool>)>();
         let log = consensus.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while let Some((term, batch, answer)) = waiting.recv().await {
                 let proposal = log.propose(term, batch).await;
-                tokio::spawn(async move {
+                spawn(async move {
                     let _ = answer.send(proposal.await.is_ok());
                 });
             }

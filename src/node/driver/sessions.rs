@@ -7,6 +7,7 @@
 use super::handle::{DriverHandle, Input};
 use crate::net::succession::{LeaderHint, moved};
 use crate::net::wire;
+use crate::platform::spawn;
 use crate::proto as pb;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Finished, Progress, ToClient};
@@ -181,7 +182,7 @@ fn end<T: Send + 'static>(stream: Option<(u64, Outbox<T>)>, why: Status) {
     let Some((_, outbox)) = stream else { return };
     if let Err(TrySendError::Full(why)) = outbox.try_send(Err(why)) {
         // The send fails only if the client is gone.
-        tokio::spawn(async move { drop(outbox.send(why).await) });
+        spawn(async move { drop(outbox.send(why).await) });
     }
 }
 
@@ -283,7 +284,7 @@ impl Session {
         }
         self.awaited = true;
         let (stream, outbox, driver) = (*stream, outbox.clone(), driver.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             // An error means that the client is gone, which the loop must also know.
             drop(outbox.reserve().await);
             driver.tell(Input::OutcomesDrained(id, stream));

@@ -4,6 +4,7 @@ use super::handle::{DriverHandle, Input};
 use super::intake;
 use crate::net::wire;
 use crate::net::worker_transport::{LeaderTransport, WorkAsked};
+use crate::platform::spawn;
 use crate::proto as pb;
 use futures::{Stream, StreamExt};
 use hustings_core::MonotonicTime;
@@ -67,7 +68,7 @@ pub fn follow(
     let (outbox, answers) = mpsc::unbounded_channel();
     let stream = driver.number_stream();
     driver.tell(Input::UpstreamOpened(Box::new(Upstream::new(hello, stream, outbox, back))));
-    tokio::spawn(async move {
+    spawn(async move {
         let mut messages = std::pin::pin!(messages);
         let mut start = Vec::new();
         while let Some(mut message) = messages.next().await {

@@ -5,6 +5,7 @@ use super::handle::{DriverHandle, Input};
 use crate::clock::Clock;
 use crate::net::wire;
 use crate::net::worker_transport::{End, WorkerTransport};
+use crate::platform::spawn;
 use crate::proto as pb;
 use crate::raft::Replica;
 use bytes::Bytes;
@@ -67,7 +68,7 @@ impl Links {
         self.open.insert(node, (link, queue));
         let speaker = Speaker { term, ..self.speaker.clone() };
         let report = Box::new(move |event| driver.tell(Input::FromLink { node, link, event }));
-        tokio::spawn(run(speaker, self.transport.clone(), member, instructions, report));
+        spawn(run(speaker, self.transport.clone(), member, instructions, report));
     }
 
     pub(super) fn close(&mut self, node: NodeId) {
@@ -395,7 +396,7 @@ mod tests {
             said: LeaderMessages,
         ) -> BoxFuture<'static, Result<Answers, End>> {
             let heard = self.0.clone();
-            tokio::spawn(said.for_each(move |message| {
+            spawn(said.for_each(move |message| {
                 let _ = heard.send(message); // fails only after the test
                 future::ready(())
             }));
@@ -417,7 +418,7 @@ mod tests {
             clock: clock.clone(),
         };
         let transport = Arc::new(Listener(listener));
-        tokio::spawn(run(speaker, transport, Member::default(), instructions, Box::new(|_| {})));
+        spawn(run(speaker, transport, Member::default(), instructions, Box::new(|_| {})));
         assert!(heard.recv().await.is_some(), "no greeting");
         let settle = |tasks: std::ops::Range<u128>| ToWorker::Settle(tasks.map(TaskId).collect());
         let steps = [

@@ -214,6 +214,7 @@ fn cut(text: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::platform::spawn;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     fn history(limit: u64) -> History {
@@ -313,7 +314,7 @@ mod tests {
         let history = history(10);
         history.push(row(0.0));
         history.grown(0).await;
-        let watcher = tokio::spawn({
+        let watcher = spawn({
             let history = history.clone();
             async move {
                 let mut seen = 1;

@@ -11,7 +11,7 @@ use crate::membership::admission::{Admission, Refused};
 use crate::membership::founding::{Founder, ROUND, SLOW_ROUND};
 use crate::net::address::relayed_node;
 use crate::net::callbacks::Listening;
-use crate::platform::lock;
+use crate::platform::{lock, spawn};
 use crate::raft::Consensus;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
@@ -70,7 +70,7 @@ pub(crate) struct Joiner {
 impl Joiner {
     /// Founds, joins or resumes, then keeps this node a member until it stops.
     pub(crate) async fn enter(self: Arc<Self>, entry: Entry) {
-        tokio::spawn(self.clone().tell_trouble());
+        spawn(self.clone().tell_trouble());
         let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
         contacts.extend(entry.founders.iter().cloned());
         let given = contacts.clone();
@@ -131,7 +131,7 @@ impl Joiner {
         consensus.rouse();
         for place in contacts.iter().filter(|place| **place != self.view.me.address) {
             let is_logged = voters.values().any(|voter| voter.address == *place);
-            tokio::spawn(self.clone().tell_address(place.clone(), is_logged));
+            spawn(self.clone().tell_address(place.clone(), is_logged));
         }
         true
     }

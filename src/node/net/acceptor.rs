@@ -2,6 +2,7 @@
 
 use super::access::Caller;
 use super::socket::{Socket, Wire};
+use crate::platform::spawn;
 use crate::tls::Identity;
 use crate::tls::verify::{End, explain};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -73,7 +74,7 @@ impl Acceptor {
         Wire: From<S> + From<TlsStream<S>>,
     {
         let (sender, sockets) = mpsc::channel(WAITING);
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 biased;
                 () = sender.closed() => {}
@@ -113,7 +114,7 @@ impl Acceptor {
                 continue;
             };
             let (config, sender) = (secrecy(), sender.clone());
-            tokio::spawn(async move {
+            spawn(async move {
                 let shaken = self.shake_hands(stream, from, config, place);
                 if let Ok(Some(socket)) = tokio::time::timeout(self.patience, shaken).await {
                     drop(hand);

@@ -9,6 +9,7 @@
 
 use crate::net::grpc_raft_transport::unreachable;
 use crate::net::raft_transport::{AppendReplies, PeerError, Reply, Target};
+use crate::platform::spawn;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use hustings_core::proto as pb;
@@ -100,7 +101,7 @@ impl Line {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let waiting: Waiting = Arc::new(Mutex::new(Some(VecDeque::with_capacity(MAX_WAITING))));
         let replies = open(UnboundedReceiverStream::new(outgoing).boxed());
-        let pump = tokio::spawn(pump(replies, waiting.clone())).abort_handle();
+        let pump = spawn(pump(replies, waiting.clone())).abort_handle();
         Line { requests, waiting, pump }
     }
 
@@ -197,7 +198,7 @@ mod tests {
 
     fn ask(beats: &Arc<Beats>, peer: &Peer, n: u64) -> tokio::task::JoinHandle<Answer> {
         let (beats, open) = (beats.clone(), peer.opener());
-        tokio::spawn(async move { beats.ask(beat(n), open).await })
+        spawn(async move { beats.ask(beat(n), open).await })
     }
 
     #[tokio::test(start_paused = true)]

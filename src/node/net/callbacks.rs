@@ -3,8 +3,8 @@
 
 use super::dialling::Dialler;
 use super::tunnel::{self, Pipe};
-use crate::platform::lock;
 use crate::platform::random::random_u64;
+use crate::platform::{lock, spawn};
 use crate::proto as pb;
 use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,7 +83,7 @@ impl Listening {
             return;
         }
         let this = self.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while this.listen(&voter, envelope.clone()).await.is_ok() {
                 tokio::time::sleep(LISTEN_AGAIN).await;
             }
@@ -101,7 +101,7 @@ impl Listening {
         let mut requests = relay.listen(pb::ListenRequest { envelope }).await?.into_inner();
         while let Ok(Some(pb::ListenResponse { connection })) = requests.message().await {
             let (this, voter) = (self.clone(), voter.to_owned());
-            tokio::spawn(async move {
+            spawn(async move {
                 let head = pb::TunnelRequest { connection, ..Default::default() };
                 if let Ok(pipe) = tunnel::open(&this.dialler, &voter, head).await {
                     // The send fails only while the node ends.

@@ -7,6 +7,7 @@ use crate::net::raft_transport::{
     AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
     Target,
 };
+use crate::platform::spawn;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -50,7 +51,7 @@ impl<P: RaftTransport> FaultyRaftTransport<P> {
         let late = silence(&to, ttl);
         async move {
             let (told, answer) = oneshot::channel();
-            tokio::spawn(async move {
+            spawn(async move {
                 tokio::time::sleep(delay).await;
                 let answer = call(&inner, &to).await;
                 drop(permit);

@@ -2,6 +2,7 @@
 //! transfers never share a connection at the same time.
 
 use super::blob_connection::BlobConnection;
+use crate::platform::spawn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,7 +52,7 @@ impl SpareChannels {
         }
         spares.idle.push(Spare { address: address.to_owned(), connection, since: Instant::now() });
         if !std::mem::replace(&mut spares.is_swept, true) {
-            tokio::spawn(sweep(Arc::downgrade(self)));
+            spawn(sweep(Arc::downgrade(self)));
         }
     }
 }

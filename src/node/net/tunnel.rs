@@ -1,6 +1,7 @@
 //! Carries the bytes of a connection in a call of `relay.proto`. Each end of the call has a [`Pipe`].
 
 use super::dialling::{Dialler, FRAME};
+use crate::platform::spawn;
 use crate::proto as pb;
 use crate::proto::relay_service_client::RelayServiceClient;
 use bytes::{Bytes, BytesMut};
@@ -59,8 +60,8 @@ pub(crate) async fn open(
     let answers = answers?.into_inner();
     let (mine, far) = pipes();
     let (reader, writer) = tokio::io::split(far);
-    tokio::spawn(send(reader, sender, |data| pb::TunnelRequest { data, ..Default::default() }));
-    tokio::spawn(receive(answers, writer, |answer| answer.data));
+    spawn(send(reader, sender, |data| pb::TunnelRequest { data, ..Default::default() }));
+    spawn(receive(answers, writer, |answer| answer.data));
     Ok(mine)
 }
 
@@ -68,8 +69,8 @@ pub(crate) async fn open(
 pub(crate) fn serve(requests: Streaming<pb::TunnelRequest>, pipe: Pipe) -> Answers {
     let (sender, answers) = mpsc::channel(WAITING);
     let (reader, writer) = tokio::io::split(pipe);
-    tokio::spawn(send(reader, sender, |data| Ok(pb::TunnelResponse { data })));
-    tokio::spawn(receive(requests, writer, |request| request.data));
+    spawn(send(reader, sender, |data| Ok(pb::TunnelResponse { data })));
+    spawn(receive(requests, writer, |request| request.data));
     ReceiverStream::new(answers)
 }
 

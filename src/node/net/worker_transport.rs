@@ -3,6 +3,7 @@
 
 use super::dialling::{self, Dialler};
 use crate::net::fault_injector::FaultInjector;
+use crate::platform::spawn;
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
 use bytes::Bytes;
@@ -142,7 +143,7 @@ impl LeaderTransport for GrpcLeaderTransport {
         };
         let (mut client, injector) =
             (PeerServiceClient::new(self.channel.clone()), self.injector.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             if injector.speak(asked.leader).await {
                 let _ = tokio::time::timeout(ASK, client.work_request(request)).await;
             }

@@ -29,7 +29,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tokio::spawn(future)
+        super::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

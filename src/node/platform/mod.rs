@@ -5,6 +5,7 @@
 
 pub mod allocator;
 pub(crate) mod async_runtime;
+mod async_tasks;
 pub(crate) mod background;
 pub(crate) mod files;
 pub(crate) mod freeze;
@@ -20,6 +21,7 @@ mod system;
 pub mod time_zones;
 pub(crate) mod watch;
 
+pub use async_tasks::{spawn, spawn_on};
 pub use system::System;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -182,6 +182,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<FifoWatch, T> for Receiver<T>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::platform::spawn;
     use std::sync::Mutex;
 
     #[tokio::test]
@@ -206,7 +207,7 @@ mod tests {
             let mut tasks = Vec::new();
             for n in 0..16 {
                 let (mut receiver, order) = (receiver.clone(), order.clone());
-                tasks.push(tokio::spawn(async move {
+                tasks.push(spawn(async move {
                     receiver.wait().await;
                     order.lock().unwrap().push(n);
                 }));

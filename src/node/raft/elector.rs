@@ -2,6 +2,7 @@
 
 use super::Consensus;
 use crate::net::raft_transport::{Dialled, Heartbeat, Target};
+use crate::platform::spawn;
 use crate::storage::raft_types::{TypeConfig, Vote};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -139,7 +140,7 @@ impl Consensus {
         // An error means that openraft has stopped; then the loop ends with its metrics.
         let _ = match effect {
             ElectionEffect::Poll(question, spared) => {
-                let poll = tokio::spawn(self.clone().poll_voters(question, spared));
+                let poll = spawn(self.clone().poll_voters(question, spared));
                 self.keep(poll);
                 Ok(())
             }
@@ -225,7 +226,7 @@ impl Consensus {
             let ttl = self.elector().limit(Limit::TABLE, target.node);
             let answer = self.peers.heartbeat(&target, heartbeat, ttl);
             let this = self.clone();
-            let asking = tokio::spawn(async move {
+            let asking = spawn(async move {
                 let answer = answer.await;
                 lock(&this.in_flight.heartbeats).remove(&target.node);
                 if let Ok(reply) = answer {
@@ -259,7 +260,7 @@ impl Consensus {
             let tether = async move {
                 tokio::join!(this.hold_tether(&other), this.measure(&other));
             };
-            tethers.entry(target).or_insert_with(|| tokio::spawn(tether));
+            tethers.entry(target).or_insert_with(|| spawn(tether));
         }
     }
 
@@ -298,7 +299,7 @@ impl Consensus {
     pub(super) fn doubt_later(self: Arc<Self>, node: NodeId) {
         let Some(target) = self.others().into_iter().find(|t| t.node == node) else { return };
         let this = self.clone();
-        let doubting = tokio::spawn(async move { this.doubt(&target).await });
+        let doubting = spawn(async move { this.doubt(&target).await });
         self.keep(doubting);
     }
 

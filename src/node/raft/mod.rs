@@ -18,6 +18,7 @@ pub mod state_machine;
 mod times;
 pub(crate) mod view;
 
+use crate::platform::spawn;
 pub(crate) use crate::storage::raft_types::Voter;
 pub use replica::Replica;
 pub use state_machine::State;
@@ -31,6 +32,7 @@ use crate::platform::watch;
 use crate::storage::Stores;
 use crate::storage::raft_types::{EncodedBatch, TypeConfig};
 use elector::InFlight;
+use futures::future::BoxFuture;
 use hustings_core::config::Config;
 use hustings_core::election::Elector;
 use hustings_core::election::addresses::Addresses;
@@ -166,7 +168,12 @@ impl Consensus {
     }
 
     /// Starts Raft, but without elections until [`Consensus::rouse`] is called.
-    pub(crate) async fn start_asleep(options: ConsensusOptions) -> Result<Arc<Self>> {
+    pub(crate) fn start_asleep(options: ConsensusOptions) -> BoxFuture<'static, Result<Arc<Self>>> {
+        // Boxed, so that openraft is compiled here and not again in each crate that awaits this.
+        Box::pin(Consensus::create(options))
+    }
+
+    async fn create(options: ConsensusOptions) -> Result<Arc<Self>> {
         let settings = settings(&options.config, &options.clock)?;
         let machine = StateMachine::new(options.applied, options.stores.snapshots.clone())?;
         let (state, progress) = (machine.state(), machine.progress());
@@ -219,7 +226,7 @@ impl Consensus {
             stopping: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
-        consensus.keep(tokio::spawn(consensus.clone().bound_log()));
+        consensus.keep(spawn(consensus.clone().bound_log()));
         Ok(consensus)
     }
 
@@ -228,8 +235,8 @@ impl Consensus {
         if self.awake.swap(true, SeqCst) {
             return;
         }
-        self.keep(tokio::spawn(self.clone().run_elector()));
-        self.keep(tokio::spawn(self.clone().run_heart()));
+        self.keep(spawn(self.clone().run_elector()));
+        self.keep(spawn(self.clone().run_heart()));
     }
 
     /// True if the log contains the voters; then there is nothing to found.

@@ -41,6 +41,7 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::platform::spawn;
     use std::sync::mpsc;
 
     /// Generous timeout; only a defect reaches it.
@@ -56,7 +57,7 @@ mod tests {
         let waits = replica.clone();
         runtime.spawn(async move {
             // The new task is next in this thread's own slot, from which no other thread can take it.
-            tokio::spawn(async move { told.send(()).unwrap() });
+            spawn(async move { told.send(()).unwrap() });
             drop(waits.lock());
         });
         let heard = hears.recv_timeout(PATIENCE);

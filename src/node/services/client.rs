@@ -16,6 +16,7 @@ use crate::net::access::{self, ASK_A_VOTER, Caller, FORWARDED};
 use crate::net::fault_injector::FaultInjector;
 use crate::net::task_filter::TaskFilter;
 use crate::net::wire;
+use crate::platform::spawn;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::client_service_server::ClientService;
@@ -134,7 +135,7 @@ impl ClientService for Client {
         let (outbox, answers) = mpsc::channel(OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
         let requests = self.injector.heard(from, request.into_inner());
-        tokio::spawn(async move {
+        spawn(async move {
             let _permit = permit;
             streams.read_submissions(requests, outbox).await;
         });
@@ -154,7 +155,7 @@ impl ClientService for Client {
         let (outbox, answers) = mpsc::channel(OUTCOMES_OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
         let requests = self.injector.heard(from, request.into_inner());
-        tokio::spawn(async move {
+        spawn(async move {
             let _permit = permit;
             streams.read_subscriptions(requests, outbox).await;
         });
@@ -291,7 +292,7 @@ impl ClientService for Client {
         let (outbox, answers) = mpsc::channel(4);
         let history = self.history.clone();
         let mut after = request.into_inner().after_seq;
-        tokio::spawn(async move {
+        spawn(async move {
             let _permit = permit;
             loop {
                 let (rows, next) = history.after(after, RECORDS_PER_MESSAGE);

@@ -15,6 +15,7 @@ use crate::net::fault_injector::{FaultInjector, HELD};
 use crate::net::raft_transport::Lane;
 use crate::net::worker_transport::GrpcLeaderTransport;
 use crate::net::{access, tunnel, wire, wire_raft};
+use crate::platform::spawn;
 use crate::proto as pb;
 use crate::proto::peer_service_server::PeerService;
 use crate::raft::{Consensus, State};
@@ -410,7 +411,7 @@ impl Peer {
         if member.voter {
             let (consensus, member) = (self.consensus()?.clone(), member.clone());
             // After a failure, the node's next Join asks for the change again.
-            tokio::spawn(async move { consensus.seat_or_move(member).await });
+            spawn(async move { consensus.seat_or_move(member).await });
         }
         self.await_admission(&member).await?;
         response.admitted = true;

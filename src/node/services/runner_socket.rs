@@ -7,6 +7,7 @@ use crate::net::access::{Caller, Entrance};
 use crate::net::local_socket::{PAUSE, RESUME, WAITS, YES};
 use crate::net::socket::{Socket, Wire};
 use crate::platform::sockets::{LocalListener, LocalStream};
+use crate::platform::spawn;
 use crate::runner::Pool;
 use crate::tls::{Identity, Role};
 use hustings_core::error::{Error, Result};
@@ -43,7 +44,7 @@ impl RunnerSocket {
     pub(crate) fn serve(self, node: &str, services: server::Services, pool: Arc<Pool>) {
         let (sender, sockets) = mpsc::channel(WAITING);
         let sockets = ReceiverStream::new(sockets);
-        tokio::spawn(server::serve_all(services, sockets, Entrance::Common));
+        spawn(server::serve_all(services, sockets, Entrance::Common));
         let name = format!("tasks of {node}");
         let me = Arc::new(Identity {
             cluster: String::new(),
@@ -51,7 +52,7 @@ impl RunnerSocket {
             name,
             terms: Default::default(),
         });
-        tokio::spawn(self.accept(me, pool, sender));
+        spawn(self.accept(me, pool, sender));
     }
 
     async fn accept(
@@ -68,7 +69,7 @@ impl RunnerSocket {
             };
             let Ok(place) = places.clone().try_acquire_owned() else { continue };
             let (me, pool, sender) = (me.clone(), pool.clone(), sender.clone());
-            tokio::spawn(async move {
+            spawn(async move {
                 let found = tokio::time::timeout(Acceptor::NODE.patience, caller.identify()).await;
                 let found = found.ok().flatten().filter(|(_, process)| runs_tasks(*process, &pool));
                 let Some((mut stream, process)) = found else {

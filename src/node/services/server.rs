@@ -14,6 +14,7 @@ use crate::proto::client_service_server::ClientServiceServer;
 use crate::proto::peer_service_server::PeerServiceServer;
 use crate::proto::relay_service_server::RelayServiceServer;
 use crate::tls::Tls;
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use std::io;
 use std::sync::Arc;
@@ -73,11 +74,16 @@ fn secrecy(tls: Option<Arc<Tls>>) -> Option<TlsSource> {
 }
 
 /// Serves incoming connections until the future is dropped.
-pub(crate) async fn serve_all(
+pub(crate) fn serve_all(
     services: Services,
     incoming: ReceiverStream<io::Result<Socket>>,
     entrance: Entrance,
-) {
+) -> BoxFuture<'static, ()> {
+    // Boxed, so that the server is compiled once and not for each caller.
+    Box::pin(run(services, incoming, entrance))
+}
+
+async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, entrance: Entrance) {
     let bytes = services.client.config.limits.message_bytes as usize;
     let peer_bytes = crate::net::peer_message_bytes(&services.client.config.limits);
     let peer = PeerServiceServer::from_arc(services.peer)

@@ -2,6 +2,7 @@
 //! with the next one.
 
 use super::{MAX_QUEUED, Span, SpanKind, SpanQueue, Value};
+use crate::platform::spawn;
 use hustings_core::error::{Error, Result};
 use opentelemetry::{InstrumentationScope, KeyValue, trace as api};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig};
@@ -32,7 +33,7 @@ pub(super) fn open(otlp: Option<&str>, node: &str) -> Result<Option<Arc<SpanQueu
     let mut exporter = builder.build().map_err(|error| Error::config("otlp", error.to_string()))?;
     exporter.set_resource(&resource(node));
     let (queue, queued) = SpanQueue::new(MAX_QUEUED);
-    tokio::spawn(send(exporter, queued, queue.clone()));
+    spawn(send(exporter, queued, queue.clone()));
     Ok(Some(queue))
 }
 

@@ -12,6 +12,7 @@ use super::Owner;
 use super::disk::Pace;
 use super::engine::{Change, Engine};
 use super::health::Health;
+use crate::platform::spawn;
 use crate::storage::log_store::size_of_entry;
 use crate::storage::raft_types::{Entry, LogId, TypeConfig, Vote};
 use hustings_core::error::{Error, Result};
@@ -63,7 +64,7 @@ impl Journal {
         };
         let thread = match pace {
             Pace::Virtual(_) => {
-                tokio::spawn(writer.run_task(jobs));
+                spawn(writer.run_task(jobs));
                 None
             }
             Pace::Blocking => {

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use hustings_node::clock::{Clock, START};
+use hustings_node::platform::spawn;
 use hustings_node::proto::client_service_server::{ClientService, ClientServiceServer};
 use hustings_node::proto::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +141,7 @@ impl ClientService for Service {
         let (tx, rx) = mpsc::unbounded_channel();
         self.state().submit_streams.push(self.index);
         let service = self.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while let Ok(Some(batch)) = batches.message().await {
                 service.thaw().await;
                 assert!(batch.tasks.len() <= 256);
@@ -172,7 +173,7 @@ impl ClientService for Service {
         let mut messages = request.into_inner();
         let (tx, rx) = mpsc::unbounded_channel();
         let service = self.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while let Ok(Some(message)) = messages.message().await {
                 let mut state = service.state();
                 let session = message.session_id.clone();
@@ -286,7 +287,7 @@ impl ClientService for Service {
         let records = rows.into_iter().filter(|row| row.seq > after).collect();
         let _ = tx.send(Ok(WatchResponse { records }));
         // The stream stays open while its node lives.
-        tokio::spawn(async move { tx.closed().await });
+        spawn(async move { tx.closed().await });
         Ok(Response::new(UnboundedReceiverStream::new(rx)))
     }
 

@@ -4,6 +4,7 @@ use super::{Place, authority, issue};
 use crate::cluster::PATIENCE;
 use futures::StreamExt;
 use hustings_node::net::acceptor::{Acceptor, TlsSource};
+use hustings_node::platform::spawn;
 use hustings_node::tls::{Role, Tls};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,9 +20,9 @@ async fn open(doorway: Acceptor, tls: Option<Arc<Tls>>) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource);
     let mut sockets = doorway.open(listener, secrecy);
-    tokio::spawn(async move {
+    spawn(async move {
         while let Some(Ok(mut socket)) = sockets.next().await {
-            tokio::spawn(async move {
+            spawn(async move {
                 let mut bytes = [0; 64];
                 while socket.read(&mut bytes).await.is_ok_and(|read| read > 0) {
                     let _ = socket.write_all(b"heard").await;
