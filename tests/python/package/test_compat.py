@@ -15,25 +15,22 @@ from harness import ROOT
 from processes import free_ports
 
 COMPAT = ROOT / "tests" / "compat"
+READERS = {"data": "stored_state.py", "workflows": "stored_workflows.py"}
+"""The script that finishes an archive, by the first word of its name."""
 
 
 @pytest.mark.parametrize("release", sorted(COMPAT.glob("api-*.json")), ids=lambda path: path.stem)
 def test_nothing_that_a_release_offered_is_gone(release: Path) -> None:
-    pytest.importorskip("grpc_tools.protoc")
     compare = [sys.executable, str(COMPAT / "api_snapshot.py"), str(ROOT), "--against"]
     run = subprocess.run([*compare, str(release)], capture_output=True, text=True, timeout=110)
     assert run.returncode == 0, run.stdout + run.stderr
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("fixture", ["data-format6-fe7b21c", "data-format6-snapshot-fe7b21c"])
-def test_tasks_and_schedules_that_a_release_stored_are_finished(fixture: str) -> None:
-    command = [
-        sys.executable,
-        str(COMPAT / "stored_state.py"),
-        "open",
-        str(COMPAT / f"{fixture}.tgz"),
-    ]
+@pytest.mark.parametrize("stored", sorted(COMPAT.glob("*.tgz")), ids=lambda path: path.stem)
+def test_all_work_that_a_release_stored_is_finished(stored: Path) -> None:
+    reader = READERS[stored.name.partition("-")[0]]
+    command = [sys.executable, str(COMPAT / reader), "open", str(stored)]
     command += ["--ports", ",".join(map(str, free_ports(4)))]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True
