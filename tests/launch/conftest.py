@@ -1,4 +1,4 @@
-"""Tests of the launchers against real sshd and Slurm: ``make test-ssh``, ``make test-slurm``."""
+"""Tests of the launchers against real sshd and Slurm: ``make suite NAME="ssh slurm"``."""
 
 from __future__ import annotations
 

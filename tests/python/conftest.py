@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from grpc_tools import protoc
 
 import hustings as hs
 from harness import ROOT
@@ -59,7 +60,6 @@ def gate(tmp_path: Path) -> Any:
 @pytest.fixture(scope="module")
 def stubs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Any, Any]]:
     """Messages and services generated from ``proto/``, as a client without hustings has them."""
-    protoc = pytest.importorskip("grpc_tools.protoc")
     out = tmp_path_factory.mktemp("stubs")
     proto = ROOT / "proto"
     files = [str(path.relative_to(proto)) for path in proto.rglob("*.proto")]

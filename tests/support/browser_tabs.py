@@ -1,38 +1,30 @@
-"""Headless Chromium for the dashboard tests. Without it, importing this skips the test file."""
+"""Headless Chromium for the dashboard tests. Without it, the tests that use it are skipped."""
 
 from __future__ import annotations
 
 import os
-import shutil
 import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from playwright import sync_api
 
 from harness import eventually
 from hustings import _core
 from rows import IDS, START_US, Rows
+from skips import program
 
-sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 NAMES = ("chromium", "chromium-browser", "google-chrome")
-CHROMIUM = os.environ.get("HUSTINGS_CHROMIUM") or next(
-    (found for name in NAMES if (found := shutil.which(name))), None
-)
-if CHROMIUM is None:
-    pytest.skip(
-        f"no {' or '.join(NAMES)} in PATH; apt-get install chromium, or set HUSTINGS_CHROMIUM",
-        allow_module_level=True,
-    )
 MARKUP = "<img src=x onerror=alert(1)>"
 PATIENCE_MS = 40_000
 
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
+    chromium = os.environ.get("HUSTINGS_CHROMIUM") or program(*NAMES, package="chromium")
     with sync_api.sync_playwright() as playwright:
-        # A container's root has no user namespaces for the browser's own sandbox.
-        made = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        made = playwright.chromium.launch(executable_path=chromium)
         yield made
         made.close()
 

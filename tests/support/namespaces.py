@@ -26,15 +26,15 @@ add rule ip router through ct state established,related accept
 def why_not() -> str | None:
     """Why there can be no namespaces here, or ``None``."""
     if sys.platform != "linux":
-        return "network namespaces are Linux's"
+        return "platform: network namespaces need Linux"
     if os.geteuid() != 0:
-        return "making network namespaces takes root"
+        return "privileges: network namespaces need root"
     if shutil.which("ip") is None:
-        return "there is no `ip` (package iproute2)"
+        return "ip is missing; install the package iproute2"
     name = f"hst-probe-{os.getpid()}"
     made = subprocess.run(["ip", "netns", "add", name], capture_output=True, text=True)
     if made.returncode != 0:
-        return f"ip netns add: {made.stderr.strip()}"
+        return f"privileges: ip netns add: {made.stderr.strip()}"
     subprocess.run(["ip", "netns", "del", name], check=True)
     return None
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy
+import pyarrow as pa
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -211,7 +212,6 @@ def test_numbers_of_numpy_survive(number: Any) -> None:
     assert back == number
 
 
-pa = pytest.importorskip("pyarrow", reason="pyarrow is not installed: pip install pyarrow")
 TABLE = pa.table(
     {
         "n": [1, None, 3],

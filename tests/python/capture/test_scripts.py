@@ -83,7 +83,6 @@ assert price.submit(10).result(60) == 11""",
 
 
 def test_a_notebook_sees_what_its_cells_changed(address: str) -> None:
-    pytest.importorskip("IPython")
     said = start(["-W", "ignore", "-c", CELLS.replace("{address!r}", repr(address))])
     assert said.endswith("fine\n"), said
 
@@ -112,7 +111,6 @@ for cell in (
 def test_a_module_that_autoreload_patches_counts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pytest.importorskip("IPython")
     path = tmp_path / "patched_module.py"
     path.write_text("def add(x): return x + 1")
     monkeypatch.setenv("PYTHONPATH", f"{tmp_path}{os.pathsep}{os.environ.get('PYTHONPATH', '')}")
@@ -285,7 +283,6 @@ def test_a_script_that_is_slow_to_import_costs_no_task_its_time(tmp_path: Path) 
 
 @pytest.mark.parametrize("imported", ["1", pytest.param("0", marks=pytest.mark.slow)])
 def test_a_size_changes_no_answer(imported, address, monkeypatch):
-    pytest.importorskip("joblib")
     monkeypatch.setenv("HUSTINGS_IMPORT_SCRIPT", imported)
     assert start([str(SCRIPTS / "sizes.py"), address]) == "fine\n"
 
@@ -362,7 +359,7 @@ print("fine")
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="the syntax is that of Python 3.12")
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="Python version: the syntax needs 3.12")
 def test_aliases_generics_and_lazy_annotations_travel_by_value(address):
     text = TYPED.replace("LATE", "Undefined" if sys.version_info >= (3, 14) else "int")
     assert start(["-c", text, address]) == "fine\n"

@@ -65,7 +65,7 @@ def test_percentiles_are_values_that_occurred() -> None:
 def test_a_short_bench_measures_every_section(tmp_path: Path) -> None:
     out = tmp_path / "bench.json"
     small = ("--tasks", "200", "--rounds", "1", "--seconds", "0.2", "--out", str(out), "--json")
-    # Under `make test-values`, the 33,000 calls of "fanout" would each wait for an upload.
+    # In the suite `values`, the 33,000 calls of "fanout" would each wait for an upload.
     inline = {"HUSTINGS_LIMITS__PAYLOAD_BYTES": "65536"}
     done = run_command("bench", "--sections", "throughput,latency,fanout", *small, **inline)
     assert done.returncode == 0, done.stderr

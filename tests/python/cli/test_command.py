@@ -268,7 +268,6 @@ def test_routine_does_not_push_an_election_out_of_top() -> None:
 
 @pytest.mark.parametrize("shell", ["bash", "zsh"])
 def test_completion_knows_every_command(shell: str) -> None:
-    pytest.importorskip("shtab", reason="shtab is not installed")
     script = run_command("completion", shell).stdout
     for command in ("top", "why", "submit", "completion"):
         assert command in script

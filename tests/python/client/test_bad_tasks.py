@@ -16,13 +16,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 import hustings as hs
 import sample_tasks
 from harness import eventually, run_script
 
-grpc = pytest.importorskip("grpc")
 SUBMIT = "/hustings.v1.ClientService/Submit"
 STATUS = "/hustings.v1.ClientService/Status"
 ONE = json.dumps({"args": [1], "kwargs": {}}).encode()

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from skips import needs_toml
 
 
 def test_defaults_come_from_the_core() -> None:
@@ -144,8 +145,8 @@ def _variables_and_profile() -> tuple[list[str], str]:
     return _ours(), hs.Config().profile
 
 
+@needs_toml
 def test_a_file_is_below_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    pytest.importorskip("tomllib")
     file = tmp_path / "hustings.toml"
     file.write_text('profile = "ci"\nplacement = "random"\n[steal]\nreach = 3\nbatch = 2\n')
     monkeypatch.setenv("HUSTINGS_CONFIG", str(file))
@@ -164,10 +165,10 @@ def test_a_file_is_below_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_pa
         ("x = " + "[" * 5000, "hustings.toml"),
     ],
 )
+@needs_toml
 def test_a_bad_file_is_refused(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, text: str, words: str
 ) -> None:
-    pytest.importorskip("tomllib")
     file = tmp_path / "hustings.toml"
     file.write_text(text)
     monkeypatch.setenv("HUSTINGS_CONFIG", str(file))
@@ -175,8 +176,8 @@ def test_a_bad_file_is_refused(
         hs.Config()
 
 
+@needs_toml
 def test_a_missing_or_huge_file_is_refused(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    pytest.importorskip("tomllib")
     monkeypatch.setenv("HUSTINGS_CONFIG", str(tmp_path / "none.toml"))
     with pytest.raises(hs.ConfigError, match=r"none\.toml"):
         hs.Config()

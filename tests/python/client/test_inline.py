@@ -144,14 +144,13 @@ def test_what_it_has_not_says_so(inline: hs.testing.InlineCluster) -> None:
         inline_tasks.note.submit(1)
 
 
+@pytest.mark.parametrize("inline", [True], ids=["pickle"], indirect=True)
 def test_a_function_of_a_test_itself(inline: hs.testing.InlineCluster) -> None:
     factor = 3
 
     def triple(x: int) -> int:
         return factor * x
 
-    if not inline._allow_pickle:
-        pytest.skip("it travels by value")
     assert inline.submit(triple, 2).result() == 6
 
 

@@ -79,13 +79,15 @@ def test_a_deadline_ends_a_task_that_runs(cluster: hs.Cluster) -> None:
 
 
 def test_a_delayed_task_starts_later(cluster: hs.Cluster) -> None:
-    future = sample_tasks.square.options(delay=1.0).submit(5)
-    why = eventually(lambda: (w := future.why()).kind == "delayed" and w)
+    waiting = sample_tasks.square.options(delay=600).submit(5)
+    why = eventually(lambda: (w := waiting.why()).kind == "delayed" and w)
     assert "its start is delayed" in str(why)
-    assert 0 < float(why.facts["left_s"]) <= 1
+    assert 480 < float(why.facts["left_s"]) <= 600
+    assert waiting.cancel()
+    future = sample_tasks.square.options(delay=0.3).submit(5)
     assert future.result(30) == 25
     accepted, assigned, _ = future.history()
-    assert assigned.at - accepted.at >= 0.99
+    assert assigned.at - accepted.at >= 0.29
 
 
 def test_a_key_joins_the_task_that_holds_it(cluster: hs.Cluster, busy: Any, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 import hustings as hs
 from harness import run_command
+from skips import needs_toml
 
 LOAD = "time_s,cpu,memory\n0,0.9,0.8\n10,0.55,0.75\n20,0.25,0.7\n"
 KNOBS = "[election]\nheartbeat_s = 0.05\n"
@@ -70,8 +71,8 @@ def test_a_recording_that_cannot_be_read_says_where(
         b"[tool.hustings.election]\nheartbeat_s = 0.05\n[project]\nname = 'mine'\n",
     ],
 )
+@needs_toml
 def test_knobs_are_read_however_they_were_saved(saved: bytes, tmp_path: Path) -> None:
-    pytest.importorskip("tomllib")
     path = tmp_path / "hustings.toml"
     path.write_bytes(saved)
     shown = run_command("config", "show", "--json", HUSTINGS_CONFIG=str(path))
@@ -88,10 +89,10 @@ def test_knobs_are_read_however_they_were_saved(saved: bytes, tmp_path: Path) ->
         (f"x = {'[' * 60_000}", "nested too deeply"),
     ],
 )
+@needs_toml
 def test_a_bad_file_of_knobs_is_one_sentence_with_its_name(
     text: str, words: str, tmp_path: Path
 ) -> None:
-    pytest.importorskip("tomllib")
     path = tmp_path / "hustings.toml"
     path.write_text(text)
     done = run_command("config", "show", HUSTINGS_CONFIG=str(path))

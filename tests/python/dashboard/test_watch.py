@@ -11,8 +11,6 @@ import fault_tasks
 import hustings as hs
 from harness import eventually
 
-pytest.importorskip("anywidget")
-
 
 class View:
     """The far end of a widget: what it hears and says."""

@@ -1,5 +1,5 @@
-"""The chart for Kubernetes, rendered by Go's templates and held against Kubernetes' own schemas;
-and what it has nodes do, done here."""
+"""The chart for Kubernetes, rendered by Helm and checked against Kubernetes' schemas. The commands
+of its pods run as local processes."""
 
 from __future__ import annotations
 
@@ -7,48 +7,38 @@ import contextlib
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import kubernetes_validate
 import pytest
+import yaml
 
 import hustings as hs
 import sample_tasks
 from harness import ROOT, SUPPORT
 from hustings import certs, cli
+from processes import free_ports
+from skips import program
 
 CHART = ROOT / "examples" / "deploy" / "helm" / "hustings"
 KUBERNETES = ("1.25", "1.31")
 
-pytest.importorskip("go_template", reason="its wheel is for Linux on x86-64")
-yaml = pytest.importorskip("yaml")
-kubernetes_validate = pytest.importorskip("kubernetes_validate")
-
-# Go's runtime minds signals: it gets a process of its own.
-RENDER = "import sys, go_template; go_template.render_template(*sys.argv[1:])"
-
 
 def render(folder: Path, **values: Any) -> list[dict[str, Any]]:
-    """Every object of the chart with these values, as release ``tasks`` in namespace ``work``."""
-    given = yaml.safe_load((CHART / "values.yaml").read_text())
-    for kind, defaults in given["nodes"].items():
-        defaults.update(values.pop(kind, {}))
-        defaults["ordinals"] = list(range(defaults["replicas"]))
-    scope = {"Values": {**given, **values}, "Release": {"Name": "tasks", "Namespace": "work"}}
-    paths = source, inputs, out = [folder / name for name in ("chart", "values.yaml", "rendered")]
-    inputs.write_text(yaml.safe_dump(scope))
-    names = (CHART / "templates" / "_names.tpl").read_text()
-    # go_template has Go's functions only, not those that Helm adds.
-    names = names.replace("(until (int $set.replicas))", "$set.ordinals")
-    templates = [file.read_text() for file in sorted((CHART / "templates").glob("*.yaml"))]
-    source.write_text(names + "\n---\n".join(templates))
-    done = subprocess.run([sys.executable, "-c", RENDER, *paths], capture_output=True)
+    """Every object of the chart with these values, as release ``tasks`` in namespace ``work``.
+    ``voter`` and ``worker`` are those below ``nodes``."""
+    helm = program("helm", package="kubernetes-helm of conda-forge")
+    nodes = {kind: values.pop(kind, {}) for kind in ("voter", "worker")}
+    given = folder / "values.yaml"
+    given.write_text(yaml.safe_dump({**values, "nodes": nodes}))
+    command = [helm, "template", "tasks", CHART, "--namespace", "work", "--values", given]
+    done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    return [made for made in yaml.safe_load_all(out.read_text()) if made]
+    return [made for made in yaml.safe_load_all(done.stdout) if made]
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +88,8 @@ def test_every_object_is_what_kubernetes_takes(objects: list[dict[str, Any]], ve
     ]
     for made in objects:
         kubernetes_validate.validate(made, version, strict=True)
-    wrong = {**objects[-1], "spec": {**objects[-1]["spec"], "replica": 3}}
+    voters = sets(objects)["voter"]
+    wrong = {**voters, "spec": {**voters["spec"], "replica": 3}}
     with pytest.raises(kubernetes_validate.ValidationError):
         kubernetes_validate.validate(wrong, version, strict=True)
 
@@ -148,12 +139,6 @@ def test_a_list_of_certificates_gives_the_number_of_nodes(tmp_path: Path) -> Non
     assert [made[kind]["spec"]["replicas"] for kind in ("voter", "worker")] == [5, 1]
     given = cli._parser().parse_args(argv(pod(made["voter"])["containers"][0], "v", "192.0.2.1"))
     assert given.voters == len(given.join.split(",")) == 5
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as held:
-        taken = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [one.getsockname()[1] for one in taken]
 
 
 def create_secrets(folder: Path, at: str) -> dict[str, Path]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import re
 import runpy
 import subprocess
@@ -14,30 +13,32 @@ import pytest
 import hustings as hs
 from harness import ROOT
 from hustings import _core
+from skips import needs_toml
 
 DOCS = ROOT / "docs"
-NEEDED = {
-    "elections.md": (),
-    "functions.md": (),
-    "futures.md": (),
-    "lab.md": ("matplotlib", "pandas"),
-    "messages.md": ("grpc_reflection",),
-    "migrating.md": (),
-    "observing.md": (),
-    "output.md": (),
-    "recipes.md": (),
-    "runners.md": (),
-    "scheduling.md": (),
-    "steps.md": (),
-    "streams.md": (),
-    "tasks.md": (),
-    "values.md": (),
-    "waiting.md": (),
-    "tracing.md": ("opentelemetry", "opentelemetry.sdk"),
-    "integrations/joblib.md": ("joblib", "sklearn"),
-    "integrations/dask.md": ("dask", "numpy"),
-    "integrations/notebooks.md": (),
-}
+SCRIPTS = (
+    "elections.md",
+    "functions.md",
+    "futures.md",
+    "lab.md",
+    "messages.md",
+    "migrating.md",
+    "observing.md",
+    "output.md",
+    "recipes.md",
+    "runners.md",
+    "scheduling.md",
+    "steps.md",
+    "streams.md",
+    "tasks.md",
+    "values.md",
+    "waiting.md",
+    "tracing.md",
+    "integrations/joblib.md",
+    "integrations/dask.md",
+    "integrations/notebooks.md",
+)
+"""Pages whose blocks are one script."""
 SLOW = ("lab.md", "integrations/joblib.md")
 TESTS = ("integrations/pytest.md",)
 """Pages whose blocks are tests."""
@@ -59,12 +60,9 @@ def run(*arguments: str, cwd: Path) -> None:
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "page", [pytest.param(x, marks=[pytest.mark.slow] if x in SLOW else []) for x in NEEDED]
+    "page", [pytest.param(x, marks=[pytest.mark.slow] if x in SLOW else []) for x in SCRIPTS]
 )
 def test_the_blocks_of_a_page_run(page: str, tmp_path: Path) -> None:
-    for module in NEEDED[page]:
-        if importlib.util.find_spec(module) is None:
-            pytest.skip(f"{module} is not installed")
     script = tmp_path / "page.py"
     script.write_text("\n".join(blocks(page)))
     run("-W", "error", str(script), cwd=tmp_path)
@@ -80,14 +78,13 @@ def test_the_tests_of_a_page_pass(page: str, tmp_path: Path) -> None:
 
 def test_every_page_of_an_integration_is_tested() -> None:
     pages = {f"integrations/{path.name}" for path in (DOCS / "integrations").glob("*.md")}
-    tested = (*NEEDED, *TESTS, *PROJECTS)
+    tested = (*SCRIPTS, *TESTS, *PROJECTS)
     assert pages == {page for page in tested if page.startswith("integrations/")}
     assert all(blocks(page) for page in tested)
 
 
+@needs_toml
 def test_the_sample_of_settings_is_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    if sys.version_info < (3, 11):
-        pytest.skip("reading TOML needs Python 3.11")
     (text,) = re.findall(r"^```toml\n(.*?)^```$", (DOCS / "settings.md").read_text(), re.M | re.S)
     sample = tmp_path / "hustings.toml"
     sample.write_text(text)
@@ -106,6 +103,5 @@ def test_every_setting_error_and_name_is_on_its_page() -> None:
 
 
 def test_the_reference_is_that_of_the_docstrings() -> None:
-    pytest.importorskip("griffe")
     reference = runpy.run_path(str(ROOT / "tests" / "reference.py"))
     assert reference["PAGE"].read_text() == reference["render"](), "run `make fix`"

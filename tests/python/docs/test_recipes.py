@@ -24,7 +24,6 @@ SAYS = {
     "unit_tests": "",
 }
 """What each recipe prints."""
-NEEDED = {"grid_search": ("joblib", "sklearn"), "shared_frame": ("numpy", "pandas")}
 
 
 def test_every_recipe_is_known_short_and_on_its_page() -> None:
@@ -40,8 +39,6 @@ def test_every_recipe_is_known_short_and_on_its_page() -> None:
     "name", [pytest.param(n, marks=[pytest.mark.slow] * (n == "grid_search")) for n in SAYS]
 )
 def test_a_recipe_does_what_it_says(name: str, tmp_path: Path) -> None:
-    for module in NEEDED.get(name, ()):
-        pytest.importorskip(module, reason=f"{module} is not installed")
     done = subprocess.run(
         [sys.executable, "-W", "error", str(EXAMPLES / "recipes" / f"{name}.py")],
         capture_output=True,

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from PIL import Image
 
 from harness import ROOT, eventually, running_node
 from processes import free_ports
@@ -57,11 +58,8 @@ def ask(url: str, data: bytes | None = None) -> tuple[int, bytes]:
 
 @pytest.mark.timeout(300)
 def test_a_web_service_finds_its_tasks_after_a_restart(tmp_path: Path) -> None:
-    for module in ("fastapi", "uvicorn"):
-        pytest.importorskip(module, reason="not installed: pip install fastapi uvicorn")
-    image = pytest.importorskip("PIL.Image", reason="not installed: pip install pillow")
     picture = io.BytesIO()
-    image.new("RGB", (400, 200), "red").save(picture, "PNG")
+    Image.new("RGB", (400, 200), "red").save(picture, "PNG")
     folder = tmp_path / "thumbnails"
     shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("__pycache__"))
     node = f"127.0.0.1:{free_ports(1)[0]}"
@@ -73,7 +71,7 @@ def test_a_web_service_finds_its_tasks_after_a_restart(tmp_path: Path) -> None:
             bad = json.loads(ask(f"{base}/thumbnails", b"no picture")[1])["id"]
         with web(folder, node) as base:
             status, small = ask(f"{base}/thumbnails/{good}?wait=50")
-            assert (status, image.open(io.BytesIO(small)).size) == (200, (100, 50))
+            assert (status, Image.open(io.BytesIO(small)).size) == (200, (100, 50))
             status, told = ask(f"{base}/thumbnails/{bad}?wait=50")
             assert status == 422
             assert b"this is no picture" in told

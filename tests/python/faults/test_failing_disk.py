@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -17,11 +16,7 @@ import hustings as hs
 from harness import SUPPORT, eventually
 from processes import free_ports
 
-COMPILER = shutil.which("cc")
-pytestmark = pytest.mark.skipif(
-    COMPILER is None or sys.platform != "linux",
-    reason="needs Linux and a C compiler to put itself between a node and its disk",
-)
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="platform: needs LD_PRELOAD")
 SHIM = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -74,8 +69,7 @@ def shim(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("shim")
     source, library = folder / "shim.c", folder / "shim.so"
     source.write_text(SHIM)
-    assert COMPILER is not None
-    command = [COMPILER, "-shared", "-fPIC", "-O1", "-o", str(library), str(source), "-ldl"]
+    command = ["cc", "-shared", "-fPIC", "-O1", "-o", str(library), str(source), "-ldl"]
     subprocess.run(command, check=True)
     return library
 

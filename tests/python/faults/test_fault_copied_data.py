@@ -1,4 +1,4 @@
-"""Row 32: the data directory of a node is copied, or emptied; no id votes twice, and no vote is
+"""The data directory of a node is copied, or emptied; no id votes twice, and no vote is
 forgotten."""
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from harness import SUPPORT, eventually
 from processes import Group, Spec, free_ports
 
 
-def test_row_32_a_copied_data_directory_is_refused_and_an_empty_one_is_a_new_node(
+def test_a_copied_data_directory_is_refused_and_an_empty_one_is_a_new_node(
     tmp_path: Path,
 ) -> None:
     folder = tmp_path / "nodes"

@@ -1,4 +1,4 @@
-"""Rows 29 and 31: many clients come back at once, and one that reads nothing; neither costs the
+"""Many clients come back at once, and one that reads nothing; neither costs the
 others."""
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def voters(folder: Path, **more: Any) -> Group:
     return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT, **more))
 
 
-def test_row_29_a_crowd_of_clients_comes_back_after_its_leader_died(
+def test_a_crowd_of_clients_comes_back_after_its_leader_died(
     tmp_path: Path, record_property: Any
 ) -> None:
     with voters(tmp_path, slots=1) as group:
@@ -69,7 +69,7 @@ def test_row_29_a_crowd_of_clients_comes_back_after_its_leader_died(
                 client.close()
 
 
-def test_row_31_a_client_that_reads_nothing_costs_nobody_else_anything(
+def test_a_client_that_reads_nothing_costs_nobody_else_anything(
     tmp_path: Path, record_property: Any
 ) -> None:
     with (

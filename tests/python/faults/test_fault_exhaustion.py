@@ -1,4 +1,4 @@
-"""Rows 27 and 28: memory, file descriptors and ports run out; one runner or one request fails, no
+"""Memory, file descriptors and ports run out; one runner or one request fails, no
 node and no vote."""
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def rss_mib(pid: int) -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
-def test_row_27_a_task_without_memory_fails_and_its_node_does_not_notice(
+def test_a_task_without_memory_fails_and_its_node_does_not_notice(
     isolated: hs.Cluster, record_property: Any
 ) -> None:
     leader = settle(isolated)
@@ -46,14 +46,12 @@ def test_row_27_a_task_without_memory_fails_and_its_node_does_not_notice(
     record_property("node_grew_mib", round(grown, 1))
 
 
-def test_row_27_the_kernel_ends_a_runner_and_only_that(
-    isolated: hs.Cluster, record_property: Any
-) -> None:
+def test_the_kernel_ends_a_runner_and_only_that(isolated: hs.Cluster, record_property: Any) -> None:
     group = GROUPS / f"hustings-test-{os.getpid()}"
     try:
         group.mkdir()
     except OSError as error:
-        pytest.skip(f"no control group for memory can be made here ({error})")
+        pytest.skip(f"privileges: no control group for memory can be made ({error})")
     try:
         leader = settle(isolated)
         pids = {node.name: node.pid for node in isolated.nodes}
@@ -70,7 +68,7 @@ def test_row_27_the_kernel_ends_a_runner_and_only_that(
         group.rmdir()
 
 
-def test_row_28_a_leader_without_descriptors_sheds_and_recovers(
+def test_a_leader_without_descriptors_sheds_and_recovers(
     tmp_path: Path, record_property: Any
 ) -> None:
     spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
@@ -107,7 +105,7 @@ def test_row_28_a_leader_without_descriptors_sheds_and_recovers(
         assert len(client.members()) == 3
 
 
-def test_row_28_a_port_that_is_taken_is_said_at_once() -> None:
+def test_a_port_that_is_taken_is_said_at_once() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()

@@ -1,4 +1,4 @@
-"""Row 4: the leader is stopped past its lease and goes on; nothing it knew is acted on any more."""
+"""The leader is stopped past its lease and goes on; nothing it knew is acted on any more."""
 
 from __future__ import annotations
 

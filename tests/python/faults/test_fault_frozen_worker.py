@@ -1,4 +1,4 @@
-"""Row 5: a worker is stopped past its lease while it runs tasks, wakes up and reports them; nobody
+"""A worker is stopped past its lease while it runs tasks, wakes up and reports them; nobody
 believes it."""
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from harness import eventually
 TASKS = 8
 
 
-def test_row_5_a_frozen_worker_wakes_up_and_its_completions_are_refused(
+def test_a_frozen_worker_wakes_up_and_its_completions_are_refused(
     gate: Any, record_property: Any
 ) -> None:
     config = hs.Config.ci(limits=hs.Limits(worker_lease_s=0.5))

@@ -1,4 +1,4 @@
-"""Row 13: a real file system fills up below a voter. The node ends with an error, the others go on,
+"""A real file system fills up below a voter. The node ends with an error, the others go on,
 and with room it comes back."""
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     try:
         subprocess.run(command, check=True, capture_output=True)
     except (OSError, subprocess.CalledProcessError) as error:
-        pytest.skip(f"no file system can be mounted here ({error}); test_failing_disk shows ENOSPC")
+        pytest.skip(f"privileges: no file system can be mounted ({error})")
     yield place
     subprocess.run(["umount", str(place)], check=True)
 
 
-def test_row_13_a_full_disk_ends_one_node_and_room_brings_it_back(small_disk: Path) -> None:
+def test_a_full_disk_ends_one_node_and_room_brings_it_back(small_disk: Path) -> None:
     spec = Spec(small_disk.parent, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
     filler = small_disk / "filler"
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:

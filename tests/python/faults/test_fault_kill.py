@@ -1,8 +1,8 @@
-"""Rows 1, 2, 3, 21 and 35: real processes killed, stopped and started under load, and the whole
+"""Real processes killed, stopped and started under load, and the whole
 history judged.
 
 Each is a short soak run: `hustings node` processes, two client processes, every start and
-every answer written down. The long runs and their figures are `make soak`.
+every answer written down. The long runs and their figures are the suite `soak`.
 """
 
 from __future__ import annotations
@@ -40,31 +40,31 @@ def plan(mode: str, *only: str, strikes: int, **more: Any) -> Plan:
 
 
 @pytest.mark.parametrize("mode", ["memory", "disk"])
-def test_row_1_the_leader_is_killed_under_load(judged: Judge, mode: str) -> None:
+def test_the_leader_is_killed_under_load(judged: Judge, mode: str) -> None:
     result = judged(plan(mode, "kill leader", strikes=3))
     assert result["processes_killed"] == 3
     assert result["tasks"] >= 100
 
 
-def test_row_2_a_worker_is_killed_while_it_runs(judged: Judge, record_property: Any) -> None:
+def test_a_worker_is_killed_while_it_runs(judged: Judge, record_property: Any) -> None:
     result = judged(plan("memory", "kill worker", strikes=3))
     assert result["processes_killed"] == 3
     record_property("begun_again_ms", result["begun_again_ms"])
 
 
-def test_row_3_all_voters_are_killed_at_once(judged: Judge) -> None:
+def test_all_voters_are_killed_at_once(judged: Judge) -> None:
     result = judged(plan("disk", "kill all voters", strikes=2))
     assert result["processes_killed"] == 6
 
 
 @pytest.mark.parametrize("mode", [pytest.param("memory", marks=pytest.mark.slow), "disk"])
-def test_row_21_all_nodes_are_restarted_one_after_the_other(judged: Judge, mode: str) -> None:
+def test_all_nodes_are_restarted_one_after_the_other(judged: Judge, mode: str) -> None:
     result = judged(plan(mode, "rolling restart", strikes=1))
     assert result["sigterm_exit_codes"] == {"0": 4}
 
 
 @pytest.mark.slow
-def test_row_35_a_node_is_stopped_at_every_point(judged: Judge, record_property: Any) -> None:
+def test_a_node_is_stopped_at_every_point(judged: Judge, record_property: Any) -> None:
     kinds = ("terminate", "terminate twice", "terminate at an election", "terminate at the start")
     result = judged(plan("disk", *kinds, strikes=8))
     assert sum(result["sigterm_exit_codes"].values()) == 8

@@ -1,4 +1,4 @@
-"""Row 15: loss of 1 to 30 %, delays of 5 to 500 ms; work goes on, slower, and no term has two
+"""Loss of 1 to 30 %, delays of 5 to 500 ms; work goes on, slower, and no term has two
 leaders."""
 
 from __future__ import annotations

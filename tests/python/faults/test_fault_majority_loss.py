@@ -1,4 +1,4 @@
-"""Row 6: a majority is gone and comes back; meanwhile nothing is accepted, then all goes on."""
+"""A majority is gone and comes back; meanwhile nothing is accepted, then all goes on."""
 
 from __future__ import annotations
 

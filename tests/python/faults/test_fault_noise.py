@@ -1,4 +1,4 @@
-"""Row 18: scores that jump about, and a node that always claims to be the best."""
+"""Scores that jump about, and a node that always claims to be the best."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TABLES = 40
 
 
 @pytest.mark.slow
-def test_row_18_noise_moves_no_leadership(record_property: Any) -> None:
+def test_noise_moves_no_leadership(record_property: Any) -> None:
     noise = hs.loads.noise(0.8, 0.2, seed=5)
     # Scores that are hardly smoothed: ranks change at every look.
     config = hs.Config(election=hs.ElectionConfig(score_tau_s=1.0))
@@ -34,7 +34,7 @@ def test_row_18_noise_moves_no_leadership(record_property: Any) -> None:
         record_property("rankings", len(told()) // 3)
 
 
-def test_row_18_a_liar_holds_nobody_hostage() -> None:
+def test_a_liar_holds_nobody_hostage() -> None:
     loads = hs.loads.constant([1.0, 0.4, 0.4])
     with hs.Cluster.local(3, name="liar", isolated=True, loads=loads) as cluster:
         if settle(cluster).name != "n1":

@@ -1,4 +1,4 @@
-"""Row 8: the leader can send and not hear, or hear and not send; it loses its lease, somebody else
+"""The leader can send and not hear, or hear and not send; it loses its lease, somebody else
 leads, and terms do not run away."""
 
 from __future__ import annotations

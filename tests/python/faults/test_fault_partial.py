@@ -1,4 +1,4 @@
-"""Row 9: partial partitions. A leader that a majority hears stays; one that it does not is replaced
+"""Partial partitions. A leader that a majority hears stays; one that it does not is replaced
 by somebody whom it does."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Row 7: a symmetric partition with the leader in the minority; one side decides, the other says
+"""A symmetric partition with the leader in the minority; one side decides, the other says
 why not."""
 
 from __future__ import annotations

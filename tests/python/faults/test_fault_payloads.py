@@ -1,4 +1,4 @@
-"""Row 30: payloads around their limit and far beyond it; what is refused is refused before it is
+"""Payloads around their limit and far beyond it; what is refused is refused before it is
 accepted, and heartbeats do not wait behind what is not."""
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def largest(fits: Callable[[int], bool]) -> int:
 
 
 @pytest.mark.slow
-def test_row_30_arguments_at_the_limit_pass_and_one_byte_more_is_refused(
+def test_arguments_at_the_limit_pass_and_one_byte_more_is_refused(
     group: hs.Cluster,
 ) -> None:
     echo = group.options(codec="json")
@@ -63,7 +63,7 @@ def test_row_30_arguments_at_the_limit_pass_and_one_byte_more_is_refused(
     check_accounts(group, accepted)
 
 
-def test_row_30_a_result_over_the_limit_fails_the_task_and_nothing_else(group: hs.Cluster) -> None:
+def test_a_result_over_the_limit_fails_the_task_and_nothing_else(group: hs.Cluster) -> None:
     answer = group.options(codec="json", retries=0)
 
     def fits(size: int) -> bool:
@@ -79,9 +79,7 @@ def test_row_30_a_result_over_the_limit_fails_the_task_and_nothing_else(group: h
     assert answer.submit(fault_tasks.answer, 3).result(60) == "xxx"
 
 
-def test_row_30_heartbeats_do_not_wait_behind_large_tasks(
-    group: hs.Cluster, record_property: Any
-) -> None:
+def test_heartbeats_do_not_wait_behind_large_tasks(group: hs.Cluster, record_property: Any) -> None:
     before = settle(group)
     since = time.time_ns() // 1_000
     text = "x" * (LIMIT - 1_000)

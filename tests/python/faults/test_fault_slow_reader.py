@@ -1,4 +1,4 @@
-"""Fault matrix, row 31: a client that does not read its outcomes hurts nobody else, and still gets
+"""A client that does not read its outcomes hurts nobody else, and still gets
 all of them once it reads."""
 
 from __future__ import annotations
@@ -8,13 +8,13 @@ import uuid
 from collections.abc import Iterator
 from typing import Any
 
+import grpc
 import pytest
 
 import hustings as hs
 import sample_tasks
 from harness import eventually
 
-grpc = pytest.importorskip("grpc")
 TASKS = 600
 SIZE = 60_000
 

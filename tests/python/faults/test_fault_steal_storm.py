@@ -1,4 +1,4 @@
-"""Row 34: all nodes are idle but one, and victims and thieves die in the middle of it; no task is
+"""All nodes are idle but one, and victims and thieves die in the middle of it; no task is
 lost or run for two."""
 
 from __future__ import annotations
@@ -26,9 +26,7 @@ def wait_for_steals(cluster: hs.Cluster, seen: int) -> None:
     eventually(stolen, 60)
 
 
-def test_row_34_victims_and_thieves_die_in_a_storm_of_steals(
-    tmp_path: Path, record_property: Any
-) -> None:
+def test_victims_and_thieves_die_in_a_storm_of_steals(tmp_path: Path, record_property: Any) -> None:
     chance = random.Random(34)
     policy = hs.StealPolicy(cooldown_s=0.0)
     limits = hs.Limits(crash_budget=1_000, node_queue=TASKS)

@@ -7,6 +7,9 @@ import sys
 import time
 from typing import Any
 
+import pandas
+import polars
+import pyarrow as arrow
 import pytest
 
 import hustings as hs
@@ -72,8 +75,6 @@ def test_rows_that_are_handed_out_are_copies() -> None:
 @pytest.mark.parametrize("rows", [make_rows(), []])
 def test_frames_have_the_same_columns_and_types_whatever_they_hold(rows: list[Any]) -> None:
     log = hs.EventLog(rows)
-    pandas, polars = pytest.importorskip("pandas"), pytest.importorskip("polars")
-    arrow = pytest.importorskip("pyarrow")
     frame, other, table = log.to_pandas(), log.to_polars(), log.to_arrow()
     names = list(frame.columns)
     assert names == other.columns == table.column_names
@@ -96,7 +97,6 @@ def test_frames_have_the_same_columns_and_types_whatever_they_hold(rows: list[An
 
 
 def test_findings_become_frames_and_tables() -> None:
-    pytest.importorskip("pandas")
     log = hs.EventLog(make_rows())
     frame = log.elections().to_pandas()
     assert list(frame["leader"]) == ["n3", "n1"]

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from browser_tabs import browser as browser
 from harness import eventually
 from hustings.history.events import EventLog
 from rows import IDS, Rows, make_elections
@@ -117,8 +118,6 @@ def test_the_command_writes_the_page(tmp_path: Path) -> None:
 
 
 # --- in a browser
-
-browser = pytest.importorskip("browser_tabs", reason="no browser").browser
 
 
 class Tab:

@@ -10,14 +10,13 @@ import os
 from pathlib import Path
 from typing import Any
 
+import dask
 import pytest
+from dask import array, bag
 
 import hustings as hs
 from harness import run_suite
 from separate_nodes import separate_nodes
-
-dask = pytest.importorskip("dask", reason="dask is not installed: pip install dask")
-
 
 SOME = "reductions_1D or reductions_2D or arg_reductions or median or numel"
 """Tests of reductions that run always."""
@@ -46,7 +45,6 @@ def test_delayed_calls_run_in_the_cluster(cluster: hs.Cluster) -> None:
 
 
 def test_an_array(cluster: hs.Cluster) -> None:
-    array = pytest.importorskip("dask.array", reason="dask.array needs numpy")
     x = array.arange(10_000, chunks=1_000)
     assert int(compute(cluster, (x * 2).sum())) == 10_000 * 9_999
     matrix = array.ones((300, 300), chunks=(100, 100))
@@ -54,7 +52,6 @@ def test_an_array(cluster: hs.Cluster) -> None:
 
 
 def test_a_bag(cluster: hs.Cluster) -> None:
-    bag = pytest.importorskip("dask.bag", reason="dask.bag is not there")
     numbers = bag.from_sequence(range(100), npartitions=5)
     assert compute(cluster, numbers.filter(lambda n: n % 2).map(lambda n: n * 10).sum()) == 25_000
     words = bag.from_sequence(["a b", "b c", "b"]).str.split().flatten().frequencies()
@@ -64,7 +61,7 @@ def test_a_bag(cluster: hs.Cluster) -> None:
 def test_a_shuffle_loses_no_rows_on_nodes_that_share_no_folder(tmp_path):
     from hustings.integrations.dask import get
 
-    numbers = pytest.importorskip("dask.bag").from_sequence(range(1000), npartitions=8)
+    numbers = bag.from_sequence(range(1000), npartitions=8)
     with separate_nodes(tmp_path, 1) as nodes, dask.config.set(temporary_directory=str(tmp_path)):
         executor = nodes.executor(max_workers=2)
         for shuffle, scheduler in ((None, get), ("disk", get), ("disk", executor)):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import re
 import subprocess
@@ -10,15 +9,13 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import django
 import pytest
 
 from harness import ROOT, running_node
 from processes import free_ports
 
-django = pytest.importorskip("django", reason="Django is not installed: pip install django")
 PACKAGE = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
-if importlib.util.find_spec(PACKAGE) is None:
-    pytest.skip("this Django has no tasks: pip install django-tasks", allow_module_level=True)
 
 PAGE = ROOT / "docs" / "integrations" / "django.md"
 SETTINGS = """

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import joblib
+import numpy as np
 import pytest
 
 import hustings as hs
 import sample_tasks
 from harness import eventually, run_suite
-
-joblib = pytest.importorskip("joblib", reason="joblib is not installed: pip install joblib")
 
 
 @pytest.fixture
@@ -41,7 +41,6 @@ def test_calls_run_in_the_cluster_in_order(cluster: hs.Cluster, backend: Any) ->
 
 
 def test_a_large_array_may_change_between_the_calls_of_one_parallel(backend: Any) -> None:
-    np = pytest.importorskip("numpy")
     weights, seen = np.zeros(300_000), []
     with joblib.Parallel(n_jobs=2) as parallel:
         for _ in range(3):
@@ -56,7 +55,6 @@ def fill(holder, at):
 
 @pytest.mark.parametrize("size", [8, 400_000])
 def test_writes_to_a_memmap_reach_its_file_or_fail(backend, tmp_path, size, monkeypatch):
-    np = pytest.importorskip("numpy")
     out = np.memmap(tmp_path / "out", dtype=int, shape=size, mode="w+")
     joblib.Parallel(2)(joblib.delayed(fill)({"out": out[::2]}, at) for at in range(4))
     assert out[:8].tolist() == [1, 0, 2, 0, 3, 0, 4, 0]
@@ -69,7 +67,6 @@ def test_writes_to_a_memmap_reach_its_file_or_fail(backend, tmp_path, size, monk
 
 
 def test_views_of_a_memmap_and_a_replaced_file_keep_their_content(backend, tmp_path):
-    np = pytest.importorskip("numpy")
     matrix = np.memmap(tmp_path / "matrix", dtype=int, shape=(4, 6), mode="w+", offset=24)
     matrix[:] = np.arange(24).reshape(4, 6)
     views = [matrix.T, matrix[::-1], np.asarray(matrix)[::-1, ::-2], matrix[2]]
@@ -146,7 +143,6 @@ def test_n_jobs_is_counted_in_slots(cluster: hs.Cluster, backend: Any) -> None:
 
 @pytest.mark.slow
 def test_grid_search_of_scikit_learn_runs_on_it(cluster: hs.Cluster, backend: Any) -> None:
-    pytest.importorskip("sklearn", reason="scikit-learn is not installed")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         from sklearn.datasets import load_iris

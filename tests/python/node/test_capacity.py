@@ -54,14 +54,14 @@ def half_a_core() -> Iterator[Path]:
     """A real control group that allows half a core; a group below it allows two."""
     found = cpu_hierarchy()
     if found is None:
-        pytest.skip("no control group of this machine can limit processor time")
+        pytest.skip("platform: no control group can limit processor time")
     home, is_v2 = found
     outer = home / f"hustings-{uuid.uuid4().hex[:8]}"
     inner = outer / "inner"
     try:
         outer.mkdir()
     except OSError as error:
-        pytest.skip(f"control groups cannot be made here: {error}")
+        pytest.skip(f"privileges: control groups cannot be made: {error}")
     try:
         if is_v2:
             (outer / "cpu.max").write_text(" ".join(HALF))
@@ -89,7 +89,7 @@ def test_a_container_of_half_a_core_offers_one_slot_unless_it_is_told_otherwise(
         assert slots_within(*enter, asked=3) == 3
 
 
-@pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="nothing can be pinned here")
+@pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="platform: no CPU affinity")
 def test_a_pinned_node_offers_the_cores_it_is_pinned_to() -> None:
     core = min(os.sched_getaffinity(0))
     pin = f"os.sched_setaffinity(0, {{{core}}})"

@@ -7,12 +7,14 @@ import uuid
 from collections.abc import Iterator
 from typing import Any
 
+import grpc
 import pytest
+from grpc_health.v1 import health_pb2 as health
+from grpc_health.v1 import health_pb2_grpc as health_grpc
+from grpc_reflection.v1alpha import reflection_pb2 as messages
 
 import hustings as hs
 from harness import eventually
-
-grpc = pytest.importorskip("grpc")
 
 
 @pytest.fixture(scope="module")
@@ -28,15 +30,12 @@ def address() -> Iterator[str]:
 
 
 def test_the_standard_health_service_answers(address: str) -> None:
-    health = pytest.importorskip("grpc_health.v1.health_pb2")
-    health_grpc = pytest.importorskip("grpc_health.v1.health_pb2_grpc")
     with grpc.insecure_channel(address) as channel:
         answer = health_grpc.HealthStub(channel).Check(health.HealthCheckRequest(), timeout=10)
     assert answer.status == health.HealthCheckResponse.SERVING
 
 
 def test_reflection_tells_of_every_service(address: str) -> None:
-    messages = pytest.importorskip("grpc_reflection.v1alpha.reflection_pb2")
     # The stubs of this package speak v1alpha; the messages of v1 are the same under another name.
     call = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
     with grpc.insecure_channel(address) as channel:

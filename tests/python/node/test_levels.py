@@ -11,6 +11,7 @@ import pytest
 import hustings as hs
 from harness import SUPPORT, eventually
 from processes import Group, NodeProcess, Spec
+from skips import needs_toml
 
 OLD = "[limits]\nfeature_level = 1\n"
 
@@ -36,8 +37,8 @@ def restart(node: NodeProcess, *options: str) -> None:
     [True, pytest.param(False, marks=pytest.mark.slow)],
     ids=["leader first", "leader last"],
 )
+@needs_toml
 def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_first: bool) -> None:
-    pytest.importorskip("tomllib")
     (tmp_path / "old.toml").write_text(OLD)
     old = ("--config", str(tmp_path / "old.toml"))
     spec = Spec(tmp_path, tasks=["sample_tasks"], profile="ci", cwd=SUPPORT, options=old)

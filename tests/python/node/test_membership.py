@@ -1,4 +1,4 @@
-"""Row 19, bad input 45: members come and go at run time; one change at a time, only safe ones."""
+"""Members come and go at run time; one change at a time, only safe ones."""
 
 from __future__ import annotations
 

@@ -136,7 +136,7 @@ def test_a_node_without_pickle_runs_its_own_lambda_but_not_a_clients() -> None:
                 client.submit(lambda: 2).result(timeout=60)
 
 
-@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="arenas are glibc's")
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="platform: arenas are glibc's")
 def test_the_threads_of_a_node_process_share_their_memory(tmp_path: Path) -> None:
     with Group(Spec(tmp_path, voters=1, disk=False)) as group:
         with hs.Cluster.connect(*group.places, timeout=60) as client:

@@ -8,7 +8,6 @@ import contextlib
 import hashlib
 import json
 import random
-import shutil
 import socket
 import subprocess
 import sys
@@ -25,6 +24,7 @@ from hustings import certs
 from hustings.simulation.verdict import check_history
 from namespace_tasks import digest, held, noise, numbered, square_slowly, sum_of_squares
 from namespaces import Hosts, why_not
+from skips import program
 
 PORT, ADMIT_PORT, TUNNEL_PORT = 7400, 7410, 7500
 VOTERS = ["a", "b", "c"]
@@ -318,8 +318,7 @@ BEHIND_NAT = ("issued", "enrolled")
 def nat(network: Network) -> Network:
     """Two workers with the same private address and port, each behind its own router. ``enrolled``
     has its certificate from a token for workers, and is given only one voter."""
-    if shutil.which("nft") is None:
-        pytest.skip("there is no `nft` (package nftables)")
+    program("nft", package="nftables")
     first, second = network.hosts.add_behind_nat(3), network.hosts.add_behind_nat(4)
     assert network.address(first) == network.address(second)
     network.start_voters(admit=True)

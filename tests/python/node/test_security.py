@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 import hustings as hs
@@ -257,7 +258,6 @@ def test_only_tls_13_is_spoken(land: Land) -> None:
 def test_a_foreign_client_speaks_with_a_certificate_and_hears_its_role(
     land: Land, stubs: tuple[Any, Any]
 ) -> None:
-    grpc = pytest.importorskip("grpc")
     messages, services = stubs
     folder = land.folder("client", "foreign")
     parts = [(folder / name).read_bytes() for name in ("ca.pem", "key.pem", "cert.pem")]

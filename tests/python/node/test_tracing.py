@@ -7,7 +7,9 @@ import uuid
 from collections.abc import Iterator
 from typing import Any
 
+import grpc
 import pytest
+from opentelemetry.sdk import trace as sdk
 
 import hustings as hs
 import tracing_tasks
@@ -40,7 +42,6 @@ def one() -> Iterator[hs.Cluster]:
 @pytest.fixture
 def tracer() -> Any:
     """OpenTelemetry on the submitting side."""
-    sdk = pytest.importorskip("opentelemetry.sdk.trace")
     return sdk.TracerProvider().get_tracer("tests")
 
 
@@ -115,7 +116,6 @@ def test_what_is_no_text_is_refused(one: hs.Cluster) -> None:
 def test_nor_does_it_from_a_client_in_another_language(
     one: hs.Cluster, stubs: tuple[Any, Any]
 ) -> None:
-    grpc = pytest.importorskip("grpc")
     messages, services = stubs
     payload = b"{}"  # Never read, and within the least `limits.payload_bytes`.
     tasks = [
@@ -213,4 +213,4 @@ def test_a_build_without_the_feature_says_what_is_missing() -> None:
         assert (done.returncode, text in done.stderr) == (2, True), done.stderr
     else:
         node.abort()
-        pytest.skip("this build has the feature otel")
+        pytest.skip("platform: this build has the feature otel")

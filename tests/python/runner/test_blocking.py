@@ -86,7 +86,6 @@ def test_a_parent_that_blocks_frees_its_slot(one_slot, wait, place):
 
 
 def test_a_parent_that_computes_with_dask_frees_its_slot(one_slot):
-    pytest.importorskip("dask")
     assert one_slot.submit(parent, by_dask).result(60) == 3
 
 

@@ -537,7 +537,7 @@ async def three_legs():
     await asyncio.gather(leg("a", 0), leg("b", 20), leg("c", 40))
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="Task.cancelling is new in Python 3.11")
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="Python version: Task.cancelling needs 3.11")
 def test_all_branches_of_a_cancelled_gather_clean_up(inline):
     inline.submit(three_legs).cancel()
     inline.wait_idle()

@@ -4,6 +4,7 @@ import os
 import random
 import sys
 
+import numpy as np
 import pytest
 
 import hustings as hs
@@ -52,7 +53,6 @@ def test_each_executor_finds_what_its_initializer_prepared(size):
 
 
 def test_the_initializer_of_a_node_takes_large_arguments():
-    np = pytest.importorskip("numpy")
     arguments = {"initializer": life_tasks.prepare, "initargs": (np.zeros(300_000),)}
     with hs.Cluster.local(1, isolated=True, **arguments) as cluster:
         assert cluster.submit(life_tasks.prepared).result(60) == (300_000, 1, "yes")

@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 import hustings as hs
@@ -140,7 +141,6 @@ def peers(stubs: Any) -> tuple[Any, Any]:
 
 
 def test_what_a_leader_assigns_is_not_run_either(peers: tuple[Any, Any], stubs: Any) -> None:
-    grpc = pytest.importorskip("grpc")
     (pb, calls), (client_pb, client_calls) = peers, stubs
     with ExitStack() as stack:
         first = node("first")

@@ -1,4 +1,4 @@
-"""A quick set of generated workflows. ``make test-workflows`` runs ten thousand."""
+"""A quick set of generated workflows. The suite ``workflows`` runs ten thousand."""
 
 from __future__ import annotations
 

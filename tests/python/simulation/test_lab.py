@@ -3,7 +3,9 @@
 import statistics
 import threading
 
+import numpy as np
 import pytest
+from matplotlib import pyplot
 
 import hustings as hs
 from hustings import scoring
@@ -102,7 +104,6 @@ def test_a_sweep_runs_every_combination_and_is_a_table(sweep):
 
 
 def test_the_plots_of_a_sweep_show_its_figures(sweep):
-    pyplot = pytest.importorskip("matplotlib.pyplot")
     bars = hs.viz.winners(sweep["cpu, loss=0"]).patches
     assert [bar.get_width() for bar in bars] == [0.5, 0.5, 0.0]
     curve = hs.viz.fairness(sweep["cpu, loss=0"]).lines[-1]
@@ -169,7 +170,6 @@ def test_a_score_or_script_without_an_effect_warns():
 
 
 def test_numbers_of_numpy_are_numbers():
-    np = pytest.importorskip("numpy")
     simulation = hs.Simulation(np.int64(3), loads=np.array([0.1, 0.9, 0.5]), heal=False)
     sweep = simulation.sweep(np.arange(2), seconds=np.float32(0.5))
     assert sweep.wins() == {"n1": 0, "n2": 2, "n3": 0}

@@ -236,9 +236,6 @@ def test_a_good_history_with_one_thing_changed_is_not(break_it: Any, data: st.Da
 @settings(max_examples=150, deadline=None)
 @given(data=st.data())
 def test_the_native_checker_agrees(data: st.DataObject) -> None:
-    native = getattr(_core, "check_history", None)
-    if native is None:
-        pytest.skip("hustings._core.check_history: the native checker is not there (yet)")
     rows = data.draw(good_history())
     # There a cancellation is a wish, an outcome must follow; here it is the word that it is done.
     assume(all(row["kind"] != "cancelled" for row in rows))
@@ -246,6 +243,6 @@ def test_the_native_checker_agrees(data: st.DataObject) -> None:
     if victims and data.draw(st.booleans()):
         break_it = data.draw(st.sampled_from([lose, split, invent, contradict]))
         rows, _ = break_it(rows, data.draw(st.sampled_from(victims)))
-    ours, theirs = check_history(rows).to_dict(), native(rows)
+    ours, theirs = check_history(rows).to_dict(), _core.check_history(rows)
     for name, called in SHARED.items():
         assert sorted(task for task, _ in theirs[called]) == sorted(ours[name]), name

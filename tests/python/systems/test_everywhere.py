@@ -1,6 +1,7 @@
-"""The tests that each system must pass. `make test-arm64` and `make test-windows` run this file."""
+"""The tests that each system must pass. The suites `arm64` and `windows` run this file."""
 
 import functools
+import importlib.metadata
 import os
 import queue
 import subprocess
@@ -16,7 +17,7 @@ from hustings._platform import HAS_PROCESSES
 WAIT_S = 300
 """An emulated interpreter takes many seconds to start."""
 
-without_processes = pytest.mark.skipif(HAS_PROCESSES, reason="this system refuses nothing")
+without_processes = pytest.mark.skipif(HAS_PROCESSES, reason="platform: only Windows refuses these")
 
 
 def local(n, **options):
@@ -35,6 +36,11 @@ def other_nodes():
         return
     with local(1, name="other") as cluster:
         yield cluster.nodes[0].address, sys.platform
+
+
+def test_the_package_carries_the_licences_of_the_crates_that_it_links():
+    (notices,) = (f for f in importlib.metadata.files("hustings") if "THIRD-PARTY" in f.name)
+    assert "Tokio Contributors" in notices.read_text(encoding="utf-8")
 
 
 def test_five_nodes_elect_run_tasks_lose_their_leader_and_finish(tmp_path):
@@ -85,7 +91,9 @@ def test_the_functions_of_os_are_those_of_the_node(other_nodes):
         assert c.submit(functools.partial(os.getpid)).result(WAIT_S) > 0
 
 
-@pytest.mark.skipif(os.name != "nt" or "LINUX_NODES" not in os.environ, reason="needs two systems")
+@pytest.mark.skipif(
+    os.name != "nt" or "LINUX_NODES" not in os.environ, reason="platform: needs two systems"
+)
 def test_a_path_of_another_system_is_explained(other_nodes):
     with hs.Cluster.connect(other_nodes[0], allow_pickle=True, ship_code=False) as c:
         for future in (c.submit(str, Path("a")), c.submit(Path, "a")):

@@ -1,6 +1,6 @@
 """HUSTINGS_PLATFORM selects the implementations of other systems, and no other module chooses.
 
-`make test-portable` runs all tests with those of macOS.
+The suite `portable` runs all tests with those of macOS.
 """
 
 import os
@@ -15,7 +15,9 @@ import hustings as hs
 from harness import ROOT, eventually
 from hustings._platform import environments
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of them")
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux", reason="platform: only Linux has all variants"
+)
 
 LARGE_VALUE = """
 import os, signal, sys, hustings as hs

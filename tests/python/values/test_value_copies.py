@@ -14,7 +14,7 @@ from processes import Group, Spec
 
 OPTIONS = ("--allow-pickle", "--metrics", "127.0.0.1:0")
 INLINE = {"HUSTINGS_LIMITS__PAYLOAD_BYTES": "65536"}
-"""The tests count files, so small values must stay in the log, also in ``make test-values``."""
+"""The tests count files, so small values must stay in the log, also in the suite ``values``."""
 
 
 def group_in(folder, **spec):

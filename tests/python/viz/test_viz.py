@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import matplotlib
+import matplotlib.style
 import pytest
 
 import hustings as hs
 from legibility import check_legible
 from rows import IDS, START_US, Rows, make_rows
 
-matplotlib = pytest.importorskip("matplotlib")
-pytest.importorskip("matplotlib.style")
 matplotlib.use("Agg")
 
 
@@ -131,7 +131,6 @@ def test_any_source_will_do_and_an_axes_is_reused() -> None:
     log = hs.EventLog(make_rows())
     ax = Figure().add_subplot()
     assert hs.viz.elections(log, ax) is ax
-    pytest.importorskip("pandas")
     same = hs.viz.elections(log.to_pandas(), Figure().add_subplot())
     assert legend(same) == legend(ax)
     assert len(hs.viz.load(log, Figure().add_subplot()).lines) == 5

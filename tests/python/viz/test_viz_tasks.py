@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+import matplotlib
 import pytest
 
 import hustings as hs
@@ -13,7 +14,6 @@ from harness import eventually
 from hustings.viz.gantt import read_attempts
 from legibility import check_legible
 
-matplotlib = pytest.importorskip("matplotlib")
 matplotlib.use("Agg")
 
 
