@@ -3,7 +3,7 @@ file, and beside Ray's ``put``; and a search of scikit-learn over such an array:
 
     python benches/frames.py --ray target/peers/ray/bin/python
 
-``make bench-peers`` installs Ray there. Every system has two places for calls, and they take turns.
+``make bench`` installs Ray there. Every system has two places for calls, and they take turns.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 anything lost?
 
     python benches/soak.py --seconds 60                   a look
-    python benches/soak.py                                about 25 minutes: `make soak`
+    python benches/soak.py                                about 25 minutes
     python benches/soak.py --mode disk --kills 40 --seed 3
 
 Five processes of `hustings node` (three voters, two workers), two client processes. Every client

@@ -1,7 +1,7 @@
 """Workflows: steps a second beside DBOS on PostgreSQL, and the memory of sleeping tasks.
 
 ``steps`` needs PostgreSQL's programs, and an interpreter that has ``dbos``. Both systems sync each
-step to the same disk. ``make bench-workflows`` runs both sections.
+step to the same disk. ``make bench NAME="workflows memory"`` runs both sections.
 """
 
 from __future__ import annotations

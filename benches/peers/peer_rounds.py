@@ -132,6 +132,6 @@ def print_rounds(section: str, rows: list[dict[str, Any]]) -> None:
         if "error" in row:
             print(f"{row['system']:<35} {row['error']}")
         else:
-            show(f"{row['system']:<22} {row['version']}", row[section], 1)
+            show(f"{row['system']:<22} {row['version']}", row[section], 2)
     for row in rows[1:]:
         show(f"{rows[0]['system']} over {row['system']}", row.get("first_over_this", {}), 2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import concurrent.futures as cf
 import contextlib
+import multiprocessing
 import os
 import sys
 import time
@@ -307,6 +308,33 @@ class Threads(Pool):
         raise NotImplementedError
 
 
+class Multiprocessing(System):
+    """The standard library's older pool, which has the least work for each task."""
+
+    name = "multiprocessing.Pool"
+    package = "python"
+
+    def start(self) -> None:
+        self.pool = multiprocessing.Pool(self.slots)
+        self.collect(self.submit("noop", range(100)), 60)
+
+    def submit(self, function: str, arguments: Sequence[Any]) -> list[Any]:
+        call = getattr(peer_work, function)
+        return [self.pool.apply_async(call, (argument,)) for argument in arguments]
+
+    def collect(self, handles: list[Any], patience_s: float) -> list[Any]:
+        return each(handles, lambda result, left: _or_none(result.get, left), patience_s)
+
+    def gather(self, handles: list[Any]) -> list[Any]:
+        return [result.get() for result in handles]
+
+    def worker(self) -> int:
+        return int(self.pool.apply(peer_work.whose))
+
+    def close(self) -> None:
+        self.pool.terminate()
+
+
 class HyperQueue(System):
     """A server and workers of one core each. Its tasks are programs."""
 
@@ -362,6 +390,7 @@ SYSTEMS = {
     "hustings": Hustings,
     "hustings-pickle": HustingsWithPickle,
     "hustings-disk": HustingsOnDisk,
+    "multiprocessing": Multiprocessing,
     "pool": Pool,
     "threads": Threads,
     "dask": Dask,

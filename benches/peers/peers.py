@@ -5,6 +5,7 @@
     python benches/peers/peers.py programs --systems hustings,hyperqueue
     python benches/peers/peers.py payloads --systems hustings,pool,ray
     python benches/peers/peers.py latency --systems hustings,dask,ray,nats
+    python benches/peers/peers.py tasks --systems hustings,multiprocessing
     python benches/peers/peers.py chain --systems hustings,ray,dask
     python benches/peers/peers.py distinct --systems hustings,ray
     python benches/peers/peers.py builds --before OTHER/bin/python
@@ -19,15 +20,16 @@ tasks a second that start ``/bin/true``. ``payloads``: tasks a second that get a
 megabyte. ``latency``: round trips at a tenth of the system's own greatest rate, at 100 tasks a
 second, and at that rate beside payloads of 10 MiB. What is not installed is named as missing.
 
+``tasks``: the empty tasks and the round trip of ``pace``.
 ``chain``: MiB a second through nine tasks that each add 1 to the previous one's array of 32 MiB.
 ``distinct``: different values of 1 MiB a second, there and back. ``builds``: empty tasks a second
-and failover time, beside another build of hustings. These three alternate between the systems, each
+and failover time, beside another build of hustings. These four alternate between the systems, each
 round on a new cluster, and print the median and range of the first system's figure over each
 other's. ``kept``: memory of voters on disk that keep results of 10 kB. ``unread``: memory of voters
 in memory after empty tasks that nobody read. hustings is the build of the interpreter that runs
 this script, with the codec ``safe``; ``hustings-pickle`` is the same with pickle.
 
-Each system runs in an environment of its own (``make bench-peers`` makes them); the table and
+Each system runs in an environment of its own (``make bench`` makes them); the table and
 ``peers_<section>.json`` name versions, and how busy the machine was.
 """
 
@@ -167,20 +169,26 @@ def noops(system: System) -> dict[str, Any]:
         rates.append(count / (time.monotonic() - began))
         spent.append((cpu_of(pids) - used) / count * 1e6)
         assert got == list(range(count)), "wrong results"
-    result["noops"] = count
     result["noop_per_s"] = round(statistics.median(rates))
-    result["noop_per_s_all"] = [round(rate) for rate in rates]
     result["cpu_us_per_task"] = round(statistics.median(spent), 1)
-    result["cpu_us_per_task_all"] = [round(us, 1) for us in spent]
     return result
+
+
+def tasks(system: System) -> dict[str, Any]:
+    """Return the rate of empty tasks, the processor time of each, and the round trip of one."""
+    result = noops(system)
+    ordered = sorted(round_trips(system))
+    return {
+        "noop_per_s": result["noop_per_s"],
+        "cpu_us_per_task": result["cpu_us_per_task"],
+        "trip_p50_ms": round(ordered[150], 2),
+        "trip_p99_ms": round(ordered[297], 2),
+    }
 
 
 def pace(system: System) -> dict[str, Any]:
     """How much it costs to do nothing, and how close to the ideal naps come."""
-    result = noops(system)
-    ordered = sorted(round_trips(system))
-    result["trip_p50_ms"] = round(ordered[150], 2)
-    result["trip_p99_ms"] = round(ordered[297], 2)
+    result = tasks(system)
     for name, naps in (("short", [1.0] * 1_500), ("uneven", UNEVEN_MS)):
         ideal = max(sum(naps) / 1e3 / system.slots, max(naps) / 1e3)
         spans = []
@@ -240,7 +248,7 @@ def builds(system: System) -> dict[str, Any]:
     return {"noop_per_s": noops(system)["noop_per_s"], "failover_ms": failover_ms(system)}
 
 
-ALTERNATING = {"chain": chain, "distinct": distinct, "builds": builds}
+ALTERNATING = {"tasks": tasks, "chain": chain, "distinct": distinct, "builds": builds}
 """Sections whose functions measure one round."""
 MEMORY = {"kept": kept, "unread": unread}
 """Sections whose functions take the number of tasks."""
@@ -254,6 +262,7 @@ MEASURES = {
 }
 """The sections without a kill, and the functions that measure them."""
 DEFAULT_SYSTEMS = {
+    "tasks": "hustings,hustings-disk,multiprocessing,pool,ray,dask,celery",
     "chain": "hustings-pickle,ray,dask,hustings",
     "distinct": "hustings-pickle,ray,hustings",
     "builds": "hustings",

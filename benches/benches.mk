@@ -1,0 +1,89 @@
+# `make bench` runs the benchmarks of docs/performance.md, and `make bench NAME=sim` one. They need a quiet machine.
+
+include tests/environment.mk
+
+OUT ?= target/bench
+# The interpreter of another build of hustings, for `builds`.
+BEFORE ?=
+
+# What is measured is the build that `pip install .` makes. Each peer has an environment of its own.
+PEERS := target/peers
+INSTALLED := $(PEERS)/installed/.built
+MEASURE := $(PEERS)/installed/bin/python
+BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
+
+ALL := tasks kill failover values workflows footprint
+.PHONY: all $(ALL) peers builds memory election sim makespan runners ssh
+
+all: $(ALL)
+
+tasks: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## empty tasks beside pools, Ray, Dask and Celery; the chart
+	$(call debian,redis-server,redis-server)
+	$(BESIDE) tasks --rounds 3
+	$(MEASURE) benches/peers/peer_chart.py $(OUT)/peers_tasks.json $(OUT)/peers.png
+
+kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the same systems lose when a process is killed
+	$(call debian,redis-server,redis-server)
+	$(BESIDE) kill --systems hustings,pool,ray,dask,celery
+
+failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
+	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
+
+values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
+	for section in chain distinct; do $(BESIDE) $$section --systems hustings-pickle,ray --rounds 3; done
+
+workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on PostgreSQL
+	$(call debian,pg_ctlcluster,postgresql)
+	$(MEASURE) benches/workflows.py steps --dbos $(PEERS)/dbos/bin/python --rounds 3
+
+footprint: $(INSTALLED)  ## import, --help, first result, idle memory and processor
+	$(MEASURE) benches/footprint.py --out $(OUT)
+
+# --- only by name ---
+
+peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hyperqueue)  ## more work and more systems; names those that are missing
+	$(BESIDE) pace --systems hustings,hustings-disk,multiprocessing,pool,threads,dask,ray,celery,taskiq,nats
+	$(BESIDE) programs --systems hustings,pool,hyperqueue,dask,ray,nats
+	for section in payloads latency; do $(BESIDE) $$section --systems hustings,pool,dask,ray,nats; done
+
+builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=PYTHON
+	$(BESIDE) builds --rounds 9 $(if $(BEFORE),--before $(BEFORE))
+
+memory: $(INSTALLED)  ## memory of voters with many kept or unread results, and with 100 000 sleeping tasks
+	for section in kept unread; do $(BESIDE) $$section; done
+	$(MEASURE) benches/workflows.py sleeping
+
+election: $(INSTALLED)  ## every kind of failover at length, with pictures; 40 minutes
+	$(MEASURE) benches/election.py --out $(OUT)
+
+sim: $(INSTALLED)  ## ten thousand simulated elections, a simulated day of noise, and the simulator's speed
+	for section in chaos winners calm speed places; do $(MEASURE) benches/simulated_elections.py $$section --out $(OUT); done
+
+makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum, simulated and real; the leader's time
+	for section in simulated online real; do $(MEASURE) benches/makespan.py $$section --out $(OUT); done
+	$(CARGO) bench --locked --bench leader
+
+runners: $(INSTALLED)  ## seven ways to take a runner down: heartbeats, outcomes, replacement; needs root
+	$(MEASURE) benches/runner_deaths.py --out $(OUT)
+
+ssh: $(INSTALLED) $(PEERS)/ssh/.done  ## the start of Cluster.ssh beside Dask's SSHCluster; needs root
+	$(call debian,sshd,openssh-server)
+	$(call debian,ip,iproute2)
+	$(MEASURE) benches/ssh_start.py --dask $(PEERS)/ssh/bin/python
+
+$(INSTALLED): $(SOURCES) $(shell find python -name '*.py')
+	$(PYTHON) -m venv $(@D)
+	env -u RUSTFLAGS -u PIP_COMPILE $(MEASURE) -m pip install --quiet '.[viz]'
+	touch $@
+
+PACKAGES_ray := ray numpy
+PACKAGES_dask := distributed numpy
+PACKAGES_celery := 'celery[redis]'
+PACKAGES_taskiq := taskiq taskiq-redis
+PACKAGES_nats := nats-py
+PACKAGES_ssh := distributed asyncssh
+
+$(PEERS)/%/.done:
+	$(PYTHON) -m venv $(@D)
+	$(@D)/bin/pip install --quiet $(or $(PACKAGES_$*),$*)
+	touch $@
