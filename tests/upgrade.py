@@ -1,7 +1,7 @@
 """A cluster of an earlier release becomes one of today's, node by node and under load, goes back
 again while its feature level is held, and rises for good. Is anything lost?
 
-    python tests/upgrade.py 4bb5fea          builds that commit first: `make test-upgrade`
+    python tests/upgrade.py c6d17e6          builds that commit first
     python tests/upgrade.py --old PYTHON     takes an interpreter that has the earlier release
 
 Three voters with disks, two workers, and a client of each release that submits all the time and

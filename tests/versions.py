@@ -1,5 +1,5 @@
 """The package as people install it, on each Python that is found: a wheel, an environment of its
-own, the tests through that, and the notebooks where asked for. ``make test-versions`` runs it.
+own, the tests through that, and the notebooks where asked for. This is the suite ``versions``.
 
 Two wheels serve all: one for Python 3.10, one by the stable interface for 3.11 and later. Zig links
 them for glibc 2.17, so they also install on older distributions.
@@ -42,7 +42,7 @@ class Result:
 def main(words: list[str]) -> int:
     """Runs what ``words`` say; 1 if anything failed, or nothing was there to run on."""
     parser = argparse.ArgumentParser(description=__doc__, prog="versions.py")
-    parser.add_argument("versions", nargs="*", default=["3.10", "3.11", "3.12", "3.13", "3.14"])
+    parser.add_argument("versions", nargs="+")
     parser.add_argument("--notebooks", nargs="*", default=["3.10", "3.14"], metavar="VERSION")
     parser.add_argument("--pytest", default="", help="further arguments of pytest")
     parser.add_argument("--only-build", action="store_true", help="run no tests")
@@ -110,7 +110,7 @@ def build(version: str, python: str) -> Path:
     kind = ["--features", "abi3"] if stable else []
     if wheels not in _built:
         shutil.rmtree(wheels, ignore_errors=True)
-        command = [sys.executable, "-m", "maturin", "build", "--release", "--locked"]
+        command = [sys.executable, "-m", "maturin", "build", "--profile", "dist", "--locked"]
         portable = PORTABLE if sys.platform == "linux" else []
         command += ["-i", python, *kind, *portable, "--out", str(wheels)]
         subprocess.run(command, check=True, cwd=ROOT)

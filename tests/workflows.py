@@ -1,4 +1,4 @@
-"""Runs many generated workflows under faults: ``make test-workflows``."""
+"""Runs many generated workflows under faults: ``make suite NAME=workflows``."""
 
 from __future__ import annotations
 

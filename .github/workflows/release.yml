@@ -1,9 +1,11 @@
 # A tag such as v0.1.0 is a release: it is built, tested on all systems, and published on PyPI with its manual.
-# Pull requests and manual runs do the same without publishing. CONTRIBUTING.md has the set-up.
+# Pushes to main, pull requests and manual runs do the same without publishing, and without the long suites unless the
+# run is manual. CONTRIBUTING.md has the set-up.
 name: release
 
 on:
   push:
+    branches: [main]
     tags: ["v*"]
   pull_request:
   workflow_dispatch:
@@ -16,7 +18,7 @@ defaults:
     shell: bash
 
 jobs:
-  suite:
+  tests:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -29,9 +31,39 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: rustup update stable
       - run: .ci/run
-      - run: make test-portable
+      - run: make suite NAME=advisories
+
+  # The suites arm64 and windows emulate systems that test-wheels has for real.
+  suites:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [exhaustive, values, exits, cloudpickle, otel, upgrade, workflows, namespaces, ssh, slurm, portable]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: rustup update stable
+      - name: The suite, as root for its network namespaces
+        env:
+          SUITE: ${{ matrix.suite }}
+        run: sudo --preserve-env env PATH="$PATH" make programs suite NAME="$SUITE"
 
   linux-wheels:
     strategy:
@@ -71,7 +103,7 @@ jobs:
           FEATURES: ${{ matrix.python == '3.10' && 'python' || 'abi3' }}
         run: |
           python -m pip install 'maturin>=1.9.4,<2'
-          maturin build --release --locked --interpreter python --features "$FEATURES" --out dist
+          maturin build --profile dist --locked --interpreter python --features "$FEATURES" --out dist
       - uses: actions/upload-artifact@v4
         with:
           name: dist-${{ matrix.os }}-${{ matrix.python }}
@@ -97,7 +129,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel, windows-2025]
-        python: ["3.10", "3.11", "3.12", "3.13", "3.14"]
+        python: ["3.10", "3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
@@ -112,7 +144,7 @@ jobs:
           path: dist
       - run: |
           python -m pip install --no-index --no-deps --only-binary :all: --find-links dist hustings
-          python -m pip install 'hustings[viz]' pytest pytest-asyncio pytest-timeout
+          python -m pip install 'hustings[viz]' 'pytest>=8.4' pytest-asyncio pytest-timeout
           python -m pytest --timeout-method thread tests/python/systems/test_everywhere.py
 
   site:
@@ -125,8 +157,8 @@ jobs:
           path: target/site/html
 
   publish:
-    if: github.event_name == 'push'
-    needs: [suite, sdist, test-wheels, site]
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: [tests, suites, sdist, test-wheels, site]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:

@@ -1,4 +1,4 @@
-//! The first byte chooses a decoder, the rest is what it reads. `make fuzz`.
+//! The first byte chooses a decoder, the rest is what it reads. `make suite NAME=fuzz`.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
 //! A data directory with some of everything is edited at will, then opened: the node refuses, or finds what was there.
-//! Each five bytes are one edit: which file, where (three bytes), what. `make fuzz`.
+//! Each five bytes are one edit: which file, where (three bytes), what. `make suite NAME=fuzz`.
 
 #![no_main]
 #![allow(dead_code, clippy::unwrap_used, reason = "the tests use all of it; a fuzzer that cannot go on has found something")]

@@ -1,37 +1,35 @@
-# Other systems on a Linux x86-64 machine: part of the Makefile. The targets install what they need below $(CROSS), and
-# Debian's packages as root. They need micromamba, for a Rust with the source of its library and a Python for Windows.
+# Other systems on a Linux x86-64 machine: part of tests/suites.mk. The suites install what they need below $(CROSS),
+# and Debian's packages. They need micromamba, for a Rust with the source of its library and a Python for Windows.
 
 CROSS := $(abspath target/cross)
 CROSS_RUST := 1.96.0
 IN_CROSS = $(IN_VENV) env PATH="$(CROSS)/rust/bin:$(abspath $(BIN)):$$PATH" CARGO_TARGET_DIR=$(CROSS)/build
-CONDA_FORGE = micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
 
 # $(call cross_wheel,TARGET,FOLDER): the wheel for Python 3.11 and later. No library is prebuilt for these targets.
-cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile emulated --locked \
+cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile quick --locked \
 	--features abi3 --target $(1) --auditwheel skip --compatibility linux --out $(2)
 # $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
-guest_packages = $(BIN)/python -m pip install --disable-pip-version-check --quiet --upgrade --only-binary :all: \
+guest_packages = $(PIP_INSTALL) --upgrade --only-binary :all: \
 	--python-version 3.11 $(1:%=--platform %) --target $(2) $(3)
 GUEST_PACKAGES := cloudpickle matplotlib pytest pytest-asyncio pytest-timeout
 GUEST_TESTS := -m pytest -v -p no:cacheprovider --timeout 900 --timeout-method thread \
 	tests/python/systems/test_everywhere.py
 WITH_LINUX_NODES = $(IN_VENV) $(BIN)/python tests/platforms/with_linux_nodes.py
 
-.PHONY: check-macos test-portable test-arm64 test-windows
+.PHONY: macos portable arm64 windows
 
 $(CROSS)/rust/.done:
-	@command -v micromamba >/dev/null || { echo "micromamba is missing; see https://mamba.readthedocs.io"; exit 1; }
-	$(CONDA_FORGE) $(@D) $(patsubst %,%=$(CROSS_RUST),rust rust-src rust-std-aarch64-apple-darwin)
+	$(call conda_forge,$(@D),$(patsubst %,%=$(CROSS_RUST),rust rust-src rust-std-aarch64-apple-darwin))
 	touch $@
 
 # --- macOS ---
 
-check-macos: $(VENV)/.zig $(CROSS)/rust/.done  ## cargo check and clippy for macOS on arm64; nothing is run
-	$(BIN)/python -m pip install --disable-pip-version-check --quiet cargo-zigbuild
+macos: $(VENV)/.zig $(CROSS)/rust/.done  ## cargo check and clippy for macOS on arm64; nothing is run
+	$(PIP_INSTALL) cargo-zigbuild
 	$(IN_CROSS) cargo-zigbuild clippy --locked --workspace --features abi3 --target aarch64-apple-darwin -- -D warnings
 	$(IN_CROSS) cargo-zigbuild check --locked --workspace --features abi3 --target aarch64-apple-darwin
 
-test-portable: $(VENV)/.installed  ## the tests under Linux, with the implementations that macOS uses
+portable: $(VENV)/.installed  ## the tests under Linux, with the implementations that macOS uses
 	HUSTINGS_PLATFORM=macos $(MAKE) test
 
 # --- Linux on arm64 ---
@@ -53,9 +51,9 @@ $(ARM)/.python: | $(BIN)/python
 	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),$(GUEST_PACKAGES))
 	touch $@
 
-test-arm64: $(VENV)/.installed $(CROSS)/rust/.done $(ARM)/.python  ## a wheel for Linux on arm64, tested under qemu
-	$(call install,qemu-aarch64,qemu-user)
-	$(call install,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
+arm64: $(VENV)/.installed $(CROSS)/rust/.done $(ARM)/.python  ## a wheel for Linux on arm64, tested under qemu
+	$(call debian,qemu-aarch64,qemu-user)
+	$(call debian,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
 	export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc; \
 	$(call cross_wheel,aarch64-unknown-linux-gnu,$(ARM)/wheel)
 	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),--no-deps $(ARM)/wheel/*.whl)
@@ -69,16 +67,16 @@ WINDOWS_SITE := $(WINDOWS)/python/Lib/site-packages
 IN_WINE = env WINEPREFIX=$(WINDOWS)/wine WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml=;ucrtbase=n,b'
 
 $(WINDOWS)/.python: tests/platforms/process_prng.c | $(BIN)/python $(CROSS)/rust/.done
-	$(call install,wine,wine wine64)
-	$(call install,x86_64-w64-mingw32-gcc,gcc-mingw-w64-x86-64-win32)
-	$(CONDA_FORGE) $(WINDOWS)/python --platform win-64 python=3.11
+	$(call debian,wine,wine wine64)
+	$(call debian,x86_64-w64-mingw32-gcc,gcc-mingw-w64-x86-64-win32)
+	$(call conda_forge,$(WINDOWS)/python,--platform win-64 python=3.11)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),$(GUEST_PACKAGES) colorama)
 	$(IN_WINE) wineboot --init
 	$(IN_WINE) wine winecfg -v win10
 	x86_64-w64-mingw32-gcc -shared $< -ladvapi32 -o $(WINDOWS)/wine/drive_c/windows/system32/bcryptprimitives.dll
 	touch $@
 
-test-windows: $(VENV)/.installed $(CROSS)/rust/.done $(WINDOWS)/.python  ## a wheel for Windows, tested under Wine
+windows: $(VENV)/.installed $(CROSS)/rust/.done $(WINDOWS)/.python  ## a wheel for Windows, tested under Wine
 	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
 	@# Python under Wine needs pipes as its standard streams.

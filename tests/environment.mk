@@ -1,0 +1,75 @@
+# The set-up that Makefile, tests/suites.mk and benches/benches.mk share. All run in the top folder.
+
+PYTHON ?= python3
+VENV ?= .venv
+CARGO ?= cargo
+SEED ?= 7
+VERSIONS ?= 3.10 3.11 3.12 3.13 3.14 3.15
+
+SHELL := /bin/bash
+.SHELLFLAGS := -eu -o pipefail -c
+.DELETE_ON_ERROR:
+# The tests start hundreds of interpreters. Each would compile the package again if none may keep the bytecode.
+unexport PYTHONDONTWRITEBYTECODE
+# Most modules that are installed are never imported: Python compiles those that are.
+export PIP_COMPILE := no
+export PIP_DISABLE_PIP_VERSION_CHECK := 1
+
+# Programs from conda-forge are installed here.
+TOOLS := $(abspath target/tools)
+export PATH := $(PATH):$(TOOLS)/bin:/usr/sbin
+
+BIN := $(VENV)/bin
+SOURCES := Cargo.toml Cargo.lock build.rs pyproject.toml $(shell find src proto patches -type f)
+# maturin and pip must see our environment, whichever one is active.
+IN_VENV := env -u CONDA_PREFIX -u PYTHONHOME -u PYTHONPATH VIRTUAL_ENV=$(abspath $(VENV)) PATH="$(abspath $(BIN)):$$PATH"
+PIP_INSTALL := $(BIN)/python -m pip install --quiet
+PYTEST := $(IN_VENV) $(BIN)/python -m pytest
+# Most tests wait for nodes much of the time, so there are more test processes than cores.
+JOBS ?= 4
+IN_PARALLEL = --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder
+# With the least `limits.payload_bytes`, ordinary tests take the path of large values.
+ALL_LARGE := HUSTINGS_LIMITS__PAYLOAD_BYTES=16
+
+# $(call debian,PROGRAM,PACKAGES): installs Debian's packages, unless the program is there. No service of theirs is used.
+debian = command -v $(1) >/dev/null || { sudo=$$(test "$$(id -u)" = 0 || echo sudo); $$sudo apt-get update -qq && \
+	$$sudo env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $(2) >/dev/null; }
+# $(call conda_forge,FOLDER,PACKAGES)
+conda_forge = command -v micromamba >/dev/null || { echo "micromamba is missing; see https://mamba.readthedocs.io"; exit 1; }; \
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(1) $(2)
+
+$(TOOLS)/.installed: tests/environment.mk
+	$(call conda_forge,$(TOOLS),kubernetes-helm cargo-deny actionlint shellcheck)
+	touch $@
+
+$(BIN)/python:
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 10))' || \
+	{ echo "$(PYTHON) is missing or older than 3.10; choose another: make PYTHON=python3.12 ..."; exit 1; }
+	@$(CARGO) --version >/dev/null || { echo "cargo is missing; install Rust from https://rustup.rs"; exit 1; }
+	$(PYTHON) -m venv $(VENV)
+
+$(VENV)/.maturin: $(BIN)/python pyproject.toml
+	$(PIP_INSTALL) "$$(sed -n 's/^requires = \["\(maturin[^"]*\)"\]$$/\1/p' pyproject.toml)"
+	touch $@
+
+# Links wheels for older C libraries than that of this machine.
+$(VENV)/.zig: $(VENV)/.maturin
+	$(PIP_INSTALL) ziglang
+	touch $@
+
+# $(call develop,EXTRAS): the demo and all tests share one build. pip fetches the extras while the compiler works; if
+# that fails, the last command tries again, and says why it cannot.
+define develop
+	$(IN_VENV) $(BIN)/maturin develop --skip-install --profile quick --locked & build=$$!; \
+	$(BIN)/python tests/extras.py $(subst $(COMMA), ,$(1)) | $(PIP_INSTALL) -r /dev/stdin || true; wait $$build
+	$(IN_VENV) $(BIN)/maturin develop --profile quick --locked --extras $(1)
+endef
+COMMA := ,
+
+$(VENV)/.demo: $(VENV)/.maturin $(SOURCES)
+	$(call develop,viz)
+	touch $@
+
+$(VENV)/.installed: $(VENV)/.maturin $(SOURCES)
+	$(call develop,dev$(COMMA)all)
+	touch $(VENV)/.demo $@
