@@ -17,12 +17,12 @@ RUN_NOTEBOOKS := $(PYTEST) -o timeout=900 -o filterwarnings=default --numprocess
 	--nbmake --nbmake-timeout=600 examples/notebooks
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
-# The Rust tests link the libraries that the extension was built from. Only the test programs are compiled for them, and
-# with little optimisation, which is much quicker. The core's needs some, since its exhaustive search is inside.
-tests_of = "--package $(1) --config profile.quick.package.$(1).opt-level=$(2) \
-	--config profile.quick.package.$(1).debug-assertions=true $(3)"
-RUST_SUITES := $(call tests_of,hustings-core,1) $(call tests_of,hustings-node,0) $(call tests_of,hustings-sim,0) \
-	$(call tests_of,hustings,0,--test integration)
+# The Rust tests link the libraries that the extension was built from, so only the test programs are compiled for them.
+# Most need no optimisation, which saves four fifths of the time. That of the core does, for its exhaustive search; the
+# root package beside it keeps the features of all dependencies as they are in the extension.
+unoptimised = --package $(1) $(patsubst %,--config profile.quick.package.$(1).%,opt-level=0 debug-assertions=true)
+RUST_SUITES := "--package hustings-core --package hustings --lib" "$(call unoptimised,hustings-node)" \
+	"$(call unoptimised,hustings-sim)" "$(call unoptimised,hustings) --test integration"
 CARGO_TEST := $(CARGO) test --profile quick --locked
 
 # Rust's tests have no time limit of their own, so one that hangs is ended and named.
