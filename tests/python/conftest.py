@@ -24,6 +24,23 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: item.path.name)
 
 
+WITH_SPARE_RUNNERS = {
+    *("docs", "package", "runner", "simulation", "systems"),
+    *("test_cluster", "test_config", "test_demo", "test_exits", "test_scheduling", "test_script"),
+}
+"""Folders and files whose tests are about runners, placement, the end of processes, or defaults."""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def no_spare_runners(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Starting interpreters is most of what the tests cost, and a spare runner is often never used.
+    So nodes start runners only on demand, unless a test is about them."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not WITH_SPARE_RUNNERS & {request.path.parent.name, request.path.stem}:
+            patch.setenv("HUSTINGS_LIMITS__READY_RUNNERS", "0")
+        yield
+
+
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
     """Three nodes in this process, shared by a file's tests."""

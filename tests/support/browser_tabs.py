@@ -24,7 +24,8 @@ PATIENCE_MS = 40_000
 def browser() -> Iterator[Any]:
     chromium = os.environ.get("HUSTINGS_CHROMIUM") or program(*NAMES, package="chromium")
     with sync_api.sync_playwright() as playwright:
-        made = playwright.chromium.launch(executable_path=chromium)
+        # An emulated GPU takes much more processor time than plain drawing.
+        made = playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"])
         yield made
         made.close()
 
