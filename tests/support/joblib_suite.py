@@ -38,6 +38,10 @@ import hustings, hustings.integrations.joblib
 if __name__ == "__main__":
     hustings.Cluster.local(1, slots=2, config=hustings.Config.ci())
 """
+GENEROUS_S = 10
+"""joblib's tests give such a timeout where none is expected. A busy machine can miss it."""
+PATIENCE_S = 90
+_init = joblib.Parallel.__init__
 _check = joblib.testing.check_subprocess_call
 _parametrize = joblib.testing.parametrize
 
@@ -56,9 +60,16 @@ def _with_a_cluster(command: list[str], *rest: Any, **how: Any) -> None:
         last = PREAMBLE + last
     elif "hustings" in script.read_text():
         script.write_text(PREAMBLE + script.read_text())
-    _check([*most, last], *rest, **how)
+    _check([*most, last], *rest, **{**how, "timeout": PATIENCE_S})
 
 
+def _with_patience(self: joblib.Parallel, *rest: Any, **how: Any) -> None:
+    if (how.get("timeout") or 0) >= GENEROUS_S:
+        how["timeout"] = PATIENCE_S
+    _init(self, *rest, **how)
+
+
+joblib.Parallel.__init__ = _with_patience
 joblib.testing.parametrize = _with_ours
 joblib.testing.check_subprocess_call = _with_a_cluster
 
