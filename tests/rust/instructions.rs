@@ -30,11 +30,11 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 67 611, 21 545 and 1 024 172 (valgrind 3.19).
+/// At most 10 % above the measured values: 52 782, 20 658 and 803 075 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
-    Bound { workload: "core", tasks: (500, 2_000), most: 70_400.0 },
-    Bound { workload: "entry", tasks: (2_560, 12_800), most: 23_700.0 },
-    Bound { workload: "commit", tasks: (100, 400), most: 1_126_000.0 },
+    Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
+    Bound { workload: "entry", tasks: (2_560, 12_800), most: 22_700.0 },
+    Bound { workload: "commit", tasks: (100, 400), most: 883_000.0 },
 ];
 
 /// The core alone: a leader with three workers, and the replicated state. Tasks arrive one after the other.
