@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from grpc_tools import protoc
 
 import hustings as hs
 from harness import ROOT
@@ -77,6 +76,9 @@ def gate(tmp_path: Path) -> Any:
 @pytest.fixture(scope="module")
 def stubs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Any, Any]]:
     """Messages and services generated from ``proto/``, as a client without hustings has them."""
+    # Imported here, since the tests for other systems run without the extra `dev`.
+    from grpc_tools import protoc
+
     out = tmp_path_factory.mktemp("stubs")
     proto = ROOT / "proto"
     files = [str(path.relative_to(proto)) for path in proto.rglob("*.proto")]

@@ -12,7 +12,7 @@ from typing import Any
 
 import dask
 import pytest
-from dask import array, bag
+from dask import bag
 
 import hustings as hs
 from harness import run_suite
@@ -45,6 +45,8 @@ def test_delayed_calls_run_in_the_cluster(cluster: hs.Cluster) -> None:
 
 
 def test_an_array(cluster: hs.Cluster) -> None:
+    from dask import array  # slow, and each runner imports this file
+
     x = array.arange(10_000, chunks=1_000)
     assert int(compute(cluster, (x * 2).sum())) == 10_000 * 9_999
     matrix = array.ones((300, 300), chunks=(100, 100))
