@@ -96,11 +96,15 @@ fix: $(VENV)/.installed  ## format, apply the linters' fixes, and write docs/ref
 	$(BIN)/python tests/reference.py
 	$(BIN)/python tests/release/notices.py
 
+PYTHON_NAME = $(shell $(PYTHON) -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
+
 programs: $(TOOLS)/.installed  ## install the programs that some tests need, from Debian and conda-forge
 	$(call debian,chromium,chromium)
 	$(call debian,valgrind,valgrind)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
+	$(PYTHON) -c 'import test.test_concurrent_futures' 2>/dev/null || compgen -G '/usr/lib/$(PYTHON_NAME)/test/test_concurrent_futures*' || \
+	$(call apt_install,lib$(PYTHON_NAME)-testsuite)
 
 # $(call by_name,FILES): runs those named, or all, also after a failure.
 by_name = $(if $(filter list,$(NAME)),@$(call list,) $(1),$(MAKE) --no-print-directory --keep-going -f $(firstword $(1)) $(or $(NAME),all))

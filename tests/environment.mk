@@ -31,9 +31,11 @@ IN_PARALLEL = --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder
 # With the least `limits.payload_bytes`, ordinary tests take the path of large values.
 ALL_LARGE := HUSTINGS_LIMITS__PAYLOAD_BYTES=16
 
-# $(call debian,PROGRAM,PACKAGES): installs Debian's packages, unless the program is there. No service of theirs is used.
-debian = command -v $(1) >/dev/null || { sudo=$$(test "$$(id -u)" = 0 || echo sudo); $$sudo apt-get update -qq && \
-	$$sudo env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $(2) >/dev/null; }
+# $(call apt_install,PACKAGES): no service of theirs is used.
+apt_install = { sudo=$$(test "$$(id -u)" = 0 || echo sudo); $$sudo apt-get update -qq && \
+	$$sudo env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $(1) >/dev/null; }
+# $(call debian,PROGRAM,PACKAGES): installs Debian's packages, unless the program is there.
+debian = command -v $(1) >/dev/null || $(call apt_install,$(2))
 # $(call conda_forge,FOLDER,PACKAGES)
 conda_forge = command -v micromamba >/dev/null || { echo "micromamba is missing; see https://mamba.readthedocs.io"; exit 1; }; \
 	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(1) $(2)

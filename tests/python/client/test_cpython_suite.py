@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-import importlib.util
+import os
 import re
 import subprocess
 import sys
+import sysconfig
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,18 +15,21 @@ import pytest
 from harness import SUPPORT
 
 
-def _has_suite() -> bool:
-    try:
-        return importlib.util.find_spec("test.test_concurrent_futures") is not None
-    except ImportError:
-        return False
+@pytest.fixture
+def cpython_tests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some builds of Python lack the tests. Debian's, of the same version, are used then."""
+    pattern = "test/test_concurrent_futures*"
+    if any(Path(sysconfig.get_path("stdlib")).glob(pattern)):
+        return
+    debian = Path(f"/usr/lib/python{sysconfig.get_python_version()}")
+    if not any(debian.glob(pattern)):
+        pytest.skip("CPython's tests are missing; `make programs` installs them")
+    (tmp_path / "test").symlink_to(debian / "test")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.skipif(
-    not _has_suite(),
-    reason="Python version: this build has no test.test_concurrent_futures",
-)
+@pytest.mark.usefixtures("cpython_tests")
 def test_the_interpreters_own_executor_tests_pass(record_property: Any) -> None:
     done = subprocess.run(
         [sys.executable, "cpython_suite.py", "-v"],
