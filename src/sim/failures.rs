@@ -224,9 +224,8 @@ impl Director {
         }
     }
 
-    pub(super) fn repair_links(&self, name: &Arc<str>) {
+    fn repair_links(&self, name: &Arc<str>) {
         let Some((id, ..)) = self.world().soul(name) else { return };
-        self.world().lags().retain(|(_, voter)| *voter != id);
         for other in self.ids() {
             for (from, to) in [(id, other), (other, id)] {
                 // Removing a fault never fails.

@@ -203,10 +203,7 @@ impl World {
                     self.campaign(to);
                 }
             }
-            ElectionEffect::AdoptTerm(_) => {
-                unreachable!("no scenario reports the terms of answers")
-            }
-            ElectionEffect::Reclaim => {
+            ElectionEffect::Reclaim { .. } => {
                 self.node(id).term += 1;
                 self.campaign(id);
             }

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from .._local.group import NodeGroup
 from ..history.events import EventLog, Steal
 from ..history.ordering import natural_order
 from . import style
@@ -38,7 +39,7 @@ def map(obj: Any, ax: Axes | None = None) -> Axes:
     leader has a ring, and circles show how far it assigns and thieves steal.
 
     Args:
-        obj: a simulated run, a cluster, or nodes.
+        obj: a run of ``TaskSimulation``, or a cluster.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
@@ -63,7 +64,7 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
     moved; a node is the bluer the more it lost, the greener the more it gained.
 
     Args:
-        obj: a simulated run, a cluster, or nodes.
+        obj: a run of ``TaskSimulation``, or a cluster.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
@@ -96,7 +97,7 @@ def _places(obj: Any) -> dict[str, Place]:
     if not isinstance(found, Mapping) and callable(getattr(obj, "members", None)):
         found = {member.name: member.position for member in obj.members()}
     if not isinstance(found, Mapping):
-        raise TypeError(f"{type(obj).__name__}: give a simulated run, a cluster, or nodes")
+        raise TypeError(f"{type(obj).__name__}: give a run of TaskSimulation, or a cluster")
     if not found:
         raise ValueError("there are no nodes: nothing to draw")
     if len(found) > MAX_NODES:
@@ -157,6 +158,8 @@ def _work(obj: Any) -> Counter[str]:
     rows = getattr(obj, "task_rows", None)
     if rows:
         return Counter(str(row["node"]) for row in rows if row["kind"] == "ended")
+    if isinstance(obj, NodeGroup):
+        obj = obj[obj.wait_leader()]
     tasks = obj.tasks(limit=MAX_TASKS) if hasattr(obj, "tasks") else ()
     done = [task for task in tasks if task["finished_at"] and task["node"]]
     # The state has no name for a node that has left.

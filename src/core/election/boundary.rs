@@ -17,9 +17,10 @@ pub enum ElectionEffect {
         to: NodeId,
     },
     /// A handover failed and no other voter can take over: become leader again in a newer term.
-    Reclaim,
-    /// Become a follower of this term, without a vote in it.
-    AdoptTerm(Term),
+    Reclaim {
+        /// The voter that did not take over.
+        from: NodeId,
+    },
     /// The elections of this crate have failed for a long time: switch the Raft library's own elections on or off.
     EnableLibraryElections(bool),
     Record(Record),

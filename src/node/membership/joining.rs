@@ -19,7 +19,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -70,8 +70,7 @@ pub(crate) struct Joiner {
 impl Joiner {
     /// Founds, joins or resumes, then keeps this node a member until it stops.
     pub(crate) async fn enter(self: Arc<Self>, entry: Entry) {
-        let was_admitted = Arc::<AtomicBool>::default();
-        spawn(self.clone().tell_trouble(was_admitted.clone()));
+        spawn(self.clone().tell_trouble());
         let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
         contacts.extend(entry.founders.iter().cloned());
         let given = contacts.clone();
@@ -98,7 +97,7 @@ impl Joiner {
             }
         }
         contacts.remove(&self.view.me.address);
-        self.stay_joined(contacts, &given, &was_admitted).await;
+        self.stay_joined(contacts, &given).await;
     }
 
     /// Resumes with this node's log; nothing is founded. Returns false if another process uses this node's id.
@@ -192,14 +191,14 @@ impl Joiner {
         founded.is_ok()
     }
 
-    /// Until a leader has admitted this node, logs each reason once.
-    async fn tell_trouble(self: Arc<Self>, was_admitted: Arc<AtomicBool>) {
+    /// While this node is not a member, logs each reason once.
+    async fn tell_trouble(self: Arc<Self>) {
         let mut told = BTreeSet::new();
         loop {
             tokio::time::sleep(TELL_EVERY).await;
             let Lifecycle { stopping, removed, .. } = &*self.lifecycle;
             let is_over = stopping.load(Ordering::Acquire) || removed.load(Ordering::Acquire);
-            if is_over || self.leader.is_connected() || was_admitted.load(Ordering::Acquire) {
+            if is_over || self.leader.is_connected() {
                 return;
             }
             let why = self.view.refusal().map_or_else(|| self.view.trouble(), |e| e.to_string());
@@ -208,12 +207,7 @@ impl Joiner {
             }
             if !why.is_empty() && told.insert(why.clone()) {
                 let name = &self.view.me.name;
-                match self.has_log() {
-                    true => {
-                        tracing::warn!("node {name} is a member, and waits for a leader: {why}")
-                    }
-                    false => tracing::warn!("node {name} is no member of a cluster yet: {why}"),
-                }
+                tracing::warn!("node {name} is no member of a cluster yet: {why}");
             }
         }
     }
@@ -225,11 +219,11 @@ impl Joiner {
         self: &Arc<Self>,
         mut contacts: BTreeSet<String>,
         given: &BTreeSet<String>,
-        was_admitted: &AtomicBool,
     ) {
         let mut wait = ROUND;
         let mut turn = 0;
         let mut unseated = 0;
+        let mut introduced = false;
         let mut in_use_since = None;
         let mut refusals = Refusals::default();
         // Whether a leader has reached this node since its last admission.
@@ -239,7 +233,6 @@ impl Joiner {
                 return;
             }
             self.listen_at_voters().await;
-            let introduced = was_admitted.load(Ordering::Acquire);
             let content = introduced && unseated < SEAT_ROUNDS;
             if content && self.leader.is_connected() {
                 (wait, was_reached, refusals) = (ROUND, true, Refusals::default());
@@ -288,10 +281,7 @@ impl Joiner {
                 };
                 match asked {
                     Asked::Removed => return self.accept_removal().await,
-                    Asked::Admitted => {
-                        was_admitted.store(true, Ordering::Release);
-                        was_reached = false;
-                    }
+                    Asked::Admitted => (introduced, was_reached) = (true, false),
                     Asked::NotYet => refusals = Refusals::default(),
                     Asked::NoAnswer | Asked::Stranger(_) => {}
                     Asked::Refused(error) => {

@@ -27,7 +27,6 @@ mod format5;
 mod health;
 mod identity;
 mod journal;
-pub(crate) mod leader_id;
 pub mod log_store;
 pub(crate) mod raft_messages;
 pub mod raft_types;

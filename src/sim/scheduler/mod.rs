@@ -98,7 +98,6 @@ pub fn run_measured(spec: &SchedulerSpec, meter: &mut dyn Meter) -> Result<Sched
     spec.check()?;
     let mut sim = SchedulerSim::open(spec, meter);
     sim.work_off();
-    spec.interrupt.check()?;
     Ok(sim.close())
 }
 
@@ -154,7 +153,7 @@ impl<'a> SchedulerSim<'a> {
         let bound = self.client.bound(self.spec);
         let last = self.client.last_arrival();
         let limit = START.after(OPENING + last + (bound * PATIENCE.0).max(PATIENCE.1));
-        while !self.client.is_done() && self.spec.interrupt.check().is_ok() {
+        while !self.client.is_done() {
             let Some((at, what)) = self.agenda.next().filter(|(at, _)| *at <= limit) else {
                 return;
             };

@@ -21,7 +21,6 @@ SCRIPTS = (
     "functions.md",
     "futures.md",
     "lab.md",
-    "leadership.md",
     "messages.md",
     "migrating.md",
     "observing.md",

@@ -10,5 +10,4 @@ pub(super) use figures::figures;
 pub(crate) use status::{LoopStatus, WorkerView};
 pub(super) use status::{status, worker};
 pub(crate) use tasks::TaskQuery;
-pub use tasks::explanation_out;
-pub(super) use tasks::{latest_tasks, tasks};
+pub(super) use tasks::tasks;
