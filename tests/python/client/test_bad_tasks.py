@@ -1,5 +1,5 @@
-"""Bad input to tasks, by the row numbers of the table of guarantees: each refusal names the field
-and what would be right, nothing is stored, and the node serves on."""
+"""Bad input to tasks: each refusal names the field and what would be right, nothing is stored, and
+the node goes on serving."""
 
 from __future__ import annotations
 
@@ -74,22 +74,21 @@ def submit(address: str, stubs: tuple[Any, Any]) -> Iterator[Callable[..., Any]]
         yield send
 
 
-@pytest.mark.parametrize("row", [1, 2])
-def test_a_malformed_id_is_refused(row: int, submit: Callable[..., Any]) -> None:
-    """Rows 1 and 2: empty; too long; characters no id has."""
-    texts = ["", " "] if row == 1 else ["x" * 129, "a\0b", "a\nb", "\u202eabc", "\udcff"]
-    for text in texts:
+def test_a_malformed_id_is_refused(submit: Callable[..., Any]) -> None:
+    """Empty, too long, or with characters that no id has."""
+    for text in ("", " ", "x" * 129, "a\0b", "a\nb", "\u202eabc", "\udcff"):
         with pytest.raises(hs.InvalidTaskIdError, match="task_id="):
             sample_tasks.square.options(task_id=text)
-    raw = [b"", bytes(16)] if row == 1 else [b"x" * 129, b"\xff\xfe", b"x" * 15, b"x" * 17]
-    for identity in raw:
+    for identity in (b"", bytes(16), b"x" * 129, b"\xff\xfe", b"x" * 15, b"x" * 17):
         refusal, message = submit(task_id=identity)
         assert refusal == "REFUSAL_INVALID_ID"
         assert f"{len(identity)} bytes; it must be 16 bytes (a UUID), not all zero" in message
 
 
-def test_the_same_id_with_another_payload(strict: hs.Cluster, submit: Callable[..., Any]) -> None:
-    """Row 3, also against a task of another client that has long finished."""
+def test_an_id_with_another_payload_is_refused(
+    strict: hs.Cluster, submit: Callable[..., Any]
+) -> None:
+    """Also against a task of another client that has long finished."""
     future = strict.submit("square", 5)
     assert future.result(30) == 25
     refusal, message = submit(task_id=uuid.UUID(future.task_id).bytes)
@@ -139,8 +138,8 @@ def test_a_function_nobody_registered(
         strict.submit(name, 1).result(30)
 
 
-def test_a_function_by_value_where_only_names_travel(strict: hs.Cluster) -> None:
-    """Row 8: how to register it is said at once."""
+def test_a_function_by_value_is_refused_without_pickle(strict: hs.Cluster) -> None:
+    """The error says how to register it."""
     kept = 3
 
     def closure(x: int) -> int:
@@ -153,7 +152,7 @@ def test_a_function_by_value_where_only_names_travel(strict: hs.Cluster) -> None
 
 
 def test_pickle_is_refused_unread(submit: Callable[..., Any], tmp_path: Path) -> None:
-    """Row 9: what would run when it is unpickled does not."""
+    """Code that unpickling would run does not run."""
     trap = tmp_path / "sprung"
 
     class Trap:
@@ -167,8 +166,7 @@ def test_pickle_is_refused_unread(submit: Callable[..., Any], tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("codec", [0, 4, 99])
-def test_a_codec_nobody_knows(codec: int, submit: Callable[..., Any]) -> None:
-    """Row 10."""
+def test_an_unknown_codec_is_refused(codec: int, submit: Callable[..., Any]) -> None:
     refusal, message = submit(codec=codec)
     assert refusal == "REFUSAL_CODEC"
     assert f"codec: {codec} is unknown; use CODEC_JSON, CODEC_SAFE or CODEC_PICKLE" in message
@@ -183,8 +181,10 @@ def narrow() -> Iterator[hs.Cluster]:
         yield made
 
 
-def test_a_result_that_cannot_travel(cluster: hs.Cluster, narrow: hs.Cluster) -> None:
-    """Row 11: too large, not serialisable, cyclic: the outcome is a failure that says why."""
+def test_a_result_that_cannot_be_sent_fails_its_task(
+    cluster: hs.Cluster, narrow: hs.Cluster
+) -> None:
+    """Too large, not serialisable or cyclic: the failure says which."""
     with pytest.raises(hs.PayloadTooLargeError, match=r"the result is .* the limit is 65536"):
         narrow.submit(sample_tasks.big, 70_000).result(30)
     with pytest.raises(TypeError, match="lock"):
@@ -193,8 +193,8 @@ def test_a_result_that_cannot_travel(cluster: hs.Cluster, narrow: hs.Cluster) ->
         cluster.submit(sample_tasks.cyclic.options(codec="json")).result(30)
 
 
-def test_exceptions_that_are_no_help(cluster: hs.Cluster) -> None:
-    """Rows 12 and 13: too long, broken, or of a class that is missing here."""
+def test_an_unusable_exception_is_still_reported(cluster: hs.Cluster) -> None:
+    """Too long, broken, or of a class that is missing here."""
     with pytest.raises(hs.RemoteTaskError) as caught:
         cluster.submit(sample_tasks.fail_at_length, 100 << 20).result(60)
     assert caught.value.type_name == "builtins.ValueError"
@@ -217,7 +217,7 @@ def test_exceptions_that_are_no_help(cluster: hs.Cluster) -> None:
 def test_cancelling_what_nobody_knows(
     cluster: hs.Cluster, address: str, stubs: tuple[Any, Any]
 ) -> None:
-    """Row 25: not found, at a bounded cost; a million ids do not fit into a message."""
+    """Not found, at a bounded cost; a million ids do not fit into a message."""
     with pytest.raises(hs.TaskNotFoundError, match="never accepted"):
         cluster.cancel(uuid.uuid4())
     with pytest.raises(hs.ConfigError, match="1000000 given, at most 100000 at once"):
@@ -237,8 +237,10 @@ def test_cancelling_what_nobody_knows(
     )
 
 
-def test_a_payload_one_byte_too_large(narrow: hs.Cluster, submit: Callable[..., Any]) -> None:
-    """Row 27: refused before it is sent; and by a node, should a client not know."""
+def test_a_payload_one_byte_too_large_is_refused(
+    narrow: hs.Cluster, submit: Callable[..., Any]
+) -> None:
+    """By the client before it is sent, and by the node if a client sends it."""
     fits = 65_536 - len(pickle.dumps((("",), {}), protocol=5)) - 16
     assert narrow.submit(len, "x" * fits).result(30) == fits
     with pytest.raises(hs.PayloadTooLargeError, match=r"limits\.blob_bytes") as caught:
@@ -264,8 +266,8 @@ def raw_call(address: str, method: str, body: bytes) -> Any:
     return grpc.StatusCode.OK
 
 
-def test_bytes_that_are_no_message(address: str, strict: hs.Cluster) -> None:
-    """Row 30: truncated and random protobuf."""
+def test_bytes_that_are_no_message_are_refused(address: str, strict: hs.Cluster) -> None:
+    """Truncated and random protobuf."""
     whole = b"\x0a\x10" + b"s" * 16 + b"\x1a\x04\x0a\x10ab"
     bodies = [whole[:n] for n in range(1, len(whole))]
     bodies += [os.urandom(1 + n * 7 % 300) for n in range(60)]
@@ -280,8 +282,8 @@ def test_bytes_that_are_no_message(address: str, strict: hs.Cluster) -> None:
     assert strict.submit("square", 3).result(30) == 9
 
 
-def test_nesting_without_end(address: str, strict: hs.Cluster, submit: Any) -> None:
-    """Row 31: of unknown groups in a message, and of lists in arguments."""
+def test_deep_nesting_is_refused(address: str, strict: hs.Cluster, submit: Any) -> None:
+    """Unknown groups in a message, and lists in arguments."""
     deep = b"\x7b" * 10_000 + b"\x7c" * 10_000
     assert raw_call(address, STATUS, deep) == grpc.StatusCode.INTERNAL
     nested: Any = 1
@@ -301,8 +303,8 @@ def frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
     return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
 
 
-def test_a_length_of_four_gigabytes_and_nothing_behind_it(address: str, strict: hs.Cluster) -> None:
-    """Row 32: in a field, and before the whole message."""
+def test_a_false_length_of_four_gigabytes_is_refused(address: str, strict: hs.Cluster) -> None:
+    """The length of a field, and that of the whole message."""
     before = resident_mib()
     assert raw_call(address, SUBMIT, b"\x0a\xff\xff\xff\xff\x0f") == grpc.StatusCode.INTERNAL
     headers = {
@@ -338,7 +340,7 @@ def resident_mib() -> float:
 
 
 def test_submit_from_everywhere(cluster: hs.Cluster) -> None:
-    """Row 49: from a callback, from a running loop, from inside a task, after the end."""
+    """From a callback, from a running loop, from inside a task, after the end."""
     second: list[hs.Future[int]] = []
     first = cluster.submit(sample_tasks.square, 2)
     first.add_done_callback(lambda _: second.append(cluster.submit(sample_tasks.square, 3)))
@@ -361,7 +363,7 @@ def test_submit_from_everywhere(cluster: hs.Cluster) -> None:
 
 
 def test_submit_before_there_is_a_cluster() -> None:
-    """Row 49; a forked child is in `test_script`."""
+    """`test_script` has the case of a forked child."""
     done = run_script("import sample_tasks; sample_tasks.square.submit(1)")
     assert done.returncode == 1
     assert "NoClusterError: there is no cluster here; start one" in done.stderr

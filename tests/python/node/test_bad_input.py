@@ -1,5 +1,5 @@
-"""Bad input to elections and membership, by the row numbers of the table of guarantees: each names
-the field, the value and what would be right, and nothing starts."""
+"""Bad input to elections and membership: each error names the field, the value and what would be
+right, and nothing starts."""
 
 from __future__ import annotations
 
@@ -69,13 +69,12 @@ def test_a_bad_value_is_refused_by_name(row: int, make: Any, words: str) -> None
     ],
 )
 def test_a_bad_address_is_shown_the_right_form(listen: str, words: str) -> None:
-    """Row 20, for a node; `test_cluster` has it for a script."""
+    """For a node; `test_cluster` has it for a script."""
     with pytest.raises(hs.InvalidAddressError, match=words):
         hs.Node("bad", listen=listen).bind()
 
 
-def test_bad_lists_of_peers() -> None:
-    """Row 21."""
+def test_bad_lists_of_peers_are_refused() -> None:
     twice = ["127.0.0.1:7400", "127.0.0.1:7400"]
     with pytest.raises(hs.InvalidPeersError, match=r"127\.0\.0\.1:7400 is listed twice"):
         hs.Node("a", join=twice, voters=2)
@@ -99,7 +98,7 @@ def test_bad_lists_of_peers() -> None:
 
 
 def test_even_voters_are_warned_about_and_impossible_ones_refused() -> None:
-    """Row 44, on the command line too."""
+    """On the command line too."""
     with pytest.warns(hs.HustingsWarning, match="voters=4 is even: it survives no more failures"):
         made = hs.Cluster.local(4, voters=4, name="even-four", config=hs.Config.ci())
     made.close()
@@ -115,7 +114,6 @@ def test_even_voters_are_warned_about_and_impossible_ones_refused() -> None:
 
 
 def test_a_typo_in_the_environment_is_an_error() -> None:
-    """Row 23."""
     asked = run_command("config", "show", HUSTINGS_ELECTION__HARTBEAT_S="1")
     assert asked.returncode == 2
     assert "did you mean 'HUSTINGS_ELECTION__HEARTBEAT_S'" in asked.stderr

@@ -223,7 +223,6 @@ def test_needs_of_the_wrong_type_are_refused_by_name() -> None:
 
 
 def test_positions_and_distances_take_what_they_say() -> None:
-    """Rows 18 and 19."""
     hs.Node("line", position=3)
     hs.Node("line", position=(3.0,))
     for bad in (float("nan"), (1.0, 2.0, 3.0), (), True, "3", (1e13, 0.0)):

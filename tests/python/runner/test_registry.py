@@ -152,9 +152,14 @@ def test_what_a_leader_assigns_is_not_run_either(peers: tuple[Any, Any], stubs: 
         stack.callback(worker.abort)
         assert worker.address is not None
         channel = stack.enter_context(grpc.insecure_channel(worker.address))
-        status = client_calls.ClientServiceStub(channel).Status(
-            client_pb.StatusRequest(), timeout=10
-        )
+        ask = client_calls.ClientServiceStub(channel).Status
+
+        def status_with_leader() -> Any:
+            # A worker is told the members shortly after it has joined.
+            status = ask(client_pb.StatusRequest(), timeout=10)
+            return any(m.member.name == "first" for m in status.members) and status
+
+        status = eventually(status_with_leader)
         says: queue.SimpleQueue[Any] = queue.SimpleQueue()
         leader = next(m for m in status.members if m.member.name == "first").member
         envelope = pb.Envelope(
