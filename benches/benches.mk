@@ -12,7 +12,7 @@ INSTALLED := $(PEERS)/installed/.built
 MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
-ALL := tasks kill failover values workflows footprint
+ALL := tasks kill failover leadership values workflows footprint
 .PHONY: all $(ALL) peers builds memory election sim makespan runners ssh
 
 all: $(ALL)
@@ -28,6 +28,10 @@ kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the s
 
 failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
 	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
+
+leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its successor, beside etcd
+	$(call debian,etcd,etcd-server etcd-client)
+	$(MEASURE) benches/leadership.py takeover
 
 values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
 	for section in chain distinct; do $(BESIDE) $$section --systems hustings-pickle,ray --rounds 3; done

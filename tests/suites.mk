@@ -10,7 +10,7 @@ SDIST_PYTHON ?= $(PYTHON)
 FUZZ ?= 1800
 SOAK ?=
 
-ALL := exhaustive values exits cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
+ALL := exhaustive values exits leadership cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
 .PHONY: all $(ALL) advisories versions sdist soak sim-hours sim-values fuzz
 
 all: $(ALL)
@@ -24,6 +24,9 @@ values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes at its
 
 exits: $(VENV)/.installed  ## 200 scripts that end in every state: no abort, no hang, no process left
 	EXIT_ROUNDS=8 $(PYTEST) tests/python/client/test_exits.py
+
+leadership: $(VENV)/.installed  ## 200 kills, freezes and partitions of the holder: leaderships never overlap
+	LEADERSHIP_FAULTS=200 $(PYTEST) tests/python/node/test_leadership.py -k never_overlap
 
 cloudpickle: $(VENV)/.installed  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples
 	for wanted in cloudpickle==3.0.0 cloudpickle; do folder=$(abspath target)/$${wanted/==/-}; \

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from .history.faults import Fault
     from .history.summary import LeadershipStats, Steadiness, Summary
     from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
+    from .leadership import Leadership
     from .node import Node
     from .options import Limit
     from .scoring import NodeLoad
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
         Sweep,
         TaskRun,
         TaskSimulation,
+        UnfinishedElection,
         Violation,
         Workload,
         grid,
@@ -89,6 +91,7 @@ _HOMES = {
     "Run": "simulation",
     "Simulation": "simulation",
     "Sweep": "simulation",
+    "UnfinishedElection": "simulation",
     "Violation": "simulation",
     "Fault": "history.faults",
     "as_completed": "future",
@@ -98,6 +101,7 @@ _HOMES = {
     "Member": "_client.members",
     "Snapshot": "_client.members",
     "StealCounts": "_client.members",
+    "Leadership": "leadership",
     "Node": "node",
     "NodeGroup": "_local.group",
     "NodeLoad": "scoring",
@@ -270,6 +274,7 @@ __all__ = [
     "Handover",
     "Leader",
     "LeaderChange",
+    "Leadership",
     "LeadershipPeriod",
     "LeadershipStats",
     "Limit",
@@ -301,6 +306,7 @@ __all__ = [
     "TaskEvent",
     "TaskRun",
     "TaskSimulation",
+    "UnfinishedElection",
     "Violation",
     "Workload",
     "__version__",

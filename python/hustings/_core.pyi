@@ -31,6 +31,7 @@ __all__ = [
     "JournalEntry",
     "Node",
     "SharedPart",
+    "TaskList",
     "__version__",
     "_drain",
     "awaited_futures",
@@ -301,6 +302,16 @@ def _drain(chunk: list[tuple[AsyncioFuture[Any], Future[Any]]]) -> None:
     """On an event loop's own thread: copies outcomes into its futures. Native code calls it."""
 
 @final
+class TaskList:
+    """The latest tasks of a cluster at one moment, with their histories."""
+
+    @property
+    def total(self) -> int:
+        """The number of all tasks that the cluster held."""
+    def rows(self) -> list[tuple[dict[str, Any], dict[str, Any] | None]]:
+        """Each task with its explanation, oldest first."""
+
+@final
 class Node:
     """A node: election, scheduling and runners, all native.
 
@@ -369,6 +380,24 @@ class Node:
         """Sets the score of a node with ``own_score``, before smoothing."""
     def isolate(self, others: Sequence[str]) -> None:
         """Cuts the links to the nodes with these ids, and repairs all others."""
+    def inject_faults(
+        self,
+        links: Sequence[tuple[str, str, bool, float, float, float]],
+        *,
+        heal: bool = False,
+        clock_rate: float | None = None,
+        quiet: bool = False,
+        note: str = ...,
+    ) -> None:
+        """As ``Client.inject_faults``; it needs no ``allow_faults``."""
+    @property
+    def leadership(self) -> int | None:
+        """The token of the leadership that the node holds right now."""
+    def watch_leadership(self, known: int | None, timeout: float) -> None:
+        """Has the node claim leaderships, and blocks until ``leadership`` differs from ``known``,
+        or for ``timeout`` seconds."""
+    def latest_tasks(self, limit: int) -> TaskList:
+        """The tasks that were accepted last, as this node knows them."""
     @property
     def is_stopped(self) -> bool:
         """True if it has been bound and has ended."""
@@ -647,6 +676,8 @@ class Client:
         finished_at, error}``; ``state``: ``"pending"``, ``"assigned"``, ``"succeeded"``,
         ``"failed"``, ``"cancelled"``, ``"quarantined"`` or ``"expired"``.
         """
+    def latest_tasks(self, limit: int, timeout: float) -> TaskList:
+        """The tasks that were accepted last."""
     def failed(
         self, filter: dict[str, Any], limit: int = 1000, whole: bool = False, timeout: float = 10.0
     ) -> tuple[list[dict[str, Any]], int]:

@@ -14,7 +14,7 @@ import uuid
 import warnings
 import weakref
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
@@ -22,10 +22,9 @@ from . import _core
 from ._client import current, selection
 from ._client.current import current_cluster
 from ._client.current import has_opened_cluster as has_opened_cluster
+from ._client.kept_tasks import MAX_KEPT, KeptTasks
 from ._client.members import (
-    ClockFault,
     Leader,
-    LinkFault,
     Member,
     Snapshot,
     html_table,
@@ -34,9 +33,17 @@ from ._client.members import (
 from ._client.stream import Stream
 from ._client.submission import BaseCluster, Submission
 from ._durations import Duration, as_seconds
-from ._local.failures import RandomFailures
-from ._local.faults import AnyNode, LinkFaults, unknown_node
-from ._local.injector import FailureInjector, fault_row
+from ._local.arguments import (
+    MAX_VOTERS,
+    Position,
+    check_data_dir,
+    check_position,
+    check_slots,
+    cores,
+)
+from ._local.controller import FaultController, FaultMethods
+from ._local.faults import AnyNode, unknown_node
+from ._local.injector import fault_row
 from ._local.nodes import (
     MAX_NODES,
     POLL_S,
@@ -71,8 +78,7 @@ from .errors import NoClusterError as NoClusterError
 from .future import Deadline
 from .history.tasks import FailedTasks, When, build_failed, build_filter
 from .imports import asyncio
-from .loads import LoadsArgument, LoadSource, resolve
-from .node import MAX_VOTERS, Position, check_data_dir, check_position, check_slots, cores
+from .loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
 from .options import check_labels, check_resources, task_id_bytes
 from .registry import check_modules, warn_of_undeclared
 from .scoring import ScoreFn, check_score_fn
@@ -107,6 +113,8 @@ _LISTED = 1_000
 """Default limit of a task list."""
 _MAX_LISTED = 100_000
 _STATUS_TIMEOUT_S = 1.0
+_LAST_LOOK_S = 1.0
+"""How long each reading may take that is kept for after the end."""
 _PATIENCE_S = 3.0
 """Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
 _UNREAD_S = 5.0
@@ -117,7 +125,7 @@ _REMOTE_DELIVERY_S = 3_600.0
 """The same from other machines, where large results may have to pass a slow link."""
 
 
-class Cluster(BaseCluster):
+class Cluster(BaseCluster, FaultMethods[LocalNode]):
     """A running cluster. Make one with :meth:`local`, :meth:`ssh`, :meth:`slurm` or
     :meth:`connect`."""
 
@@ -145,6 +153,7 @@ class Cluster(BaseCluster):
         self._close_timeout = close_timeout
         self._data_dir = data_dir
         self._open = True
+        self._may_be_inspected = True
         self._closing = threading.RLock()
         self._entries = 0
         self._thread = threading.get_ident()
@@ -156,8 +165,10 @@ class Cluster(BaseCluster):
         """Events of the faults that this script injected, for dashboards."""
         self._names: dict[str, str] = {}
         self._nameless: set[str] = set()
-        self._links = LinkFaults(client, local)
-        self._failing: FailureInjector | None = None
+        self._faults = FaultController(client, local, self._note)
+        self._last_status: dict[str, Any] | None = None
+        self._kept_tasks: KeptTasks | None = None
+        """This and ``_last_status`` are read just before the cluster's own nodes end."""
         self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         self._streamed: list[_core.Future[Any]] = []
         self._rows_lock = threading.Lock()
@@ -175,6 +186,7 @@ class Cluster(BaseCluster):
         isolated: bool = False,
         voters: int | None = None,
         tasks: Sequence[str] = (),
+        idle: LoadsArgument | None = None,
         loads: LoadsArgument | None = None,
         positions: PerNode[Position] | None = None,
         slots: int | None = None,
@@ -200,12 +212,12 @@ class Cluster(BaseCluster):
 
         Voters: the largest odd number up to min(n, 5), the others are workers. The cores are shared
         out: ``slots = max(1, cores // n)``. ``tasks``: modules that set an application up and hold
-        its tasks, or import them; nodes and runners import them first. ``positions``, ``labels``
-        and ``resources`` are given per node, in a list or by name. ``score_fn`` replaces the
-        formula of the score, as for :class:`Node`. ``config.faults`` makes them fail at random, see
-        :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a folder of its own
-        below it; started again with the same one, the cluster goes on where it ended. Raises
-        ``StorageError`` and its kinds.
+        its tasks, or import them; nodes and runners import them first. ``positions``, ``labels``,
+        ``resources`` and ``idle`` (also called ``loads``) are given per node, in a list or by name.
+        ``idle`` and ``score_fn`` are as for :class:`Node`. ``config.faults`` makes the nodes fail
+        at random, see :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a
+        folder of its own below it; started again with the same one, the cluster goes on where it
+        ended. Raises ``StorageError`` and its kinds.
 
         ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh
         one after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory``
@@ -236,7 +248,7 @@ class Cluster(BaseCluster):
         if not HAS_PROCESSES:
             prepared[LOCAL_ONLY] = "1"
         nodes: list[LocalNode] = []
-        for i, load in enumerate(resolve(loads, names)):
+        for i, load in enumerate(resolve(choose_load("loads", idle, loads), names)):
             options: dict[str, Any] = {
                 "name": names[i],
                 "listen": "127.0.0.1:0",
@@ -525,6 +537,8 @@ class Cluster(BaseCluster):
         self._check_open()
         if self._launched is None:
             raise ConfigError("shutdown: only for clusters of Cluster.ssh, slurm and attach")
+        self._remember()
+        self._may_be_inspected = False
         left = self._launched.shut_down(_seconds(grace, "grace"))
         self._close(cancel=True)
         if left:
@@ -542,6 +556,16 @@ class Cluster(BaseCluster):
     def _check_open(self) -> None:
         if not self._open:
             raise StoppedError(f"cluster {self.name!r} is closed; start or connect a new one")
+
+    def _open_faults(self) -> FaultController[LocalNode]:
+        self._check_open()
+        return self._faults
+
+    def _status(self, timeout: float = 5.0) -> dict[str, Any]:
+        """Return the leader's status; after the end of the nodes, the last one."""
+        if self._last_status is not None and not self._open:
+            return self._last_status
+        return self._client.status(None, timeout)
 
     @classmethod
     async def local_async(cls, n: int = 5, **options: Any) -> Cluster:
@@ -587,17 +611,18 @@ class Cluster(BaseCluster):
     @property
     def leader(self) -> Leader | None:
         """Who leads now, or ``None``."""
-        return Leader.from_status(self._client.status())
+        status = self._status()
+        return Leader.from_status(status) if self._open else None
 
     @property
     def term(self) -> int:
         """The highest term known."""
-        return int(self._client.status()["term"])
+        return int(self._status()["term"])
 
     @property
     def quorum(self) -> str:
         """``"3 of 5 voters reachable, need 3"``."""
-        return quorum_text(self._client.status())
+        return quorum_text(self._status())
 
     @property
     def events(self) -> EventLog:
@@ -636,8 +661,9 @@ class Cluster(BaseCluster):
     def snapshot(self, node: AnyNode | None = None, timeout: Duration = 5.0) -> Snapshot:
         """The cluster at this moment, as ``node`` sees it; by default its leader (or any node, if
         none leads). Raises ``NoQuorumError`` if nobody answers."""
-        address = None if node is None else self._address_of(node)
-        return Snapshot.from_status(self._client.status(address, _seconds(timeout)))
+        if node is None:
+            return Snapshot.from_status(self._status(_seconds(timeout)))
+        return Snapshot.from_status(self._client.status(self._address_of(node), _seconds(timeout)))
 
     def metrics(self) -> dict[str, int]:
         """The cluster-wide counters: accepted, succeeded, retries, steals, late_completions and so
@@ -661,9 +687,12 @@ class Cluster(BaseCluster):
 
         At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
 
-        Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``.
+        Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``. A cluster
+        that has ended with this object still lists its latest 5 000 tasks.
         """
         timeout, only = _seconds(timeout), selection.check_filter(name, key)
+        if self._kept_tasks is not None:
+            return self._kept_tasks.tasks(state, limit, *only[:2])
         if limit is not None:
             return self._client.tasks(state, limit, timeout, only)
         rows = self._client.tasks(state, _LISTED + 1, timeout, only)
@@ -715,6 +744,10 @@ class Cluster(BaseCluster):
         """End :meth:`pause_function`."""
         self._check_open()
         self._client.pause(name, False, _seconds(timeout))
+
+    def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
+        kept = self._kept_tasks
+        return super()._explain(task) if kept is None else kept.explain(super()._id_bytes(task))
 
     def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
         """Overrides the one that takes only whole ids."""
@@ -790,7 +823,8 @@ class Cluster(BaseCluster):
         slots: int | None = None,
         labels: Mapping[str, str] | None = None,
         resources: Mapping[str, float] | None = None,
-        load: LoadSource | Mapping[str, Any] | None = None,
+        idle: LoadSource | float | None = None,
+        load: LoadSource | float | Mapping[str, Any] | None = None,
         timeout: Duration = 60.0,
     ) -> LocalNode:
         """Starts a node on this machine and joins it to this local cluster.
@@ -803,7 +837,8 @@ class Cluster(BaseCluster):
             slots: Callbacks it runs at once; as many as the first node by default.
             labels: What it says of itself; nothing by default.
             resources: What it offers besides slots; nothing by default.
-            load: What it says about its resources; it measures by default.
+            idle: How idle it says it is, from 0 to 1; it measures by default.
+            load: Another name of ``idle``.
             timeout: Seconds until it must be a member (and vote).
 
         Raises:
@@ -825,6 +860,9 @@ class Cluster(BaseCluster):
             # A folder that a removed node has left holds an id that may not come back.
             taken.update(os.listdir(self._data_dir))
         name = name or next(n for i in range(1, len(taken) + 2) if (n := f"n{i}") not in taken)
+        given = choose_load("load", idle, load)
+        if given is not None and not isinstance(given, Mapping):
+            given = source_of("idle", given).for_node(len(nodes))
         options: dict[str, Any] = {
             "name": name,
             "data_dir": node_dir(self._data_dir, name),
@@ -832,13 +870,13 @@ class Cluster(BaseCluster):
             "position": check_position(position),
             "labels": check_labels(labels),
             "resources": check_resources(resources, cpu=False),
-            "load": load.for_node(len(nodes)) if isinstance(load, LoadSource) else load,
+            "load": given,
         }
         if slots is not None:
             options["slots"] = check_slots(slots)
         if voter:
             self._check_seat(str(options["name"]))
-        fresh = self._local.add(options, voter, before_enter=self._links.reapply)
+        fresh = self._local.add(options, voter, before_enter=self._faults.links.reapply)
         self._wait_member(fresh, _seconds(timeout))
         return fresh
 
@@ -857,7 +895,7 @@ class Cluster(BaseCluster):
         """
         self._check_open()
         place = check_position(position)
-        _, identity, _ = self._identify(node, self._find_local(node))
+        _, identity, _ = self._identify(node, self._faults.find(node))
         self._client.move_member(identity, place, _seconds(timeout))
 
     def remove_node(
@@ -879,7 +917,7 @@ class Cluster(BaseCluster):
         """
         self._check_open()
         grace, timeout = _seconds(grace, "grace"), _seconds(timeout)
-        local = self._find_local(node)
+        local = self._faults.find(node)
         name, identity, address = self._identify(node, local)
         odd = self._client.remove_member(identity, check_only=True, timeout=timeout)
         if local.state == "running" if local is not None else self._answers(identity):
@@ -888,16 +926,9 @@ class Cluster(BaseCluster):
         self._client.remove_member(identity, timeout=timeout)
         if odd:
             warnings.warn(odd, HustingsWarning, stacklevel=2)
-        self._links.forget(name)
+        self._faults.links.forget(name)
         if local is not None and self._local is not None:
             self._local.dismiss(local)
-
-    def _find_local(self, node: AnyNode) -> LocalNode | None:
-        wanted = node if isinstance(node, str) else node.name
-        for local in [] if self._local is None else self._local.nodes:
-            if wanted in (local.name, local.id, local.address):
-                return local
-        return None
 
     def _identify(self, node: AnyNode, local: LocalNode | None) -> tuple[str, str, str]:
         if local is not None:
@@ -945,41 +976,7 @@ class Cluster(BaseCluster):
         except HustingsError:
             return ""
 
-    # --- node faults
-
-    def kill(self, node: AnyNode | None) -> LocalNode:
-        """Ends a node as a crash would: SIGKILL where it is a process, abort where it lives
-        here."""
-        found = self._local_node(node)
-        if found.alive:
-            self._note(found, "killed")
-            found.kill()
-        return found
-
-    def freeze(self, node: AnyNode | None) -> LocalNode:
-        """Stops a node: SIGSTOP where it is a process; where it lives here its threads are held.
-        Its runners go on, but nobody hears of it."""
-        found = self._local_node(node)
-        found.freeze()
-        self._note(found, "frozen")
-        return found
-
-    def resume(self, node: AnyNode | None) -> LocalNode:
-        """Lets a frozen node go on."""
-        found = self._local_node(node)
-        found.resume()
-        self._note(found, "resumed")
-        self._links.reapply(found)
-        return found
-
-    def restart(self, node: AnyNode | None) -> LocalNode:
-        """Starts a killed or stopped node again. With a data directory it keeps its id and its
-        state; without one it starts empty, under a new id."""
-        found = self._local_node(node)
-        assert self._local is not None
-        fresh = self._local.restart(found, before_enter=self._links.reapply)
-        self._note(fresh, "restarted")
-        return fresh
+    # --- draining and handovers
 
     def drain(self, node: AnyNode, timeout: Duration = 30.0) -> int:
         """Has a node hand over its leadership and its unstarted work; returns how many tasks it
@@ -1008,107 +1005,6 @@ class Cluster(BaseCluster):
         """Moves leadership to ``to``, or to the best other voter; returns the new leader's id."""
         target = None if to is None else self._member(to).id
         return self._client.handover(target, _seconds(timeout))
-
-    # --- link and clock faults
-
-    def partition(self, *groups: Iterable[AnyNode] | AnyNode) -> None:
-        """Cut all links between nodes of different groups, in both directions.
-
-        Args:
-            groups: Names of nodes, or nodes; nodes in no group keep all their links.
-
-        Raises:
-            ConfigError: An unknown node, a node in two groups, or fewer than two groups.
-            FaultInjectionDisabledError: A node was not started with leave.
-        """
-        self._check_open()
-        self._links.partition(*groups)
-
-    def cut(self, source: AnyNode, target: AnyNode) -> None:
-        """Drop all messages from ``source`` to ``target``. The other direction stays open."""
-        self._check_open()
-        self._links.cut(source, target)
-
-    def delay(
-        self,
-        source: AnyNode | None,
-        target: AnyNode | None,
-        seconds: float,
-        jitter: float = 0.0,
-    ) -> None:
-        """Every message of ``source`` to ``target`` takes ``seconds`` longer, and up to ``jitter``
-        seconds more by chance; ``None``: of all, to all. Zero ends it. Order is kept."""
-        self._check_open()
-        self._links.delay(source, target, seconds, jitter)
-
-    def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
-        """Loses this share of the messages of ``source`` to ``target``, in [0, 1]; ``None``: of
-        all, to all. Zero ends it.
-
-        A question or answer that is lost is gone; what travels on a stream is sent again after
-        0.2 s, as TCP would, and everything behind it waits.
-        """
-        self._check_open()
-        self._links.drop(source, target, ratio)
-
-    def clock_rate(self, node: AnyNode, rate: float) -> None:
-        """Makes a node's clock run ``rate`` times as fast as it should, in [0.01, 100]; 1 is right.
-
-        Everything the node times itself is affected: when it suspects, polls and hands over, its
-        lease, its score's smoothing. What the consensus library times itself, its heartbeats above
-        all, is not.
-        """
-        self._check_open()
-        self._links.clock_rate(node, rate)
-
-    def heal(self) -> None:
-        """Ends every fault of links and clocks; killed and frozen nodes stay as they are."""
-        self._check_open()
-        self._links.heal()
-
-    def faults(self) -> list[LinkFault | ClockFault]:
-        """The faults in force, as the nodes themselves say; who is down or frozen is left out."""
-        return self._links.in_force()
-
-    # --- random failures
-
-    def fail_randomly(self, failures: RandomFailures) -> FailureInjector:
-        """Lets the nodes of this local cluster fail and come back by chance, in a thread of its
-        own, until ``stop()`` of what is returned, the end of its ``with`` block, or :meth:`close`.
-
-        Raises:
-            ConfigError: Not a local cluster, or failures are under way already.
-        """
-        self._check_open()
-        if not isinstance(failures, RandomFailures):
-            raise ConfigError(f"failures={failures!r}: give a RandomFailures(...)")
-        if self._local is None:
-            raise ConfigError("fail_randomly: only a local cluster; its nodes are yours to break")
-        if self._failing is not None and self._failing.running:
-            raise ConfigError("fail_randomly: failures are under way; stop() them first")
-        self._failing = FailureInjector(self, failures, [n.name for n in self._local.nodes])
-        return self._failing
-
-    def _down(self, name: str, kind: str) -> None:
-        if kind == "kill":
-            self.kill(name)
-        elif kind == "freeze":
-            self.freeze(name)
-        else:
-            self._check_open()
-            self._links.isolate(name)
-
-    def _up(self, name: str, kind: str) -> None:
-        if kind == "kill":
-            self.restart(name)
-        elif kind == "freeze":
-            self.resume(name)
-        else:
-            self._check_open()
-            self._links.rejoin(name)
-
-    def _standing(self) -> set[str]:
-        return self._links.standing()
 
     # --- failed tasks
 
@@ -1169,12 +1065,9 @@ class Cluster(BaseCluster):
     # --- names of nodes
 
     def _address_of(self, node: AnyNode) -> str:
-        if isinstance(node, (LocalNode, Leader, Member)):
-            return node.address
-        for local in [] if self._local is None else self._local.nodes:
-            if node in (local.name, local.id, local.address):
-                return local.address
-        return self._member(node).address
+        if not isinstance(node, str):
+            return str(node.address)
+        return (self._faults.find(node) or self._member(node)).address
 
     def _member(self, node: AnyNode) -> Member:
         wanted = node if isinstance(node, str) else node.name
@@ -1186,20 +1079,6 @@ class Cluster(BaseCluster):
             told = ", ".join(f"{m.id} ({'alive' if m.alive else 'gone'})" for m in found)
             raise ConfigError(f"node={wanted!r}: {len(found)} members go by it, give an id: {told}")
         return found[0]
-
-    def _local_node(self, node: AnyNode | None) -> LocalNode:
-        self._check_open()
-        if self._local is None:
-            raise ConfigError(
-                "only the script that started a cluster (Cluster.local) can break its nodes"
-            )
-        if node is None:
-            raise ConfigError("node is None: nobody leads at the moment; wait_leader() first")
-        wanted = node if isinstance(node, str) else node.name
-        for found in self._local.nodes:
-            if wanted in (found.name, found.id, found.address):
-                return found
-        raise unknown_node(wanted, [n.name for n in self._local.nodes])
 
     def _note(self, node: LocalNode, what: str) -> None:
         row = fault_row(node.id, node.name, what)
@@ -1247,10 +1126,11 @@ class Cluster(BaseCluster):
             with current.lock:
                 if current.open_clusters.get(self.name) is self:
                     del current.open_clusters[self.name]
-            if self._failing is not None:
-                self._failing.stop(mend=False)
+            self._faults.stop()
             try:
-                if not self._owns_nodes:
+                if self._owns_nodes:
+                    self._remember()
+                else:
                     self._flush_last(self._close_timeout if timeout is None else timeout)
             finally:
                 try:
@@ -1260,6 +1140,19 @@ class Cluster(BaseCluster):
                         self._local.close()
                     if self._launched is not None:
                         self._launched.close()
+
+    def _remember(self) -> None:
+        """Read what a script may want to see after the nodes have ended."""
+        own = self._faults.own
+        running = [None] if own is None else [x.address for x in own.nodes if x.state == "running"]
+        if not running or not self._may_be_inspected:
+            return
+        with contextlib.suppress(HustingsError):
+            # Without a majority the client would search for a leader until its time is up.
+            is_led = own is None or own.has_majority()
+            self._last_status = self._client.status(None if is_led else running[0], _LAST_LOOK_S)
+            if self._last_status["leader_ready"]:
+                self._kept_tasks = KeptTasks(self._client.latest_tasks(MAX_KEPT, _LAST_LOOK_S))
 
     def _flush_last(self, timeout: float) -> None:
         try:
@@ -1360,15 +1253,14 @@ class Cluster(BaseCluster):
     def _finish(self) -> str:
         """Waits until everything submitted is done, but what is delayed until later, as long as a
         majority of the voters lives; returns why not all is, if it is not."""
-        if self._local is not None:
-            self._repair()
+        self._faults.repair()
         began, patience = time.monotonic(), _PATIENCE_S
         led_at = began
         untouched: dict[Stream[Any], tuple[int, float]] = {}
         while self._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
             now = time.monotonic()
             led_at = led_at if left is None else now
-            if self._local is not None and not self._local.has_majority():
+            if self._faults.own is not None and not self._faults.own.has_majority():
                 return "a majority of its voters is gone"
             if self._launched is not None and (why := self._launched.why_hopeless(now - led_at)):
                 return why
@@ -1381,19 +1273,6 @@ class Cluster(BaseCluster):
             return self._settle()
         except HustingsError as error:
             return str(error)
-
-    def _repair(self) -> None:
-        """Repair every fault that this script injected, except that killed nodes stay dead."""
-        assert self._local is not None
-        if self._failing is not None:
-            self._failing.stop()
-        for node in self._local.nodes:
-            if node.state == "frozen":
-                with contextlib.suppress(HustingsError, OSError):
-                    self.resume(node)
-        if self._links:
-            with contextlib.suppress(HustingsError):
-                self.heal()
 
     def _unfinished(self, *, delayed: bool = False) -> int | None:
         """Tasks without an outcome, and calls that wait on this side; with ``delayed`` also those
@@ -1459,6 +1338,7 @@ class Cluster(BaseCluster):
         """At the end of an interpreter that has not closed it."""
         if self._pid != os.getpid():
             return
+        self._may_be_inspected = False
         if self._owns_nodes:
             return self._end("" if self._on_exit == "cancel" else "with its script")
         try:
@@ -1473,7 +1353,7 @@ class Cluster(BaseCluster):
             return f"Cluster({self.name!r}, connected to {self._client.connected_to or 'nobody'})"
         alive = sum(n.alive for n in self._local.nodes)
         kind = "isolated" if self._isolated else "in this process"
-        broken = f", {self._links.count} links broken" if self._links.count else ""
+        broken = f", {self._faults.links.count} links broken" if self._faults.links.count else ""
         nodes = f"{alive} of {len(self._local.nodes)} nodes alive"
         return f"Cluster({self.name!r}, {nodes}, {kind}{broken})"
 
@@ -1487,7 +1367,7 @@ class Cluster(BaseCluster):
             leads = now.leader is not None and m.id == now.leader.id
             role = "leader" if leads else "voter" if m.voter else "worker"
             state = "alive" if m.alive else "gone"
-            state = "cut off" if not m.alive and self._links.is_cut(m.name) else state
+            state = "cut off" if not m.alive and self._faults.links.is_cut(m.name) else state
             rows.append((m.name, role, state, m.score_text, m.queued, m.running, m.address))
         broken = [str(fault) for fault in self.faults()]
         rows += [("", "", "fault", text, "", "", "") for text in broken[:MAX_SHOWN]]

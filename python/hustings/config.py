@@ -86,6 +86,7 @@ class ElectionConfig(_Section):
     rank_delay_s: float | None = None
     poll_patience_s: float | None = None
     lease_s: float | None = None
+    leadership_lease_s: float | None = None
     score_period_s: float | None = None
     score_tau_s: float | None = None
     handover_margin: float | None = None

@@ -1,5 +1,5 @@
-"""Loads for ``Cluster.local(loads=...)`` and for simulations: on one machine all nodes measure the
-same, so give each its own.
+"""Loads that change over time, for ``idle=`` of nodes, local clusters and simulations: on one
+machine all nodes measure the same, so give each its own.
 
 Every source but :func:`measured` is labelled synthetic in what the nodes report. Availabilities lie
 in [0, 1]; 1 is idle or plentiful. Random loads differ between nodes, and repeat with their seed.
@@ -13,6 +13,7 @@ import itertools
 import math
 import os
 import random
+import reprlib
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -234,6 +235,8 @@ def _points(recording: Recording, memory: float) -> Iterator[tuple[float, float,
             cells: list[Any] = [row.get(name) for name in COLUMNS]
         else:
             cells = [*row, None, None, None][:3]
+        if lacking := [name for name, x in zip(COLUMNS[:2], cells, strict=False) if x is None]:
+            raise ConfigError(f"recording, row {number}: {row!r} lacks {' and '.join(lacking)}")
         if cells[2] in (None, ""):
             cells[2] = memory
         try:
@@ -248,14 +251,19 @@ def _points(recording: Recording, memory: float) -> Iterator[tuple[float, float,
 def _table(path: str | os.PathLike[str]) -> Iterator[dict[str, str]]:
     """The rows of a CSV file below its header, whichever separator and decimal sign it has."""
     lines = read_text(path, RECORDING_LIMIT_BYTES).split("\n")
+    nearest: list[str] = []
     for first, line in enumerate(lines):
         for separator in SEPARATORS:
             header = [cell.strip(' "').lower() for cell in line.split(separator)]
             if {"time_s", "cpu"} <= set(header):
                 return _rows(path, lines, first, header, separator)
-    raise ConfigError(
-        f"{path}: no line names its columns; give a header with time_s, cpu and perhaps memory"
-    )
+            if len(header) > len(nearest) and set(header) & set(COLUMNS):
+                nearest = header
+    problem = "no line names its columns"
+    if nearest:
+        lacking = " and ".join(name for name in COLUMNS[:2] if name not in nearest)
+        problem = f"its header lacks {lacking}; it has {reprlib.repr(nearest)}"
+    raise ConfigError(f"{path}: {problem}; give a header with time_s, cpu and perhaps memory")
 
 
 def _rows(
@@ -308,11 +316,19 @@ def resolve(loads: LoadsArgument | None, names: Sequence[str]) -> list[dict[str,
         picked = list(loads)
     else:
         raise ConfigError(f"loads={loads!r}: give a source from hustings.loads, or one per node")
-    sources = [None if x is None else _source(f"loads[{i}]", x) for i, x in enumerate(picked)]
+    sources = [None if x is None else source_of(f"loads[{i}]", x) for i, x in enumerate(picked)]
     return [None if source is None else source.for_node(i) for i, source in enumerate(sources)]
 
 
-def _source(name: str, value: LoadSource | float) -> LoadSource:
+def choose_load(other_name: str, idle: Any, other: Any) -> Any:
+    """Return what was given as ``idle=`` or under its other name. Raises ``ConfigError``."""
+    if idle is not None and other is not None:
+        raise ConfigError(f"idle and {other_name} are two names of one argument; give only one")
+    return other if idle is None else idle
+
+
+def source_of(name: str, value: LoadSource | float) -> LoadSource:
+    """Return a source, or the one that is always this idle. ``name`` is for errors."""
     if isinstance(value, LoadSource):
         return value
     level = _ratio(name, value)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
+import pickle
 import signal
 import socket
 import threading
@@ -13,21 +13,32 @@ import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _core, certs
+from ._client.kept_tasks import KeptTasks
 from ._client.members import Leader, Member, Snapshot, html_table, score_text
+from ._client.registered import Registration
 from ._durations import Duration, as_seconds
+from ._local.arguments import MAX_SLOTS as MAX_SLOTS
+from ._local.arguments import MAX_VOTERS as MAX_VOTERS
+from ._local.arguments import Position as Position
+from ._local.arguments import check_data_dir as check_data_dir
+from ._local.arguments import check_position as check_position
+from ._local.arguments import check_slots as check_slots
+from ._local.arguments import check_voters as check_voters
+from ._local.arguments import cores as cores
 from ._local.group import NodeGroup
 from ._local.injector import check_live
 from ._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
-from ._local.single import DOWN, NAMES, SingleNode
-from ._numbers import plain
+from ._local.single import DOWN, ENDED, NAMES, SingleNode
 from ._platform import require_processes
 from ._portable import refuse_import
 from .config import Config
 from .errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
-from .loads import LoadSource, _source
+from .imports import asyncio
+from .leadership import Callback, Callbacks, LeadershipRequest
+from .loads import LoadSource, choose_load, source_of
 from .options import check_labels, check_resources
 from .registry import check_modules, declare_schedules, import_tasks, own_options
 from .scoring import ScoreFn, check_score_fn
@@ -36,11 +47,13 @@ from .tasks import Task, as_task, task
 if TYPE_CHECKING:
     from .history.events import EventLog
 
-Position: TypeAlias = "tuple[float, float] | tuple[float] | float"
-"""Where a node stands: two coordinates, or one on a line."""
+C = TypeVar("C", bound=Callback)
 
-MAX_SLOTS = 4_096
-"""Callbacks one node may run at once."""
+_INHERITED = (
+    "tasks slots allow_pickle allow_threads allow_faults config initializer initargs "
+    "max_tasks_per_runner memory score_fn"
+)
+"""The arguments that a node passes on to those that are added to its group."""
 
 
 def default_name(tls: str | None) -> str:
@@ -48,38 +61,6 @@ def default_name(tls: str | None) -> str:
     if tls is not None:
         return certs.read(tls).name
     return f"{socket.gethostname().split('.')[0]}-{os.getpid()}"
-
-
-def cores() -> int:
-    """Callbacks that this process has cores for: a part of a core, as a container may have it,
-    counts as one."""
-    return min(max(1, math.ceil(_core.usable_cores())), MAX_SLOTS)
-
-
-def check_position(value: object) -> tuple[float, float]:
-    """A position is two finite numbers, or one on a line. Raises ``ConfigError``."""
-    value = plain(value)
-    if isinstance(value, (int, float)) and not isinstance(value, bool):
-        value = (value, 0.0)
-    elif isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 1:
-        value = (value[0], 0.0)
-    if isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 2:
-        x, y = map(plain, value)
-        if all(
-            isinstance(c, (int, float)) and not isinstance(c, bool) and abs(c) < 1e12
-            for c in (x, y)
-        ):
-            return float(x), float(y)
-    raise ConfigError(f"position={value!r}: give two finite numbers, e.g. (0.0, 1.5), or one")
-
-
-def check_data_dir(value: object) -> str | None:
-    """A data directory is a path, or ``None``."""
-    if value is None:
-        return None
-    if not isinstance(value, (str, os.PathLike)) or not os.fspath(value):
-        raise ConfigError(f"data_dir={value!r}: give the path of a folder, or None")
-    return str(os.fspath(value))
 
 
 def check_endpoint(name: str, value: object, is_open: object) -> tuple[str, bool] | None:
@@ -92,14 +73,6 @@ def check_endpoint(name: str, value: object, is_open: object) -> tuple[str, bool
     if not isinstance(value, str):
         raise ConfigError(f"{name}={value!r}: give 'HOST:PORT', e.g. '127.0.0.1:0', or None")
     return value, bool(is_open)
-
-
-def check_slots(value: object, least: int = 1) -> int:
-    """Slots are a whole number from ``least`` to ``MAX_SLOTS``."""
-    value = plain(value)
-    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= MAX_SLOTS:
-        raise ConfigError(f"slots={value!r}: give a whole number from {least} to {MAX_SLOTS}")
-    return value
 
 
 def _addresses(join: Sequence[str]) -> list[str]:
@@ -148,7 +121,7 @@ def _own_position(name: str, position: Position | Mapping[str, Position]) -> Pos
 def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) -> Any:
     if load is None or isinstance(load, Mapping):
         return load
-    return _source("load", load).for_name(name)
+    return source_of("idle", load).for_name(name)
 
 
 class Node:
@@ -179,8 +152,12 @@ class Node:
 
     ``score_fn`` replaces the formula of the score: it gets a :class:`NodeLoad` four times a second
     and returns a number from 0 to 1. If it raises, hangs or returns something else, the node keeps
-    its last score and warns. ``load`` is synthetic: a number from 0 (busy) to 1 (idle), or a source
-    from :mod:`hustings.loads`. With ``config=Config(faults=...)`` the node fails at random.
+    its last score and warns. ``idle`` replaces the measurement: a number from 0 (busy) to 1 (idle),
+    or a source from :mod:`hustings.loads`. ``load`` is another name of it. With
+    ``config=Config(faults=...)`` the node fails at random.
+
+    A node that has stopped keeps its address, term, score, history, callbacks and functions, and
+    :meth:`start` starts it again.
 
     A node that starts replaces this process's node of the same name and address, so a notebook's
     cell can run again.
@@ -231,6 +208,7 @@ class Node:
         allow_pickle: bool = False,
         allow_threads: bool = False,
         allow_faults: bool = False,
+        idle: LoadSource | float | None = None,
         load: LoadSource | float | Mapping[str, Any] | None = None,
         config: Config | None = None,
         data_dir: str | os.PathLike[str] | None = None,
@@ -251,6 +229,7 @@ class Node:
         ca: str | os.PathLike[str] | None = None,
         score_fn: ScoreFn | None = None,
     ) -> None:
+        self._inherited = {key: x for key, x in locals().items() if key in _INHERITED.split()}
         self._join = _addresses(join)
         self._founders = check_founders(self._join, voters)
         self._voter, self._alone = voter, not self._join and voters is None
@@ -276,7 +255,7 @@ class Node:
             allow_pickle=bool(allow_pickle),
             allow_threads=bool(allow_threads),
             allow_faults=bool(allow_faults),
-            load=_own_load(name, load),
+            load=_own_load(name, choose_load("load", idle, load)),
             config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
             data_dir=check_data_dir(data_dir),
             runner_argv=runner_argv(),
@@ -299,6 +278,8 @@ class Node:
         weakref.finalize(self, self._single.release)
         self._has_replaced = False
         self._members: list[Member] = []
+        self._callbacks = Callbacks(self._single)
+        self._registrations: dict[str, Registration] = {}
         for function, reference in functions.items():
             self._register(function, reference=reference, own=own_options(reference))
         self._single.set_up(None, lambda x: declare_schedules(x, functions, bool(allow_pickle)))
@@ -325,27 +306,78 @@ class Node:
         reference = made.reference()
         if reference is not None:
             self._register(name, reference=reference)
-        else:
-            self._register(name, pickled=made.pickled())
+            return
+        copy = made.packer.pack_function()
+        self._register(name, pickled=pickle.dumps(copy.whole(), 5))
+        self._registrations[name] = Registration(made._function, name, copy)
 
     def task(self, fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
         """``@node.task``: makes a function a task and registers it on this node."""
 
         def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:
             made: Task[..., Any] = task(**options)(wrapped)
-            # The decorator still runs, so the module does not hold the task yet: register by value
-            # or by its place.
-            module, qualname = wrapped.__module__, wrapped.__qualname__
-            if module != "__main__" and "<" not in qualname:
-                self._register(made.name, reference=f"{module}:{qualname}")
-            else:
-                self.register(made.name, made)
+            self._register_task(made)
             return made
 
         return decorate if fn is None else decorate(fn)
 
+    def _register_task(self, made: Task[..., Any]) -> None:
+        # Its decorator still runs, so the module does not hold the task yet: register by value or
+        # by its place.
+        module, qualname = made._function.__module__, made._function.__qualname__
+        if module != "__main__" and "<" not in qualname:
+            self._register(made.name, reference=f"{module}:{qualname}")
+        else:
+            self.register(made.name, made)
+
+    def on_elected(self, fn: C) -> C:
+        """``@node.on_elected``: call ``fn(lead)`` when this node gains a :class:`Leadership`, or at
+        once if it holds one.
+
+        One thread calls the node's callbacks in turn, so those of :meth:`on_deposed` wait until
+        ``fn`` has returned: a long job runs ``while lead.held``. An exception is logged. A callback
+        may be late, and never holds up the node.
+
+        Raises:
+            ConfigError: The node has no vote, so it never leads.
+        """
+        self._require_vote("on_elected")
+        self._callbacks.add("on_elected", fn)
+        return fn
+
+    def on_deposed(self, fn: C) -> C:
+        """``@node.on_deposed``: call ``fn(lead)`` once after each leadership of this node has
+        ended, also by :meth:`stop` or :meth:`abort`. See :meth:`on_elected`."""
+        self._require_vote("on_deposed")
+        self._callbacks.add("on_deposed", fn)
+        return fn
+
+    def leadership(self, timeout: Duration | None = None) -> LeadershipRequest:
+        """``with node.leadership() as lead:``, or ``async with``, waits until this node holds a
+        :class:`Leadership`. The block is not interrupted when that ends: it checks ``lead.held``.
+        The end of the block does not end the leadership.
+
+        Raises:
+            ConfigError: The node has no vote, so it never leads.
+            StoppedError: The node is not started, or stops meanwhile.
+            WaitTimeoutError: It does not lead within ``timeout``.
+        """
+        self._require_vote("leadership")
+        return LeadershipRequest(self._single, timeout)
+
+    def _require_vote(self, what: str) -> None:
+        if not self._votes:
+            raise ConfigError(
+                f"{what}: node {self.name!r} is a worker and never leads; give it voter=True"
+            )
+
+    @property
+    def _votes(self) -> bool:
+        return bool(self._alone or self._founders or self._voter)
+
     def start(self, timeout: Duration = 30.0, *, wait: bool = True) -> Node:
-        """Listens, founds, joins or resumes, and waits until a leader is known.
+        """Listens, founds, joins or resumes, and waits until a leader is known. A node that has
+        stopped starts again at its address.
 
         With ``wait=False`` it returns at once, and the node runs until it is stopped. Founders need
         that, or :meth:`start_all`, if one thread starts them: nobody leads before all are there.
@@ -381,8 +413,8 @@ class Node:
         group, end = NodeGroup(nodes), time.monotonic() + as_seconds("timeout", timeout)
         if not group or not all(isinstance(node, Node) for node in group):
             raise ConfigError("start_all: give a list of nodes, [hs.Node('a'), hs.Node('b'), ...]")
-        if used := [node.name for node in group if node.state != "new"]:
-            raise StoppedError(f"node {used[0]!r} was started before; make a new Node")
+        for node in group:
+            node._require_ended()
         if len({node.name for node in group}) < len(group):
             raise ConfigError("start_all: give each node a name of its own")
         together = [node for node in group if node._alone]
@@ -404,6 +436,7 @@ class Node:
             for node in group:
                 node.abort()
             raise
+        group._make_current()
         return group
 
     @contextlib.contextmanager
@@ -428,8 +461,9 @@ class Node:
             raise
 
     def _begin(self) -> None:
+        is_new = self._state == "new"
         address = self.bind()
-        if self._alone and not self._node.founded:
+        if is_new and self._alone and not self._node.founded:
             warnings.warn(
                 f"node {self.name!r} founds a cluster of its own at {address}; to found one "
                 "together give every founder the same voters= and join=, to enter one give join=",
@@ -444,10 +478,15 @@ class Node:
         Raises ``BindError``, ``StorageError``, ``CorruptLogError``, ``DataDirLockedError``.
         """
         refuse_import()
-        if self._state != "new":
-            raise StoppedError(f"node {self.name!r} was started before; make a new Node")
+        self._require_ended()
+        if self._state == "killed" or self.failure is not None:
+            self._single.abort()
         self._has_replaced |= self._single.abort_namesake()
         return self._single.bind()
+
+    def _require_ended(self) -> None:
+        if self._state not in ("new", "stopped", "killed") and self.failure is None:
+            raise StoppedError(f"node {self.name!r} was started before and is {self._state}")
 
     def enter(self) -> None:
         """Founds or joins the cluster it was made for; returns at once."""
@@ -462,8 +501,9 @@ class Node:
                 "address must be "
                 "in the list, the same list on every founder"
             )
+        has_replaced, self._has_replaced = self._has_replaced, False
         self._single.enter(
-            has_replaced=self._has_replaced,
+            has_replaced=has_replaced,
             founders=founders,
             join=[] if founders else self._join,
             voter=bool(founders) or self._voter,
@@ -477,17 +517,21 @@ class Node:
     def stop(self, grace: float = 30.0) -> bool:
         """Hands over, finishes running tasks for up to ``grace`` seconds and ends. True: nothing
         was cut off."""
-        return self._node.stop(grace) if self._leave() else True
+        is_whole = self._node.stop(grace) if self._leave() else True
+        self._callbacks.wait_idle()
+        return is_whole
 
     async def stop_async(self, grace: float = 30.0) -> bool:
         """:meth:`stop` for a coroutine. Cancelled, it ends the node at once."""
         if not self._leave():
             return True
         try:
-            return await self._node.stop_async(grace)
+            is_whole = await self._node.stop_async(grace)
         except BaseException:  # cancelled: nobody would finish it
             self._node.abort()
             raise
+        await asyncio.to_thread(self._callbacks.wait_idle)
+        return is_whole
 
     def _leave(self) -> bool:
         """From now on it counts as stopped; true if there is somebody to say goodbye to."""
@@ -583,14 +627,15 @@ class Node:
 
     @property
     def state(self) -> str:
-        """``"new"``, ``"bound"``, ``"running"`` or ``"stopped"``; during a random failure
-        ``"killed"`` or ``"frozen"``."""
+        """``"new"``, ``"bound"``, ``"running"`` or ``"stopped"``; during a fault ``"frozen"``, or
+        ``"killed"`` if that is a random failure."""
         return self._state
 
     @property
     def role(self) -> str:
-        """``"leader"``, ``"candidate"``, ``"follower"`` or ``"worker"``; during a random
-        failure its :attr:`state`."""
+        """``"leader"``, ``"candidate"``, ``"follower"`` or ``"worker"``; while it does not
+        run, its :attr:`state`. After a partition two nodes may say ``"leader"`` for a moment; to
+        act as the only one, use :meth:`leadership`."""
         return str(self._single.status()["role"])
 
     @property
@@ -610,7 +655,7 @@ class Node:
 
     @property
     def leader(self) -> Leader | None:
-        """Whom it takes for the leader."""
+        """The leader known to this node."""
         return Leader.from_status(self._single.status())
 
     @property
@@ -625,6 +670,10 @@ class Node:
             self._members = self.members()
         return self._members
 
+    @property
+    def _kept_tasks(self) -> KeptTasks:
+        return self._single.latest_tasks()
+
     def members(self) -> list[Member]:
         """The members it knows: all of them if it votes; a worker of more than 64 knows the voters
         and some others."""
@@ -636,7 +685,9 @@ class Node:
 
     def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
         """Tasks as this node knows them, as ``Cluster.tasks`` has them: a follower may be behind,
-        and a node that does not vote knows none."""
+        and a node that does not vote knows none. One that does not run has its latest 5 000."""
+        if self._state in ENDED:
+            return self._kept_tasks.tasks(state, limit)
         return self._node.tasks(state, limit)
 
     def metrics(self) -> dict[str, int]:
@@ -655,7 +706,7 @@ class Node:
         self.stop()
 
     async def __aenter__(self) -> Node:
-        return self if self._state == "running" else await self.start_async()
+        return self if self._state in ("running", "frozen") else await self.start_async()
 
     async def __aexit__(
         self,
@@ -670,7 +721,7 @@ class Node:
 
     def _repr_html_(self) -> str:
         rows = [("id", self.id), ("address", self.address or "-"), ("state", self._state)]
-        if self._state == "running":
+        if self._state == "running" or (self._state in ENDED and self.load):
             score = score_text(self.score, self.load["synthetic"])
             rows += [("role", self.role), ("term", str(self.term)), ("score", score)]
             rows += [("fault", str(fault)) for fault in self.snapshot().faults]
@@ -695,23 +746,3 @@ def check_founders(join: Sequence[str], voters: int | None) -> list[str]:
             "themselves included"
         )
     return sorted(join)
-
-
-MAX_VOTERS = 7
-"""More voters than this make every commit slower and hardly anything safer."""
-
-
-def check_voters(voters: object, most: int) -> int:
-    """Refuses impossible voter counts and warns about even ones."""
-    if isinstance(voters, bool) or not isinstance(voters, int) or not 1 <= voters <= most:
-        raise ConfigError(
-            f"voters={voters!r}: give a whole number from 1 to {most}; 3 or 5 is usual"
-        )
-    if voters % 2 == 0:
-        warnings.warn(
-            f"voters={voters} is even: it survives no more failures than {voters - 1} and needs "
-            "more votes",
-            HustingsWarning,
-            stacklevel=4,
-        )
-    return voters

@@ -40,7 +40,7 @@ def split_vote(seed: int = 0) -> Replay:
 
 def stale_log(seed: int = 0) -> Replay:
     """A follower misses some entries, and is the first to campaign when the leader dies. Nobody
-    votes for it. Plain Raft."""
+    votes for it, but all take over its term. Plain Raft."""
     script = [(_FAULT_S - 0.09, "cut", "leader", "n3"), (_FAULT_S, "kill", "leader")]
     for run in _runs(seed, script=script, writes_per_s=30):
         refused = [r["cause"] for r in run.events.filter("vote_refused") if r["at_us"] > _FAULT_US]

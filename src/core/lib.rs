@@ -7,6 +7,7 @@ pub mod election;
 pub mod engine;
 pub mod error;
 pub mod ids;
+pub mod leadership;
 pub mod load;
 pub mod messages;
 mod outbox;

@@ -1,5 +1,6 @@
 //! The only source of time: a monotonic clock for decisions, the wall clock for timestamps.
 
+use crate::platform::boot_time;
 use hustings_core::MonotonicTime;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -65,6 +66,15 @@ impl Clock {
     pub fn now(&self) -> MonotonicTime {
         let pace = self.pace();
         if pace.frozen { pace.moment } else { self.moment_of(&pace) }
+    }
+
+    /// The time for leaderships. It runs on while this clock is frozen or the machine is suspended, and cannot be
+    /// compared with [`Clock::now`]. Only in a simulation does it follow [`Clock::set_rate`].
+    pub fn lease_time(&self) -> MonotonicTime {
+        match self.epoch {
+            Some(_) => self.moment_of(&self.pace()),
+            None => START.after(boot_time::now()),
+        }
     }
 
     /// The tokio instant at which this clock reaches `moment`, for sleeping.

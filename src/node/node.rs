@@ -209,6 +209,7 @@ impl Node {
 
     /// Stops at once like a crash and kills the runners. With a data directory, waits for the sync in progress.
     pub fn abort(&self) {
+        self.parts.view.consensus.iter().for_each(|consensus| consensus.end_leadership());
         self.parts.pool.abort();
         let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(runtime) = runtime {
@@ -274,6 +275,34 @@ impl Node {
         links.partition(&[vec![self.id()], others])
     }
 
+    /// Sets or removes faults. Unlike a client, the node's own process needs no `allow_faults` for that.
+    pub fn inject_faults(&self, request: proto::InjectFaultsRequest) -> Result<()> {
+        self.parts.status.faults.apply(request)
+    }
+
+    /// From now on, this node claims a leadership whenever it leads.
+    pub fn want_leadership(&self) {
+        if let (Some(consensus), Some(handle)) = (&self.parts.view.consensus, self.handle()) {
+            let _in_runtime = handle.enter();
+            consensus.want_leadership();
+        }
+    }
+
+    /// The token of the leadership that this node holds right now.
+    pub fn held_leadership(&self) -> Option<u64> {
+        self.parts.view.consensus.as_ref()?.held_leadership()
+    }
+
+    /// Waits until [`Node::held_leadership`] differs from `known`, for at most `timeout`.
+    pub async fn leadership_change(&self, known: Option<u64>, timeout: Duration) {
+        match &self.parts.view.consensus {
+            Some(consensus) => {
+                let _ = tokio::time::timeout(timeout, consensus.leadership_change(known)).await;
+            }
+            None => tokio::time::sleep(timeout).await,
+        }
+    }
+
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
         let shutdown = self.parts.shutdown.clone();
@@ -300,6 +329,11 @@ impl Node {
         let query =
             TaskQuery { filter, wanted: Vec::new(), after: None, limit, only: Default::default() };
         self.parts.driver.ask(|answer| Request::Tasks(query, answer)).await
+    }
+
+    /// The `limit` tasks that were accepted last, with their histories, as this node knows them.
+    pub async fn latest_tasks(&self, limit: usize) -> Result<proto::ListTasksResponse> {
+        self.parts.driver.ask(|answer| Request::LatestTasks(limit, answer)).await
     }
 
     /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads.

@@ -14,6 +14,7 @@ use super::records::{
     explanation_dict, failed_dict, record_dicts, schedule_dict, status_dict, task_dict,
 };
 use super::runtime::{self, Live, Resident, parse_seconds, process};
+use super::task_list::TaskList;
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
@@ -427,6 +428,13 @@ impl Client {
             home.client.find_tasks(wanted, &only, limit, timeout).await
         })?;
         listed.tasks.iter().map(|task| task_dict(py, task)).collect()
+    }
+
+    /// The `limit` tasks that were accepted last, with their histories.
+    fn latest_tasks(&self, py: Python<'_>, limit: u32, timeout: f64) -> PyResult<TaskList> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        self.ask(py, |home| async move { home.client.latest_tasks(limit, timeout).await })
+            .map(TaskList)
     }
 
     /// Failed tasks, the latest first, and the number of all that match the filter.

@@ -11,6 +11,7 @@ mod errors;
 mod faults;
 mod future;
 mod inline;
+mod interruption;
 mod journal;
 mod logs;
 mod node;
@@ -29,6 +30,7 @@ mod scheduler_simulation;
 mod simulation;
 mod stream;
 mod task_history;
+mod task_list;
 mod threads;
 
 use hustings_node::platform;
@@ -83,6 +85,8 @@ mod _core {
     use super::stream::ItemReader;
     #[pymodule_export]
     use super::task_history::check_history;
+    #[pymodule_export]
+    use super::task_list::TaskList;
     #[pymodule_export]
     use super::{fingerprint, mentions, share_arenas, shared_folder, shutdown, usable_cores};
     #[pymodule_export]

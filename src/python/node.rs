@@ -3,8 +3,10 @@
 use super::arguments::{function_source, parse_codec, parse_resources, parse_schedule};
 use super::config::config_from;
 use super::errors;
+use super::faults::{self, Link};
 use super::records::{load_dict, record_dicts, status_dict, task_dict};
 use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, process};
+use super::task_list::TaskList;
 use super::threads::NodeThreads;
 use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
@@ -14,6 +16,7 @@ use hustings_core::registry::OwnOptions;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
+use hustings_node::client::messages::InjectFaultsRequest;
 use hustings_node::client::words;
 use hustings_node::dashboard::{Endpoint, Endpoints};
 use hustings_node::load::{LoadSource, OwnScore};
@@ -240,6 +243,44 @@ impl Node {
         let id = |text: &String| u64::from_str_radix(text, 16).map(NodeId);
         let others: Vec<NodeId> = others.iter().map(id).collect::<Result<_, _>>()?;
         self.running(py)?.node.isolate(others).map_err(|error| errors::raise(py, error))
+    }
+
+    /// Sets or removes faults, with the arguments of `Client.inject_faults`.
+    #[pyo3(signature = (links, *, heal=false, clock_rate=None, quiet=false, note=String::new()))]
+    fn inject_faults(
+        &self,
+        py: Python<'_>,
+        links: Vec<Link>,
+        heal: bool,
+        clock_rate: Option<f64>,
+        quiet: bool,
+        note: String,
+    ) -> PyResult<()> {
+        let request = faults::request(py, links)?;
+        let request = InjectFaultsRequest { heal, clock_rate, quiet, note, ..request };
+        self.running(py)?.node.inject_faults(request).map_err(|error| errors::raise(py, error))
+    }
+
+    /// The token of the leadership that the node holds right now. In a forked child there is none.
+    #[getter]
+    fn leadership(&self) -> Option<u64> {
+        self.running.get().filter(|_| self.generation == generation())?.node.held_leadership()
+    }
+
+    /// Has the node claim leaderships, and blocks until `leadership` differs from `known`, or for `timeout` seconds.
+    fn watch_leadership(&self, py: Python<'_>, known: Option<u64>, timeout: f64) -> PyResult<()> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        let running = self.running(py)?.clone();
+        running.node.want_leadership();
+        process(py)?.block(py, async move { running.node.leadership_change(known, timeout).await })
+    }
+
+    /// The `limit` tasks that were accepted last, with their histories, as this node knows them.
+    fn latest_tasks(&self, py: Python<'_>, limit: usize) -> PyResult<TaskList> {
+        let running = self.running(py)?.clone();
+        process(py)?
+            .block_on(py, async move { running.node.latest_tasks(limit).await })
+            .map(TaskList)
     }
 
     #[getter]

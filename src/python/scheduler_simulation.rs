@@ -2,6 +2,7 @@
 
 use super::config::config_from;
 use super::errors;
+use super::interruption::{raise, run_one};
 use super::records::row_dict;
 use super::simulation::seconds;
 use super::task_history::{task_row_dict, verdict_dict};
@@ -21,7 +22,9 @@ pub(super) fn run_shop<'py>(
 ) -> PyResult<Bound<'py, PyDict>> {
     let wanted: bool = spec.get_item("rows")?.extract()?;
     let spec = spec_from(spec)?;
-    let ran = py.detach(|| run(&spec)).map_err(|e| errors::raise(py, e))?;
+    let ran = run_one(py, |interrupt| {
+        run(&SchedulerSpec { interrupt: interrupt.clone(), ..spec.clone() }).map_err(raise)
+    })?;
     let dict = figures_dict(py, &ran.figures)?;
     dict.set_item("began_us", ran.began_us)?;
     dict.set_item("checked", verdict_dict(py, &ran.verdict)?)?;
@@ -116,6 +119,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<SchedulerSpec> {
     };
     let deaths: Vec<f64> = spec.get_item("leader_dies_at_s")?.extract()?;
     Ok(SchedulerSpec {
+        interrupt: Default::default(),
         machines: spec.get_item("workers")?.extract()?,
         slots: spec.get_item("slots")?.extract()?,
         speeds: spec.get_item("speeds")?.extract()?,

@@ -2,15 +2,18 @@
 
 use super::config::config_from;
 use super::errors;
+use super::interruption::{raise, run_all, run_one};
 use super::node::load_source;
 use super::records::{load_dict, row_dict};
 use super::task_history::{task_row_dict, verdict_dict};
 use hustings_core::error::Error;
+use hustings_core::load::Position;
 use hustings_node::net::faults::LinkFault;
 use hustings_sim::bugs::Bug;
 use hustings_sim::chronicle::LeadershipPeriod;
 use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::hours::{self, Broken, HoursSpec};
+use hustings_sim::interrupt::Interrupt;
 use hustings_sim::loads::{Loads, ScoreFn, Spikes};
 use hustings_sim::messages::{LogTail, Message, Wait};
 use hustings_sim::script::{Action, Step, Who};
@@ -19,9 +22,7 @@ use hustings_sim::world::NetworkModel;
 use hustings_sim::{Run, Spec, simulate};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyMapping};
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of runs in one sweep.
@@ -35,11 +36,15 @@ pub(super) fn run_simulation<'py>(
     py: Python<'py>,
     spec: &Bound<'py, PyMapping>,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let spec = spec_from(spec)?;
-    let run = py.detach(|| alone(spec)).map_err(|e| errors::raise(py, e))?;
+    let spec = spec.clone().unbind();
+    let run = run_one(py, |interrupt| {
+        let spec = Python::attach(|py| spec_from(spec.bind(py)))?;
+        simulate(Spec { interrupt: interrupt.clone(), ..spec }).map_err(raise)
+    })?;
     let dict = summary_dict(py, &run)?;
     let rows = PyList::empty(py);
     for (seq, row) in run.rows.iter().enumerate() {
+        py.check_signals()?;
         rows.append(row_dict(py, seq as u64 + 1, row)?)?;
     }
     dict.set_item("rows", rows)?;
@@ -54,7 +59,7 @@ pub(super) fn run_simulation<'py>(
     Ok(dict)
 }
 
-/// Runs `spec` once for every seed on `threads` threads. Releases the GIL; Ctrl-C is checked between runs.
+/// Runs `spec` once for every seed on `threads` threads. Releases the GIL.
 #[pyfunction]
 pub(super) fn run_sweep<'py>(
     py: Python<'py>,
@@ -64,20 +69,14 @@ pub(super) fn run_sweep<'py>(
 ) -> PyResult<Vec<Bound<'py, PyDict>>> {
     check_sweep(seeds.len(), threads).map_err(|e| errors::raise(py, e))?;
     spec_from(spec)?;
-    let (spec, next) = (spec.clone().unbind(), AtomicUsize::new(0));
-    let finished = py.detach(|| {
-        let (sender, receiver) = mpsc::channel();
-        std::thread::scope(|scope| {
-            for _ in 0..threads.min(seeds.len()) {
-                let (sender, spec, next, seeds) = (sender.clone(), &spec, &next, &seeds);
-                scope.spawn(move || work(spec, next, seeds, &sender));
-            }
-            drop(sender);
-            let collected = collect(&receiver, seeds.len());
-            // The other threads find no more work and end.
-            next.store(seeds.len(), SeqCst);
-            collected
-        })
+    let spec = spec.clone().unbind();
+    let finished = run_all(py, (seeds.len(), threads), |turn, interrupt| {
+        let mut spec = Python::attach(|py| spec_from(spec.bind(py)))?;
+        (spec.seed, spec.interrupt) = (seeds[turn], interrupt.clone());
+        if let Some(failures) = &mut spec.failures {
+            failures.seed = spec.seed;
+        }
+        Ok(Run { rows: Vec::new(), task_rows: Vec::new(), ..simulate(spec).map_err(raise)? })
     })?;
     finished.iter().map(|run| summary_dict(py, run)).collect()
 }
@@ -133,57 +132,6 @@ fn check_sweep(runs: usize, threads: usize) -> Result<(), Error> {
     Ok(())
 }
 
-fn work(
-    spec: &Py<PyMapping>,
-    next: &AtomicUsize,
-    seeds: &[u64],
-    sender: &mpsc::Sender<(usize, PyResult<Run>)>,
-) {
-    loop {
-        let turn = next.fetch_add(1, SeqCst);
-        let Some(seed) = seeds.get(turn) else { return };
-        let made = Python::attach(|py| spec_from(spec.bind(py)));
-        let ran = made.and_then(|mut spec| {
-            spec.seed = *seed;
-            if let Some(failures) = &mut spec.failures {
-                failures.seed = *seed;
-            }
-            let run =
-                simulate(spec).map(|run| Run { rows: Vec::new(), task_rows: Vec::new(), ..run });
-            run.map_err(|e| Python::attach(|py| errors::raise(py, e)))
-        });
-        if sender.send((turn, ran)).is_err() {
-            return;
-        }
-    }
-}
-
-fn collect(receiver: &mpsc::Receiver<(usize, PyResult<Run>)>, runs: usize) -> PyResult<Vec<Run>> {
-    let mut done: Vec<(usize, Run)> = Vec::with_capacity(runs);
-    loop {
-        match receiver.recv_timeout(Duration::from_millis(100)) {
-            Ok((turn, run)) => done.push((turn, run?)),
-            Err(mpsc::RecvTimeoutError::Timeout) => Python::attach(|py| py.check_signals())?,
-            Err(mpsc::RecvTimeoutError::Disconnected) => break,
-        }
-    }
-    done.sort_by_key(|(turn, _)| *turn);
-    Ok(done.into_iter().map(|(_, run)| run).collect())
-}
-
-/// Runs on a new thread: the caller's thread may belong to a runtime, and its random state must not change.
-fn alone(spec: Spec) -> Result<Run, Error> {
-    let slot = Mutex::new(None);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let run = simulate(spec);
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(run);
-        });
-    });
-    let ran = slot.into_inner().unwrap_or_else(PoisonError::into_inner);
-    ran.unwrap_or_else(|| Err(Error::Consensus { problem: "the simulation died".into() }))
-}
-
 /// Kind, answer, term, sender, receiver, microseconds when it was sent and ended, and its fate.
 type MessageTuple<'a> = (&'a str, &'a str, u64, &'a str, &'a str, u64, u64, &'a str);
 
@@ -208,6 +156,8 @@ fn summary_dict<'py>(py: Python<'py>, run: &Run) -> PyResult<Bound<'py, PyDict>>
     let reigns: Vec<_> =
         run.reigns.iter().map(|reign| reign_dict(py, run, reign)).collect::<PyResult<_>>()?;
     dict.set_item("reigns", reigns)?;
+    let unfinished = run.unfinished.map(|(cause, since)| (cause.as_str(), since.as_secs_f64()));
+    dict.set_item("unfinished", unfinished)?;
     let violations: Vec<_> =
         run.violations.iter().map(|v| (v.promise, v.at.as_secs_f64(), v.problem.clone())).collect();
     dict.set_item("violations", violations)?;
@@ -268,6 +218,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     let recorded = recorded.into_iter().map(|(from, until)| {
         Ok((duration(py, "recorded_s", from)?, duration(py, "recorded_s", until)?))
     });
+    let positions: BTreeMap<String, (f64, f64)> = spec.get_item("positions")?.extract()?;
     let bug: Option<String> = spec.get_item("bug")?.extract()?;
     let bug = bug.map(|name| Bug::parse(&name)).transpose().map_err(|e| errors::raise(py, e))?;
     Ok(Spec {
@@ -291,6 +242,9 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         bug,
         stop_at_violation: spec.get_item("stop_at_violation")?.extract()?,
         recorded: recorded.collect::<PyResult<_>>()?,
+        positions: positions.into_iter().map(|(name, (x, y))| (name, Position { x, y })).collect(),
+        leaderships: false,
+        interrupt: Interrupt::default(),
     })
 }
 
@@ -368,6 +322,7 @@ fn who(name: String) -> Who {
     match name.as_str() {
         "leader" => Who::Leader,
         "best" => Who::Best,
+        "follower" => Who::Follower,
         _ => Who::Named(name.into()),
     }
 }
@@ -392,6 +347,9 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         "freeze" => Action::Freeze(one()?),
         "resume" => Action::Resume(one()?),
         "isolate" => Action::Isolate(one()?),
+        "reconnect" => Action::Reconnect(one()?),
+        "campaign" => Action::Campaign(one()?),
+        "lag" => Action::Lag(one()?),
         "partition" => {
             let groups: Vec<Vec<String>> = arguments.extract()?;
             let groups = groups.into_iter().map(|group| group.into_iter().map(who).collect());

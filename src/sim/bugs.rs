@@ -15,7 +15,7 @@ use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::{EntryState, JournalChange};
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::Input;
-use hustings_node::net::raft_transport::Reply;
+use hustings_node::net::raft_transport::{HeartbeatReply, Reply};
 use hustings_node::storage::Stores;
 use std::sync::Arc;
 
@@ -43,6 +43,12 @@ pub enum Bug {
     PollIgnored,
     /// Voters call each other only at the addresses in the log.
     AddressNotLearned,
+    /// A voter that refuses a candidate with an older log keeps its own, lower term.
+    HigherTermIgnored,
+    /// A message without an answer renews a leadership.
+    SilenceRenews,
+    /// A leadership is measured by a clock that stops while its node is frozen.
+    LeaseClockStops,
     /// A disk reports a sync that did not happen.
     SyncForgets,
     /// The last record of a log is accepted although it was only partly written.
@@ -102,7 +108,12 @@ pub const BUGS: &[(&str, Bug)] = &[
     ("stale_read", Bug::StaleRead),
     ("poll_ignored", Bug::PollIgnored),
     ("address_not_learned", Bug::AddressNotLearned),
+    ("higher_term_ignored", Bug::HigherTermIgnored),
 ];
+
+/// Bugs of leaderships, for simulations whose scripts ask for them.
+pub const LEADERSHIP_BUGS: &[(&str, Bug)] =
+    &[("silence_renews", Bug::SilenceRenews), ("lease_clock_stops", Bug::LeaseClockStops)];
 
 /// Bugs of tasks and disks, for simulations that have some.
 pub const TASK_BUGS: &[(&str, Bug)] = &[
@@ -234,6 +245,31 @@ pub(super) fn grant_wrongly(
         _ => false,
     };
     wrong.then(|| grant(request))
+}
+
+/// Refuses a candidate with an older log before the voter has seen its term, if the bug demands it.
+pub(super) fn refuse_unseen(
+    bug: Option<Bug>,
+    term: Term,
+    (theirs, mine): (End, End),
+) -> Option<pb::VoteResponse> {
+    let vote = Some(pb::Vote { term, ..Default::default() });
+    let last_log = Some(pb::LogId { term: mine.0, index: mine.1 });
+    let is_wrong = bug == Some(Bug::HigherTermIgnored) && theirs < mine;
+    is_wrong.then_some(pb::VoteResponse { vote, granted: false, last_log })
+}
+
+/// Makes up the answer of a silent voter to a leader's table, if the bug demands it.
+pub(super) fn answer_for_the_silent(
+    bug: Option<Bug>,
+    term: Term,
+    answer: Reply<HeartbeatReply>,
+) -> Reply<HeartbeatReply> {
+    if bug != Some(Bug::SilenceRenews) {
+        return answer;
+    }
+    let made_up = HeartbeatReply { term, score: 0.0, load: Default::default(), last_log: (0, 0) };
+    async move { Ok(answer.await.unwrap_or(made_up)) }.boxed()
 }
 
 fn grant(request: &pb::VoteRequest) -> pb::VoteResponse {

@@ -65,6 +65,7 @@ struct Loss {
 pub(crate) struct Chronicle {
     reigns: Vec<LeadershipPeriod>,
     loss: Option<Loss>,
+    stepped_down: Option<Duration>,
 }
 
 impl Chronicle {
@@ -74,6 +75,11 @@ impl Chronicle {
             RecordKind::HandoverStarted => {
                 let at = world.elapsed();
                 self.loss = Some(Loss { at, best: Some(record.subject), planned: true });
+            }
+            RecordKind::SteppedDown
+                if self.reigns.last().is_some_and(|r| r.term == record.term) =>
+            {
+                self.stepped_down = Some(world.elapsed());
             }
             RecordKind::Fault => self.on_fault(world),
             _ => {}
@@ -90,12 +96,24 @@ impl Chronicle {
         std::mem::take(&mut self.reigns)
     }
 
+    /// If nobody leads now: why an election began, and when.
+    pub(super) fn unfinished(&self, world: &World) -> Option<(Cause, Duration)> {
+        match (self.reigns.last(), self.loss) {
+            (None, _) => Some((Cause::Founding, Duration::ZERO)),
+            (Some(reign), _) if still_leads(world, reign) => None,
+            (_, Some(Loss { at, planned: true, .. })) => Some((Cause::Handover, at)),
+            (_, Some(Loss { at, planned: false, .. })) => Some((Cause::Failover, at)),
+            (_, None) => Some((Cause::Needless, self.stepped_down.unwrap_or(world.elapsed()))),
+        }
+    }
+
     fn on_leader(&mut self, world: &World, leader: NodeId, term: Term) {
         let before = self.reigns.last();
         if before.is_some_and(|reign| reign.term >= term) {
             return;
         }
         let loss = self.loss.take();
+        self.stepped_down = None;
         let cause = match (before, loss) {
             (None, _) => Cause::Founding,
             (Some(_), Some(Loss { planned: true, .. })) => Cause::Handover,
@@ -118,19 +136,22 @@ impl Chronicle {
 
     fn on_fault(&mut self, world: &World) {
         let Some(reign) = self.reigns.last() else { return };
-        // A leader that died and was started again leads no more.
-        let leads = world.holder(reign.leader).is_some_and(|post| {
-            let view = post.consensus.view();
-            let leads_on = view.role == RaftRole::Leader && view.term == reign.term;
-            leads_on && reaches_majority(world, &post)
-        });
-        if leads {
+        if still_leads(world, reign) {
             self.loss = self.loss.filter(|loss| loss.planned);
         } else if self.loss.is_none_or(|loss| loss.planned) {
             let best = best_survivor(world, reign.leader);
             self.loss = Some(Loss { at: world.elapsed(), best, planned: false });
         }
     }
+}
+
+/// A leader that died and was started again leads no more.
+fn still_leads(world: &World, reign: &LeadershipPeriod) -> bool {
+    world.holder(reign.leader).is_some_and(|post| {
+        let view = post.consensus.view();
+        let leads_on = view.role == RaftRole::Leader && view.term == reign.term;
+        leads_on && reaches_majority(world, &post)
+    })
 }
 
 fn well(post: &SimVoter) -> bool {

@@ -224,8 +224,9 @@ impl Director {
         }
     }
 
-    fn repair_links(&self, name: &Arc<str>) {
+    pub(super) fn repair_links(&self, name: &Arc<str>) {
         let Some((id, ..)) = self.world().soul(name) else { return };
+        self.world().lags().retain(|(_, voter)| *voter != id);
         for other in self.ids() {
             for (from, to) in [(id, other), (other, id)] {
                 // Removing a fault never fails.

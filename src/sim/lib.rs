@@ -22,7 +22,9 @@ pub mod failures;
 mod founding;
 pub mod hours;
 pub mod inline;
+pub mod interrupt;
 pub(crate) mod invariants;
+mod leaderships;
 pub mod loads;
 pub mod messages;
 mod moves;
@@ -43,18 +45,19 @@ pub mod workload;
 pub mod world;
 
 use bugs::Bug;
-use chronicle::LeadershipPeriod;
+use chronicle::{Cause, LeadershipPeriod};
 use clients::{Client, Crowd};
 use diary::{Diary, TaskRow};
 use failures::{FailureKind, Failures, LONGEST_DELAY};
 use hustings_core::config::Config;
-use hustings_core::election::membership::MAX_VOTERS;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId};
+use hustings_core::load::Position;
 use hustings_core::record::RecordKind;
 use hustings_core::rng::SeededRng;
 use hustings_node::platform::random;
 use hustings_node::platform::spawn;
+use interrupt::Interrupt;
 use invariants::{Observer, Violation};
 use loads::{Loads, ScoreFn};
 use messages::{LogTail, Message, Recorder, Wait};
@@ -69,6 +72,8 @@ use work::Work;
 use workload::Ledger;
 use world::{NetworkModel, Row, World};
 
+/// Voters of one simulation. Textbooks use more than a live cluster may have.
+pub const MAX_VOTERS: usize = 9;
 pub(crate) const MAX_DURATION: Duration = Duration::from_secs(366 * 86_400);
 /// Longest delay of one message.
 const LONGEST_WAY: Duration = Duration::from_secs(10);
@@ -120,6 +125,11 @@ pub struct Spec {
     pub stop_at_violation: bool,
     /// Times whose messages are recorded, in order and without overlaps.
     pub recorded: Vec<(Duration, Duration)>,
+    /// Where nodes stand, by name. The others are at the origin.
+    pub positions: BTreeMap<String, Position>,
+    /// True if a script on each voter asks for the leadership.
+    pub leaderships: bool,
+    pub interrupt: Interrupt,
 }
 
 impl Default for Spec {
@@ -148,6 +158,9 @@ impl Default for Spec {
             bug: None,
             stop_at_violation: false,
             recorded: Vec::new(),
+            positions: BTreeMap::new(),
+            leaderships: false,
+            interrupt: Interrupt::default(),
         }
     }
 }
@@ -161,6 +174,10 @@ pub struct Run {
     pub dropped: u64,
     /// Periods of leadership, in order.
     pub reigns: Vec<LeadershipPeriod>,
+    /// If nobody leads at the end: why an election began, and when.
+    pub unfinished: Option<(Cause, Duration)>,
+    /// Number of leaderships that scripts have held.
+    pub leaderships: u64,
     pub violations: Vec<Violation>,
     /// Number of facts that the invariants checked.
     pub facts: u64,
@@ -269,11 +286,26 @@ pub fn simulate(spec: Spec) -> Result<Run> {
 
 async fn run_spec(mut spec: Spec) -> Result<Run> {
     spec.config.score.seed = spec.seed;
-    let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
+    spec.config.election.max_voters = MAX_VOTERS;
     let voters: BTreeSet<NodeId> = (1..=spec.nodes as u64).map(NodeId).collect();
     let observer = Observer::new(&spec.config, &spec.ways, longest_fault(&spec), voters);
-    let recorder = Recorder::new(spec.recorded);
-    let world = Arc::new(World::new(spec.ways, spec.bug, observer, recorder));
+    let recorder = Recorder::new(std::mem::take(&mut spec.recorded));
+    let mut world = World::new(spec.ways.clone(), spec.bug, observer, recorder);
+    (world.is_plain, world.positions) = (spec.config.election.plain, spec.positions.clone());
+    let (world, ledger) = (Arc::new(world), Arc::new(Ledger::default()));
+    let played = spec.interrupt.clone().run(play(spec, &world, &ledger)).await;
+    match played {
+        Ok(run) => Ok(close(&world, &ledger, run).await),
+        Err(error) => {
+            end_nodes(&world).await;
+            Err(error)
+        }
+    }
+}
+
+/// Starts the nodes and their clients, lets the time pass, and repairs everything if that is asked for.
+async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
+    let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
     let config = Arc::new(spec.config);
     let loads: BTreeMap<Arc<str>, Loads> = names.iter().cloned().zip(spec.loads).collect();
     let nodes = Nodes::new(
@@ -304,7 +336,10 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     if spec.work.as_ref().is_some_and(|work| work.schedules) {
         spawn(timetable::keep(world.clone(), crowd.clone()));
     }
-    let (ledger, director) = (Arc::new(Ledger::default()), Director { nodes });
+    if spec.leaderships {
+        spawn(leaderships::watch(world.clone()));
+    }
+    let director = Director { nodes };
     spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
     spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
     spawn(workload::dispatch(world.clone(), config.election.clone()));
@@ -319,7 +354,7 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     let is_whole = tokio::select! {
         biased;
         () = score_failed.notified() => false,
-        () = wait(&world, spec.duration, spec.stop_at_violation) => true,
+        () = wait(world, spec.duration, spec.stop_at_violation) => true,
     };
     for task in playing {
         task.abort();
@@ -327,14 +362,13 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     let (mut healed, mut drained) = (None, None);
     if spec.heal && is_whole && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
         director.repair_all().await;
-        healed = ending::serve_again(&world, &ledger, config.election.suspicion_max).await;
+        healed = ending::serve_again(world, ledger, config.election.suspicion_max).await;
         if spec.work.is_some() && healed.is_some() {
-            drained = ending::drain(&world, &crowd).await;
-            value_audit::settle(&world).await;
+            drained = ending::drain(world, &crowd).await;
+            value_audit::settle(world).await;
         }
     }
-    let run = Run { healed, drained, values: world.count_values(|all| *all), ..Run::default() };
-    Ok(close(&world, &ledger, run).await)
+    Ok(Run { healed, drained, values: world.count_values(|all| *all), ..Run::default() })
 }
 
 /// Waits until the virtual time `until`.
@@ -347,20 +381,24 @@ async fn wait(world: &World, until: Duration, stop_at_violation: bool) {
     }
 }
 
-async fn close(world: &Arc<World>, ledger: &Ledger, run: Run) -> Run {
-    let duration = world.elapsed();
-    let verdict = world.diary(|diary| diary.judge(run.drained.is_some()));
-    for finding in &verdict.findings {
-        world.broken("G7", finding.to_string());
-    }
-    let task_rows = world.diary(Diary::take_rows);
-    let (recorded, waits, logs) = world.recorder.take();
+async fn end_nodes(world: &World) {
     world.places().iter().for_each(|place| place.life.end());
     for (_, post) in world.posts() {
         post.life.end();
         post.consensus.shutdown().await;
     }
     world.clear();
+}
+
+async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
+    let (duration, unfinished) = (world.elapsed(), world.unfinished_election());
+    let verdict = world.diary(|diary| diary.judge(run.drained.is_some()));
+    for finding in &verdict.findings {
+        world.broken("G7", finding.to_string());
+    }
+    let task_rows = world.diary(Diary::take_rows);
+    let (recorded, waits, logs) = world.recorder.take();
+    end_nodes(world).await;
     let facts = world.observed(Observer::facts);
     let (reigns, task_bytes) = (world.take_reigns(), world.task_bytes());
     let (rows, dropped, trace, messages, violations) = world.take_seen();
@@ -377,6 +415,8 @@ async fn close(world: &Arc<World>, ledger: &Ledger, run: Run) -> Run {
         rows,
         dropped,
         reigns,
+        unfinished,
+        leaderships: world.leaderships.load(std::sync::atomic::Ordering::SeqCst),
         violations,
         facts,
         trace,

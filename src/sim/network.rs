@@ -6,14 +6,14 @@
 //! end at once if the link works; those of a paused process stay open.
 
 use crate::bugs;
-use crate::invariants::Fact;
+use crate::invariants::{Fact, PaperFact};
 use crate::messages::{Content, Fate, Slip, poll_word};
 use crate::places::Place;
 use crate::world::{Incarnation, World};
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, Term};
@@ -27,6 +27,8 @@ use hustings_node::net::wire_raft::heartbeat_request;
 use hustings_node::raft::Consensus;
 use std::future::{Future, pending};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -36,6 +38,9 @@ pub(super) const KEEP_ALIVE: Duration = Duration::from_millis(2_000);
 pub(super) const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// Messages of one stream that may be in transit.
 pub(super) const IN_FLIGHT: usize = 256;
+
+/// Interval at which an entry for a voter that lags is tried again.
+const LAG_CHECK: Duration = Duration::from_millis(10);
 
 /// Kinds of messages in the trace.
 const VOTE: u8 = 1;
@@ -215,7 +220,13 @@ impl RaftTransport for Wire {
         let (world, voter) = (self.world.clone(), to.node);
         let pb::Vote { term, node, .. } = request.vote.unwrap_or_default();
         self.world.note(Fact::Voted { voter: self.me, term, candidate: self.me, logs: None });
-        let asked = request;
+        let (asked, me) = (request, self.me);
+        let others = || {
+            self.world.holder(me).map_or(0, |post| post.consensus.voters().len().saturating_sub(1))
+        };
+        if self.world.is_plain {
+            self.world.note_for_paper(PaperFact::Asks { candidate: me, term, others: others() });
+        }
         let sent = Request {
             kind: VOTE,
             body: request.encode_to_vec(),
@@ -230,13 +241,22 @@ impl RaftTransport for Wire {
                 world.note(Fact::Voted { voter, term, candidate, logs: Some(logs) });
                 return Ok(answer);
             }
-            let answer = consensus.on_request_vote(request).await?;
+            let answer = match bugs::refuse_unseen(world.bug, consensus.view().term, logs) {
+                Some(answer) => answer,
+                None => consensus.on_request_vote(request).await?,
+            };
             if answer.granted {
                 world.note(Fact::Voted { voter, term, candidate, logs: Some(logs) });
             }
+            world.note_for_paper(PaperFact::VoteAnswered { voter, request, answer });
             Ok(answer)
         });
-        bugs::count_the_silent(self.world.bug, asked, answer)
+        let world = self.world.clone();
+        let answer = answer.inspect(move |answer| {
+            let heard = |answer| PaperFact::VoteHeard { candidate: me, term, answer };
+            world.note_for_paper(answer.as_ref().ok().copied().map(heard));
+        });
+        bugs::count_the_silent(self.world.bug, asked, answer.boxed())
     }
 
     fn poll(
@@ -270,8 +290,9 @@ impl RaftTransport for Wire {
             // Whoever drops the answers resets the stream, and nobody reads further requests.
             let (open, closed) = oneshot::channel::<()>();
             let requests = requests.take_until(closed).boxed();
-            let answers = consensus.on_append(lane, wire.inbound(&to, &life, lane, requests));
-            let answers = wire.outbound(&to, &life, answers);
+            let term = Arc::<AtomicU64>::default();
+            let requests = wire.inbound(&to, &life, (lane, term.clone()), requests);
+            let answers = wire.outbound(&to, &life, term, consensus.on_append(lane, requests));
             let keep_open = move |answer| {
                 let _open = &open;
                 answer
@@ -325,12 +346,10 @@ impl RaftTransport for Wire {
             content: Content::new("ranking", heartbeat.term),
             word: |_: &HeartbeatReply| "score",
         };
-        self.call(
-            to,
-            ttl,
-            sent,
-            move |consensus| async move { Ok(consensus.on_heartbeat(heartbeat)) },
-        )
+        let term = heartbeat.term;
+        let answer =
+            |consensus: Arc<Consensus>| async move { Ok(consensus.on_heartbeat(heartbeat)) };
+        bugs::answer_for_the_silent(self.world.bug, term, self.call(to, ttl, sent, answer))
     }
 
     fn tether(&self, to: &Target) -> Reply<()> {
@@ -372,16 +391,16 @@ impl RaftTransport for Wire {
 }
 
 impl Wire {
-    /// What `to` reads from this node's stream.
+    /// What `to` reads from this node's stream. `sent_in` receives the term of the stream.
     fn inbound(
         &self,
         to: &Target,
         life: &Arc<Incarnation>,
-        lane: Lane,
+        (lane, sent_in): (Lane, Arc<AtomicU64>),
         requests: BoxStream<'static, pb::AppendEntries>,
     ) -> BoxStream<'static, Result<pb::AppendEntries, Error>> {
         let (wire, node, life) = (self.clone(), to.node, life.clone());
-        let mine = self.life.clone();
+        let (mine, world) = (self.life.clone(), self.world.clone());
         let last = self.clone();
         let ended = stream::once(async move {
             // If the sender's process died, the stream breaks. If the library only closed the stream, it ends normally.
@@ -406,12 +425,22 @@ impl Wire {
                         (_, false) => Some(Content::new("entries", term)),
                         (Lane::Replication, true) => None,
                     };
+                    let lags = || wire.world.lags().contains(&(wire.me, node));
+                    while !request.entries.is_empty() && lags() && !wire.life.has_ended() {
+                        wire.world.clock.sleep(LAG_CHECK).await;
+                    }
                     wire.pass_recorded(&life, wire.me, node, content).await?;
                     wire.world.trace(APPEND, wire.me, node, &request.encode_to_vec());
                     Ok(request)
                 }
             })
             .buffered(IN_FLIGHT)
+            // Only now is it read: a message that has arrived waits for those before it.
+            .inspect_ok(move |request: &pb::AppendEntries| {
+                let term = request.vote.map_or(0, |vote| vote.term);
+                world.note_for_paper(PaperFact::Appends { voter: node, term });
+                sent_in.store(term, SeqCst);
+            })
             .chain(ended)
             .boxed()
     }
@@ -421,12 +450,22 @@ impl Wire {
         &self,
         to: &Target,
         life: &Arc<Incarnation>,
+        sent_in: Arc<AtomicU64>,
         answers: BoxStream<'static, hustings_core::error::Result<pb::AppendResult>>,
     ) -> AppendReplies {
         let (wire, to, life) = (self.clone(), to.clone(), life.clone());
         answers
             .map(move |answer| {
                 let (wire, to, life) = (wire.clone(), to.clone(), life.clone());
+                if let Ok(answer) = &answer {
+                    let (voter, term) = (to.node, sent_in.load(SeqCst));
+                    let refused_in = answer.higher_vote.map(|vote| vote.term);
+                    wire.world.note_for_paper(PaperFact::AppendAnswered {
+                        voter,
+                        term,
+                        refused_in,
+                    });
+                }
                 async move {
                     wire.world.waits(to.node);
                     // Other answers do not matter for an election.

@@ -22,6 +22,7 @@ use hustings_node::driver::{DriverHandle, Host, Request, TaskLoop, TaskLoopOptio
 use hustings_node::log::history::History;
 use hustings_node::platform::spawn;
 use hustings_node::raft::{Consensus, Replica};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::unbounded_channel;
@@ -79,6 +80,7 @@ impl Place {
             name: name.to_string(),
             address: world.address_of(&name),
             slots: work.slots,
+            position: world.positions.get(&*name).copied().unwrap_or_default(),
             voter: consensus.is_some(),
             incarnation,
             level: config.limits.feature_level,
@@ -201,9 +203,9 @@ fn history_of(id: NodeId, name: &str, clock: &Clock) -> Arc<History> {
     Arc::new(History::with_clock(id, name, ROWS, move || wall.today_us()))
 }
 
-/// Copies the history of the task loop to the world, except records that only show loads.
+/// Copies the history of the task loop to the world, without the loads that have not changed.
 async fn copy_rows(world: Arc<World>, place: Place, name: Arc<str>, history: Arc<History>) {
-    let mut after = 0;
+    let (mut after, mut loads) = (0, BTreeMap::new());
     loop {
         tokio::select! {
             biased;
@@ -212,8 +214,12 @@ async fn copy_rows(world: Arc<World>, place: Place, name: Arc<str>, history: Arc
         }
         let (rows, next) = history.after(after, ROWS as usize);
         after = next;
-        for row in rows.iter().filter(|row| row.record.kind != RecordKind::Loaded) {
-            world.record(place.member.id, &name, row.record.clone());
+        for record in rows.iter().map(|row| &row.record) {
+            let load = (record.term, record.value);
+            if record.kind != RecordKind::Loaded || loads.insert(record.subject, load) != Some(load)
+            {
+                world.record(place.member.id, &name, record.clone());
+            }
         }
     }
 }

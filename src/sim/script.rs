@@ -1,11 +1,13 @@
 //! Faults and requests in a simulation, at given times.
 
 use crate::disk::SimulatedDisk;
+use crate::invariants::{Fact, PaperFact};
 use crate::nodes::Nodes;
-use crate::world::World;
+use crate::world::{SimVoter, World};
 use hustings_core::election::handover::HandoverReason;
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::record::{Cause, Record};
+use hustings_core::state::command::{Batch, Command};
 use hustings_node::net::faults::LinkFault;
 use hustings_node::platform::random::random_u64;
 use hustings_node::platform::spawn;
@@ -20,6 +22,8 @@ pub enum Who {
     Leader,
     /// The best-ranked other live voter at that time.
     Best,
+    /// A random voter that runs, and neither leads nor lags at that time.
+    Follower,
     Named(Arc<str>),
 }
 
@@ -40,6 +44,12 @@ pub enum Action {
     Partition(Vec<Vec<Who>>),
     /// Disconnects a node from all others.
     Isolate(Who),
+    /// Ends the faults of all links of a node, and its lag.
+    Reconnect(Who),
+    /// A voter campaigns at once, without a poll.
+    Campaign(Who),
+    /// The leader appends an entry. From it on, a voter gets this leader's heartbeats, but not its entries.
+    Lag(Who),
     /// Sets the fault of messages from one node to another; `None`: all nodes.
     Link(Option<Who>, Option<Who>, LinkFault),
     /// Sets the speed of a node's clock.
@@ -82,10 +92,11 @@ impl Director {
         &self.nodes.world
     }
 
-    /// Performs `steps` in order of time. To restart or resume the leader means the last one that a step has stopped.
+    /// Performs `steps` in order of time. To restart or resume the leader means the last one that a step has stopped,
+    /// and to reconnect it the last one that a step has isolated.
     pub(super) async fn play(self, mut steps: Vec<Step>) {
         steps.sort_by_key(|step| step.at);
-        let mut stopped = Who::Leader;
+        let (mut stopped, mut isolated) = (Who::Leader, Who::Leader);
         for step in steps {
             let now = self.world().elapsed();
             self.world().clock.sleep(step.at.saturating_sub(now)).await;
@@ -94,6 +105,11 @@ impl Director {
                 Action::Resume(Who::Leader) => Action::Resume(stopped.clone()),
                 action @ (Action::Kill(Who::Leader) | Action::Freeze(Who::Leader)) => {
                     stopped = self.name(&Who::Leader).map_or(stopped, Who::Named);
+                    action
+                }
+                Action::Reconnect(Who::Leader) => Action::Reconnect(isolated.clone()),
+                action @ Action::Isolate(Who::Leader) => {
+                    isolated = self.name(&Who::Leader).map_or(isolated, Who::Named);
                     action
                 }
                 action => action,
@@ -111,6 +127,16 @@ impl Director {
         match who {
             Who::Named(name) => Some(name.clone()),
             Who::Leader => leader.map(|(name, _)| name.clone()),
+            Who::Follower => {
+                let (leader, lags) = (leader.map(|(_, post)| post.id), self.world().lags());
+                let follows = |post: &SimVoter| {
+                    let lags = leader.is_some_and(|leader| lags.contains(&(leader, post.id)));
+                    Some(post.id) != leader && !lags && !post.life.is_frozen()
+                };
+                let found: Vec<_> = living.iter().filter(|(_, post)| follows(post)).collect();
+                let drawn = random_u64().checked_rem(found.len() as u64)?;
+                found.get(drawn as usize).map(|(name, _)| name.clone())
+            }
             Who::Best => {
                 let (_, leader) = leader?;
                 let table = leader.consensus.table();
@@ -153,6 +179,11 @@ impl Director {
             }
             Action::Partition(groups) => self.partition(&groups),
             Action::Isolate(who) => self.isolate(&who),
+            Action::Reconnect(who) => {
+                self.name(&who).iter().for_each(|name| self.repair_links(name))
+            }
+            Action::Campaign(who) => self.campaign(&who),
+            Action::Lag(who) => self.lag(&who).await,
             Action::Link(from, to, fault) => self.set_links(from.as_ref(), to.as_ref(), fault),
             Action::ClockRate(who, rate) => self.set_rate(&who, rate),
             Action::Handover(to) => self.hand_over(to.as_ref()),
@@ -180,6 +211,7 @@ impl Director {
             }
             Action::Heal => {
                 world.table.heal();
+                world.lags().clear();
                 world.record_fault(NodeId(0), NodeId(0), Record::fault(Cause::HEALED), 0.0);
             }
         }
@@ -209,6 +241,24 @@ impl Director {
         let others = self.world().names().into_iter();
         let others = others.filter(|other| *other != name).map(Who::Named).collect();
         self.partition(&[vec![Who::Named(name)], others]);
+    }
+
+    fn campaign(&self, who: &Who) {
+        let post = self.name(who).and_then(|name| self.world().post(&name));
+        if let Some(post) = post.filter(|post| !post.life.has_ended() && !post.life.is_frozen()) {
+            self.world().note(Fact::Disturbed);
+            self.world().note_for_paper(PaperFact::Interrupted { node: post.id });
+            post.consensus.campaign();
+        }
+    }
+
+    async fn lag(&self, who: &Who) {
+        let leader = self.name(&Who::Leader).and_then(|name| self.world().post(&name));
+        let (Some(leader), Some(voter)) = (leader, self.id(who)) else { return };
+        self.world().lags().insert((leader.id, voter));
+        let at_ms = self.world().elapsed().as_millis() as u64;
+        let entry = Batch { at_ms, commands: vec![Command::Cancel { task: TaskId(0) }] };
+        drop(leader.consensus.propose(leader.consensus.view().term, entry).await);
     }
 
     fn set_links(&self, from: Option<&Who>, to: Option<&Who>, fault: LinkFault) {

@@ -233,7 +233,7 @@ impl WallLease {
 /// Notes which nodes dispatch, and excuses elections while there is a fault.
 pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
     // With slow heartbeats, leaders change too slowly for the shortest interval to see more.
-    let (every, lease) = (DISPATCH_EVERY.max(election.heartbeat / 4), election.lease);
+    let (every, lease) = (DISPATCH_EVERY.max(election.heartbeat / 4), election.dispatch_lease());
     let mut wall_leases: BTreeMap<NodeId, WallLease> = BTreeMap::new();
     loop {
         world.clock.sleep(every).await;

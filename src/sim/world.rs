@@ -1,10 +1,10 @@
 //! The simulated world: its nodes, time, links and observations.
 
 use crate::bugs::Bug;
-use crate::chronicle::{Chronicle, LeadershipPeriod};
+use crate::chronicle::{Cause, Chronicle, LeadershipPeriod};
 use crate::diary::Diary;
 use crate::disk::SimulatedDisk;
-use crate::invariants::{Fact, LogEntry, Observer, TaskFact, Violation};
+use crate::invariants::{Fact, LogEntry, Observer, PaperFact, TaskFact, Violation};
 use crate::messages::Recorder;
 use crate::moves::Moves;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
@@ -12,6 +12,7 @@ use crate::places::Place;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
 use hustings_core::ids::{FencingToken, NodeId, TaskId, Term};
+use hustings_core::load::Position;
 use hustings_core::messages::Change;
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Batch;
@@ -24,7 +25,7 @@ use hustings_node::raft::Consensus;
 use hustings_node::storage::raft_types::Entry;
 use hustings_node::storage::{Storage, Stores};
 use openraft::EntryPayload;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -164,6 +165,14 @@ pub struct World {
     pub bug: Option<Bug>,
     /// The messages of chosen times.
     pub(crate) recorder: Recorder,
+    /// True if the voters run plain Raft, so that the rules of the paper are checked.
+    pub(crate) is_plain: bool,
+    /// Where nodes stand, by name.
+    pub(crate) positions: BTreeMap<String, Position>,
+    /// Number of leaderships that scripts have held.
+    pub(crate) leaderships: AtomicU64,
+    /// Leaders and the voters that their entries do not reach.
+    lags: Mutex<BTreeSet<(NodeId, NodeId)>>,
     ways: NetworkModel,
     posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
@@ -198,6 +207,10 @@ impl World {
             table: FaultTable::default(),
             bug,
             recorder,
+            is_plain: false,
+            positions: BTreeMap::new(),
+            leaderships: AtomicU64::new(0),
+            lags: Mutex::default(),
             ways,
             posts: Mutex::default(),
             places: Mutex::default(),
@@ -268,6 +281,10 @@ impl World {
 
     pub(crate) fn moves(&self) -> MutexGuard<'_, Moves> {
         lock(&self.moves)
+    }
+
+    pub(crate) fn lags(&self) -> MutexGuard<'_, BTreeSet<(NodeId, NodeId)>> {
+        lock(&self.lags)
     }
 
     pub(crate) fn has_moved(&self, name: &str) -> bool {
@@ -361,6 +378,7 @@ impl World {
         if matches!(record.kind, RecordKind::NodeStarted | RecordKind::Fault) {
             self.note(Fact::Task(TaskFact::Faulted));
         }
+        self.note_for_paper(PaperFact::of_record(node, &record));
         lock(&self.chronicle).on_record(self, node, &record);
         if matches!(record.kind, RecordKind::Suspected | RecordKind::PollLost | RecordKind::Voted) {
             self.waits(node);
@@ -412,6 +430,18 @@ impl World {
     pub fn note(&self, fact: Fact) {
         let at = self.elapsed();
         lock(&self.observer).note(at, &fact);
+    }
+
+    /// Passes a fact to the invariants if the voters run plain Raft.
+    pub(crate) fn note_for_paper(&self, fact: impl Into<Option<PaperFact>>) {
+        if let Some(fact) = fact.into().filter(|_| self.is_plain) {
+            self.note(Fact::Paper(fact));
+        }
+    }
+
+    /// If nobody leads now: why an election began, and when.
+    pub(super) fn unfinished_election(&self) -> Option<(Cause, Duration)> {
+        lock(&self.chronicle).unfinished(self)
     }
 
     /// The first write of `term` was acknowledged.

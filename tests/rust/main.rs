@@ -15,6 +15,8 @@ mod places;
 mod scenarios;
 mod security;
 mod simulated_faults;
+mod simulated_leadership;
+mod simulated_paper;
 mod simulated_tasks;
 mod simulated_values;
 mod simulation;

@@ -203,7 +203,10 @@ impl World {
                     self.campaign(to);
                 }
             }
-            ElectionEffect::Reclaim { .. } => {
+            ElectionEffect::AdoptTerm(_) => {
+                unreachable!("no scenario reports the terms of answers")
+            }
+            ElectionEffect::Reclaim => {
                 self.node(id).term += 1;
                 self.campaign(id);
             }

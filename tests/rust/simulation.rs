@@ -164,6 +164,9 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
         let deaf = Action::Link(Some(Who::Leader), Some(Who::Named("n2".into())), fault);
         spec.script = vec![Step { at: secs(20.0), action: deaf }];
     }
+    if bug == Bug::HigherTermIgnored {
+        spec.config = Config::profile("raft").unwrap();
+    }
     if bug == Bug::AddressNotLearned {
         // The first voter gets a new address; the others swap theirs with it.
         let voters = || (1..=nodes).map(|n| Who::Named(format!("n{n}").into()));
@@ -213,7 +216,7 @@ fn without_a_bug_the_same_hunts_find_nothing() {
 fn impossible_simulations_are_refused_by_name() {
     let refused = |spec| simulate(spec).unwrap_err().to_string();
     assert!(refused(Spec { nodes: 0, ..Spec::default() }).starts_with("nodes: 0"));
-    assert!(refused(Spec { nodes: 8, ..Spec::default() }).starts_with("nodes: 8"));
+    assert!(refused(Spec { nodes: 10, ..Spec::default() }).starts_with("nodes: 10"));
     assert!(refused(Spec { writes: f64::NAN, ..Spec::default() }).starts_with("writes_per_s: NaN"));
     assert!(refused(Spec { duration: Duration::ZERO, ..Spec::default() }).starts_with("seconds"));
     let mut config = Config::default();

@@ -30,12 +30,15 @@ find_task_cluster: Callable[[], Cluster | None] = _no_cluster
 """Returns the cluster that runs the calling task, or ``None`` outside of tasks."""
 find_module_cluster: Callable[[], Cluster | None] = _no_cluster
 """Returns the cluster for a module that a runner is importing, or ``None``."""
+find_group_cluster: Callable[[], Cluster | None] = _no_cluster
+"""Returns the connection of a group of nodes that runs, or ``None``. Set by ``_local.group``."""
 
 
 def current_cluster() -> Cluster:
     """Return the cluster of the innermost ``with`` block, or else the newest open cluster.
 
-    In a task that has not opened a cluster, return the cluster that runs the task.
+    In a task that has not opened a cluster, return the cluster that runs the task. Where none is
+    open, return that of the newest group of nodes (``Node.start_all``) that runs.
 
     A thread does not inherit the ``with`` block in which it was started, unless it comes from
     ``asyncio.to_thread``. If several clusters are open, it gets the one that is inside a ``with``
@@ -51,6 +54,8 @@ def current_cluster() -> Cluster:
         live = list(open_clusters.values())
     # A task that runs in a thread shares its process with the clusters of the script.
     if (not live or here.info is not None) and (found := find_task_cluster()) is not None:
+        return found
+    if not live and (found := find_group_cluster()) is not None:
         return found
     if not live:
         raise NoClusterError(

@@ -34,6 +34,7 @@ from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..parts import Ref, bring, forget
 from ..tasks import Task, as_task, chunked
 from ..tracing import carrying, current
+from .registered import registration_of
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
 
@@ -615,13 +616,23 @@ class Bound:
     keeps the object of a submitted method alive.
     """
 
-    __slots__ = ("_codec", "_has_id", "_packer", "_pickles", "_sent", "_shipping", "cluster")
+    __slots__ = (
+        "_codec",
+        "_has_id",
+        "_is_by_name",
+        "_packer",
+        "_pickles",
+        "_sent",
+        "_shipping",
+        "cluster",
+    )
 
     def __init__(self, cluster: BaseCluster, call: Task[..., Any] | NamedCall) -> None:
         self.cluster = cluster
         self._codec = call._options.codec or ("pickle" if cluster._allow_pickle else "safe")
         self._pickles = self._codec == "pickle"
         self._has_id = call._options.task_id is not None
+        self._is_by_name = isinstance(call, Task) and not cluster._allow_pickle
         self._packer: Any = None
         if isinstance(call, Task) and cluster._allow_pickle:
             is_named = not self._pickles and call.reference() is not None
@@ -643,6 +654,8 @@ class Bound:
         """Serialize a call, and return its send function and payload. ``told``: the arguments that
         identify the call, if these are others."""
         payload, taken = self._encode(args, kwargs, checked)
+        if self._is_by_name and (known := registration_of(cast("Task[..., Any]", call)._function)):
+            known.warn_if_changed()
         bundle = None if self._shipping is None else self._shipping.part_at(self.cluster._client)
         if self._has_id or self.cluster._is_nested:
             digest = _call_digest(call, *(told or (args, kwargs)), taken)
@@ -720,7 +733,9 @@ class Bound:
         function, _ = _function_hashes(self.cluster, call, self._codec, taken)
         bundle = None if self._shipping is None else self._shipping.part_at(client)
         options = call._options.to_json(digest, {})
-        bound = client.call(call.name, function, self._codec, options, (bundle, None))
+        bound = client.call(
+            _name_at(self.cluster, call), function, self._codec, options, (bundle, None)
+        )
         bound.schedule(payload, pace)
 
 
@@ -767,7 +782,7 @@ def _sender(
     client, options = cluster._client, call._options
     function, plain = _function_hashes(cluster, call, codec, taken)
     fields = options.to_json(digest, lineage)
-    bound = client.call(call.name, function, codec, fields, (bundle, plain))
+    bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
     return carrying(bound.submit, options.traceparent)
 
 
@@ -795,17 +810,23 @@ def _function_hashes(
 
 
 def _reference_hash(cluster: BaseCluster, call: Task[..., Any]) -> bytes | None:
-    client, reference = cluster._client, call.reference()
-    if cluster._allow_pickle:
-        return client.function(call.name, reference=reference or CALL_CARRIED)
-    if reference is None and not call._named:
-        raise TaskNotRegisteredError(
-            f"{call.name!r} can only travel by value, which this connection does not allow. Put "
-            "the function in a module and start the nodes with --tasks MODULE, give the name it "
-            'is registered under (@task(name="...")), or allow pickle on both sides '
-            "(allow_pickle=True, --allow-pickle)"
-        )
-    return None
+    if not cluster._allow_pickle:
+        return None
+    return cluster._client.function(call.name, reference=call.reference() or CALL_CARRIED)
+
+
+def _name_at(cluster: BaseCluster, call: Task[..., Any] | NamedCall) -> str:
+    """Return the name under which the nodes know the function."""
+    if cluster._allow_pickle or isinstance(call, NamedCall) or call._named or call.reference():
+        return call.name
+    if (known := registration_of(call._function)) is not None:
+        return known.name
+    raise TaskNotRegisteredError(
+        f"{call.name!r} can only travel by value, which this connection does not allow. Register "
+        "it on nodes of this script (@node.task), put it in a module and start the nodes with "
+        '--tasks MODULE, give the name it is registered under (@task(name="...")), or allow '
+        "pickle on both sides (allow_pickle=True, --allow-pickle)"
+    )
 
 
 def _name_of(future: Future[Any], *, as_asked: bool) -> str:

@@ -32,7 +32,7 @@ class Controls:
         """The nodes by name, and which of them are cut off."""
         return {
             "nodes": {node.name: node.state for node in self._nodes()},
-            "apart": self._cluster._links.apart(),
+            "apart": self._cluster._faults.links.apart(),
         }
 
     def act(self, action: object, name: object) -> str:
@@ -70,7 +70,7 @@ class Controls:
         if action == "freeze":
             self._cluster.freeze(node)
             return f"{node.name} is frozen"
-        self._cluster._links.isolate(node.name)
+        self._cluster._faults.links.isolate(node.name)
         return f"{node.name} is cut off from all others"
 
     def _nodes(self) -> list[LocalNode]:
@@ -93,8 +93,8 @@ class Controls:
         elif node.state == "killed":
             self._cluster.restart(node)
             done.append("was started again")
-        if node.name in self._cluster._links.apart():
-            self._cluster._links.rejoin(node.name)
+        if node.name in self._cluster._faults.links.apart():
+            self._cluster._faults.links.rejoin(node.name)
             done.append("is connected again")
         return " and ".join(done)
 
@@ -107,8 +107,8 @@ class Controls:
                     healed.append(node.name)
                 except HustingsError as error:  # the others are healed all the same
                     problems.append(f"{node.name}: {error}")
-        healed += [name for name in self._cluster._links.apart() if name not in healed]
-        if self._cluster._links:
+        healed += [name for name in self._cluster._faults.links.apart() if name not in healed]
+        if self._cluster._faults.links:
             self._cluster.heal()
         if problems:
             raise HustingsError("; ".join(problems))

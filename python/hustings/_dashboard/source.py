@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from .. import _core
 from .._client.members import Snapshot
-from .._local.faults import LinkFaults
+from .._local.controller import FaultController
 from .._local.nodes import LocalNode, LocalNodes
 
 
@@ -16,7 +16,7 @@ class DashboardSource(Protocol):
 
     _client: _core.Client
     _local: LocalNodes | None
-    _links: LinkFaults
+    _faults: FaultController[LocalNode]
     _data_dir: str | None
     _fault_rows: deque[dict[str, Any]]
     _open: bool

@@ -5,17 +5,64 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
-from .. import _core
 from .._client.members import ClockFault, Leader, LinkFault, Member, Snapshot
 from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError, did_you_mean
 from .injector import FailureInjector as FailureInjector
-from .nodes import LocalNode, LocalNodes
 
-AnyNode: TypeAlias = "LocalNode | Leader | Member | str"
+
+class OwnNode(Protocol):
+    """A node that this process has started."""
+
+    @property
+    def name(self) -> str:
+        """Its name in the cluster."""
+
+    @property
+    def id(self) -> str:
+        """Its id."""
+
+    @property
+    def address(self) -> str | None:
+        """Where the other nodes reach it."""
+
+    @property
+    def state(self) -> str:
+        """``"running"``, ``"frozen"``, ``"killed"`` or ``"stopped"``."""
+
+
+class OwnNodes(Protocol):
+    """The nodes of a local cluster or of a group."""
+
+    @property
+    def nodes(self) -> Sequence[OwnNode]:
+        """All of them, in whatever state."""
+
+
+class NodeAccess(Protocol):
+    """Reaches nodes by their addresses: a client, or the process that they run in."""
+
+    def inject_faults(
+        self,
+        address: str,
+        links: list[Any],
+        *,
+        heal: bool = ...,
+        clock_rate: float | None = ...,
+        quiet: bool = ...,
+        note: str = ...,
+        timeout: float = ...,
+    ) -> None:
+        """Set or remove faults on one node."""
+
+    def status(self, address: str | None, timeout: float) -> dict[str, Any]:
+        """Return the status of one node, or else of the leader."""
+
+
+AnyNode: TypeAlias = "OwnNode | Leader | Member | str"
 
 MAX_DELAY_S = 60.0
 """The longest delay of one message, and the longest jitter."""
@@ -34,7 +81,7 @@ class LinkFaults:
     ``allow_faults=True``. Links between scripts and nodes are never broken.
     """
 
-    def __init__(self, client: _core.Client, local: LocalNodes | None) -> None:
+    def __init__(self, client: NodeAccess, local: OwnNodes | None) -> None:
         self._client = client
         self._local = local
         self._wanted: dict[tuple[str, str], LinkFault] = {}
@@ -158,6 +205,11 @@ class LinkFaults:
         faults = list(self._wanted.items())
         return self._is_up(name) and any(name in pair and fault.cut for pair, fault in faults)
 
+    def are_cut(self, one: str, other: str) -> bool:
+        """Return True if the link between two nodes is cut in either direction."""
+        faults = self._wanted.get((one, other)), self._wanted.get((other, one))
+        return any(fault is not None and fault.cut for fault in faults)
+
     def apart(self) -> list[str]:
         """The nodes that are cut off from all others, by name."""
         return sorted(self._apart)
@@ -212,7 +264,7 @@ class LinkFaults:
             if name in pair and all(end in ids for end in pair)
         ]
 
-    def reapply(self, node: LocalNode) -> None:
+    def reapply(self, node: OwnNode) -> None:
         """Apply the active faults again after a node has returned, possibly with a new id."""
         with self._lock:
             concerned = {pair: f for pair, f in self._wanted.items() if node.name in pair}
@@ -221,7 +273,7 @@ class LinkFaults:
                 self._tell(name, concerned, quiet=True)
             rate = self._rates.get(node.name)
             links = self._links(node.name, concerned)
-            self._inject(node.address, links, heal=True, clock_rate=rate, quiet=True)
+            self._inject(str(node.address), links, heal=True, clock_rate=rate, quiet=True)
 
     def _inject(self, address: str, links: Any = (), **options: Any) -> None:
         try:
@@ -270,7 +322,7 @@ class LinkFaults:
         if self._local is None:
             members = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
             return {m.name: (m.id, m.address) for m in members}
-        return {n.name: (n.id, n.address) for n in self._local.nodes}
+        return {n.name: (n.id, str(n.address)) for n in self._local.nodes}
 
     def _gone(self) -> set[str]:
         """Return the members of another script's cluster that its leader has given up."""

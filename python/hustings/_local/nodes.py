@@ -13,10 +13,9 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from .. import _core, errors
-from .._numbers import plain
 from .._platform import processes
 from ..errors import (
     BindError,
@@ -26,15 +25,12 @@ from ..errors import (
     StorageError,
     WaitTimeoutError,
 )
-from ..node import MAX_VOTERS, Position, check_position, check_voters
 from ..options import check_labels, check_resources
 from ..registry import declare_schedules, import_tasks, own_options
 from ..scoring import ScoreFn, keep_scoring
+from .arguments import MAX_VOTERS, Position, check_position, check_voters, per_node
+from .arguments import PerNode as PerNode
 from .runners import name_gpus, node_argv, package_env, python_path, runner_argv
-
-T = TypeVar("T")
-PerNode: TypeAlias = Sequence[T] | Mapping[str, T]
-"""One value for each node, or the values of some nodes by their names."""
 
 MAX_NODES = 256
 """Maximum number of nodes in a local cluster."""
@@ -63,9 +59,9 @@ def plan_places(
 ) -> list[dict[str, Any]]:
     """Return each node's position, labels and resources."""
     given = zip(
-        _per_node("positions", positions, names, (0.0, 0.0)),
-        _per_node("labels", labels, names, None),
-        _per_node("resources", resources, names, None),
+        per_node("positions", positions, names, (0.0, 0.0)),
+        per_node("labels", labels, names, None),
+        per_node("resources", resources, names, None),
         strict=True,
     )
     return [
@@ -76,20 +72,6 @@ def plan_places(
         }
         for position, its_labels, its_resources in given
     ]
-
-
-def _per_node(what: str, given: PerNode[T] | None, names: Sequence[str], default: T) -> list[T]:
-    given = plain(given)
-    if given is None:
-        return [default] * len(names)
-    if isinstance(given, Mapping):
-        if unknown := [name for name in given if name not in names]:
-            known = ", ".join(names)
-            raise ConfigError(f"{what}: no node is called {unknown[0]!r}; the nodes are {known}")
-        return [given.get(name, default) for name in names]
-    if len(given) != len(names):
-        raise ConfigError(f"{what}: {len(given)} for {len(names)} nodes; give one per node")
-    return list(given)
 
 
 def share_gpus(options: dict[str, Any], others: Sequence[LocalNode]) -> dict[str, Any]:
@@ -391,14 +373,24 @@ class LocalNodes:
         voters = [node for node in self.nodes if node.voter]
         return 2 * sum(node.answers() for node in voters) > len(voters)
 
+    def kill(self, node: LocalNode) -> None:
+        """End a node as a crash would."""
+        node.kill()
+
+    def freeze(self, node: LocalNode) -> None:
+        """Suspend a node, but not its runners."""
+        node.freeze()
+
+    def resume(self, node: LocalNode) -> None:
+        """Resume a frozen node."""
+        node.resume()
+
     def restart(self, node: LocalNode, before_enter: Callable[[LocalNode], None]) -> LocalNode:
         """Replaces a dead node by a fresh one with its name, at its address if that is free.
 
         ``before_enter`` is called with it when it listens and has spoken to nobody yet. With a data
         directory it comes back with its id and its state.
         """
-        if node.alive:
-            raise ConfigError(f"restart({node.name!r}): it is {node.state}; kill or stop it first")
         join = [other.address for other in self.nodes if other.state == "running"]
         fresh = node.again()
         try:

@@ -7,12 +7,13 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from .. import _core
+from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._client.members import Snapshot
-from ..errors import BindError, DataDirLockedError, HustingsError, WaitTimeoutError
+from ..errors import BindError, DataDirLockedError, HustingsError, StoppedError, WaitTimeoutError
 from ..scoring import ScoreFn, keep_scoring
 from .failures import RandomFailures
 from .injector import FailureInjector, fault_row
@@ -24,7 +25,10 @@ SETTLE_S = 0.7
 _RETRY_S = 0.01
 _SLICE_S = 0.2
 DOWN = ("killed", "frozen")
-"""The states of a node that a random failure has stopped for a while."""
+"""The states of a node that a fault has stopped for a while."""
+ENDED = (*DOWN, "stopped")
+"""The states in which a node cannot be asked."""
+_NO_STATUS = {"role": "stopped", "term": 0, "score": 0.0, "load": {}}
 NAMES: dict[str, str] = {}
 """The names of all single nodes of this process by their ids, also of replaced ones."""
 
@@ -62,6 +66,9 @@ class SingleNode:
         self._is_cut_off = self._has_entered = self._has_met_old = False
         self._old_peers: list[weakref.ref[SingleNode]] = []
         """The other founders of the node that this one has replaced."""
+        self._kept_tasks: KeptTasks | None = None
+        self.on_links_reset: Callable[[], None] = lambda: None
+        """Called when the node has lost the faults of its links, so that its group sets them."""
         self.may_defer = False
         """Its starter does not wait, and so may replace more nodes."""
         self.state = "new"
@@ -72,6 +79,16 @@ class SingleNode:
         with _lock:
             action(self.core)
             self._setup[key] = action
+
+    @property
+    def options(self) -> Mapping[str, Any]:
+        """The arguments of its native nodes."""
+        return self._options
+
+    @property
+    def functions(self) -> dict[str, Callable[[_core.Node], object]]:
+        """What registers each of its functions, by name."""
+        return {key: action for key, action in self._setup.items() if isinstance(key, str)}
 
     def abort_namesake(self) -> bool:
         """End this process's node of the same name and address. Return True if there was one."""
@@ -84,7 +101,7 @@ class SingleNode:
                 self._old_peers += [weakref.ref(x) for x in other._cofounders()]
                 if self._options["listen"].endswith(":0"):  # its peers know it by the old port
                     self._options["listen"] = other._options["listen"]
-                    self.core = self._create()
+                    self.core = self.core if self.state == "stopped" else self._create()
         return bool(found)
 
     def _replaces(self, other: SingleNode) -> bool:
@@ -100,9 +117,9 @@ class SingleNode:
         ]
 
     def bind(self) -> str:
-        """Listen, and return the address."""
+        """Listen, and return the address. A node that has run before begins a new life."""
         with _lock:
-            address = self._bind()
+            address = self._renew() if self.state == "stopped" else self._bind()
             if self._options["advertise"] is None and self._options["listen"].endswith(":0"):
                 self._options["listen"] = address
             _names[address] = _names[self._options["listen"]] = self.core.name
@@ -141,6 +158,7 @@ class SingleNode:
     def _enter(self, has_replaced: bool) -> None:
         if has_replaced:
             self._refound_if_lost()
+        self.on_links_reset()
         self.core.enter(**self._entry)
         self._has_entered, self._has_met_old = True, self._has_old_peers()
         if self._failures is not None:
@@ -166,11 +184,12 @@ class SingleNode:
         if self._injector is not None and self not in _kept:
             self._injector.cancel()
 
-    def leave(self) -> str:
+    def leave(self, *, is_orderly: bool = True) -> str:
         """From now on it counts as stopped, and fails no more. Return its state before."""
         with _lock:
-            if self.state == "frozen" or self._is_cut_off:
+            if is_orderly and (self.state == "frozen" or self._is_cut_off):
                 self._up(self.core.name, "freeze" if self.state == "frozen" else "partition")
+            self._remember()
             is_deferred = self.state == "running" and not self._has_entered
             before, self.state = "bound" if is_deferred else self.state, "stopped"
             _kept.discard(self)
@@ -181,23 +200,63 @@ class SingleNode:
     def abort(self) -> None:
         """End it at once."""
         with _lock:
-            before = self.leave()
-            if before == "running":
+            before = self.leave(is_orderly=False)
+            if before in ("running", "frozen"):
                 self._note("killed")
-            if before in ("bound", "running"):
+            if before in ("bound", "running", "frozen"):
                 self.core.abort()
+
+    def freeze(self) -> None:
+        """Suspend it, but not its runners."""
+        with _lock:
+            self._require("running")
+            self._remember()
+            self.core.freeze()
+            self.state = "frozen"
+            self._note("frozen")
+
+    def resume(self) -> None:
+        """Resume it."""
+        with _lock:
+            self._require("frozen")
+            self.core.resume()
+            self.state = "running"
+            self._note("resumed")
+
+    def _require(self, state: str) -> None:
+        if self.state != state:
+            raise StoppedError(f"node {self.core.name} is {self.state}, not {state}")
+
+    def _remember(self) -> None:
+        """Read what a script may want to see while the node is down."""
+        if self.state in ("bound", "running"):
+            with contextlib.suppress(HustingsError):  # it has ended by itself
+                self._status, self._kept_tasks = self.core.status(), self.latest_tasks()
+
+    def latest_tasks(self) -> KeptTasks:
+        """Return its latest tasks. While it is down, those of its last moment."""
+        with _lock:
+            if self.state in ENDED and self._kept_tasks is not None:
+                return self._kept_tasks
+            return KeptTasks(self.core.latest_tasks(MAX_KEPT))
 
     def status(self) -> dict[str, Any]:
         """Return its status. While it is down, that is the last one, with its state as the role."""
         with _lock:
-            if self.state in DOWN:
-                return {**self._status, "role": self.state, "leader_node": None}
+            if self.state in ENDED:
+                return {**_NO_STATUS, **self._status, "role": self.state, "leader_node": None}
             return self.core.status()
+
+    def last_status(self) -> dict[str, Any]:
+        """Return its status, or while it is down the last one as it was."""
+        with _lock:
+            return {**_NO_STATUS, **self._status} if self.state in ENDED else self.core.status()
 
     def rows(self) -> list[dict[str, Any]]:
         """Return the events of all its lives."""
         with _lock:
-            return [*self._rows, *self.core.records()]
+            has_run = self.core.address is not None
+            return [*self._rows, *(self.core.records() if has_run else ())]
 
     # --- restarts
 
@@ -235,24 +294,32 @@ class SingleNode:
 
     def _kill(self) -> None:
         if self.state != "killed":
-            self._status = self.status()
+            self._remember()
             self._note("killed")
             self.core.abort()
             self.state, self._is_cut_off = "killed", False
 
-    def _restart(self) -> None:
+    def _renew(self) -> str:
+        """Replace the native node that has ended by one that listens, and return its address."""
         old, self.core = self.core, self._create()
         try:
-            self._bind()
+            address = self._bind()
         except BaseException:
             self.core = old
             raise
-        self._rows += old.records()
-        self._note("restarted")
-        self.state = "running"
+        self._is_cut_off = self._has_entered = False
+        if old.address is not None:
+            self._rows += old.records()
+            self._note("restarted")
         for other in _nodes:
-            if other._is_cut_off:
+            if other._is_cut_off and other.state == "running":
                 other._cut_links()  # this node may have a new id
+        return address
+
+    def _restart(self) -> None:
+        self._renew()
+        self.state, self._has_entered = "running", True
+        self.on_links_reset()
         self.core.enter(**self._entry)
 
     def _refound_if_lost(self) -> None:
@@ -295,14 +362,12 @@ class SingleNode:
         with _lock:
             if self.state != "running":
                 return
-            self._status = self.status()
             if kind == "kill":
                 self._kill()
             elif kind == "freeze":
-                self.core.freeze()
-                self.state = "frozen"
-                self._note("frozen")
+                self.freeze()
             else:
+                self._status = self.status()
                 self._cut_links()
                 others = {member["name"] for member in self._status["members"]} - {name}
                 self._note("partitioned", [name], sorted(others))
@@ -312,11 +377,11 @@ class SingleNode:
             if kind == "kill" and self.state == "killed":
                 self._restart()
             elif kind == "freeze" and self.state == "frozen":
-                self.core.resume()
-                self.state = "running"
-                self._note("resumed")
+                self.resume()
+                self.on_links_reset()
             elif self._is_cut_off:
                 self.core.isolate([])
+                self.on_links_reset()
                 self._is_cut_off = False
                 self._note("healed")
 

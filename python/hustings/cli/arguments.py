@@ -652,7 +652,7 @@ def _add_handover(parser: argparse.ArgumentParser) -> str:
 
 def add_sim(parser: argparse.ArgumentParser) -> None:
     """The options of the command."""
-    parser.add_argument("--nodes", type=int, default=5, help="voters, 1 to 7 (default 5)")
+    parser.add_argument("--nodes", type=int, default=5, help="voters, 1 to 9 (default 5)")
     parser.add_argument("--seed", type=int, default=0, help="the same seed, the same run")
     parser.add_argument(
         "--seconds", type=duration, default=60.0, metavar="TIME", help="virtual time (default 60s)"

@@ -148,6 +148,7 @@ def _as_dict(ran: Run) -> dict[str, Any]:
         "healed_s": ran.healed_s,
         "tasks": None if ran.tasks is None else vars(ran.tasks),
         "violations": [vars(violation) for violation in ran.violations],
+        "unfinished": None if ran.unfinished is None else vars(ran.unfinished),
         "changes": [{**vars(change), "best_won": change.best_won} for change in ran.changes],
     }
 
@@ -161,6 +162,8 @@ def _as_text(ran: Run) -> str:
             f"{change.at_s:10.3f} s  term {change.term:<4} {change.leader:4} "
             f"{change.cause:9}{took}{best[change.best_won]}"
         )
+    if (last := ran.unfinished) is not None:
+        lines.append(f"{last.since_s:10.3f} s  nobody is elected in the last {last.waited_s:.3f} s")
     sent, told = ran.writes
     faults = ", ".join(f"{kind} {count}" for kind, count in sorted(ran.faults.items())) or "none"
     lines += [

@@ -31,15 +31,17 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     The log says when a node was given an attempt and when that ended, but not when it started. It
     counts as started once the node had it and a slot was free.
     """
-    tasks = [task for task in cluster.tasks(limit=_MAX_LISTED) if task["attempt"]]
+    kept = getattr(cluster, "_kept_tasks", None)
+    source, now = (cluster, time.time()) if kept is None else (kept, kept.read_at)
+    tasks = [task for task in source.tasks(limit=_MAX_LISTED) if task["attempt"]]
     if len(tasks) > MAX_TASKS:
         text = f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn"
         warnings.warn(text, HustingsWarning, stacklevel=2)
     # A leader has only the id of a node that left before it was elected.
-    name_of, now = cluster.events.name_of, time.time()
+    name_of = cluster.events.name_of
     stays: dict[str, list[_Stay]] = defaultdict(list)
     for task in sorted(tasks, key=lambda task: task["submitted_at"] or 0.0)[-MAX_TASKS:]:
-        for node, stay in _stays(task["task_id"], cluster.history(task["task_id"]), now):
+        for node, stay in _stays(task["task_id"], source.history(task["task_id"]), now):
             stays[name_of(node)].append(stay)
     slots = {member.name: member.slots for member in cluster.members()}
     rows = []

@@ -21,7 +21,7 @@ from .elections import Reign as Reign
 from .faults import Fault, read_faults
 from .fields import with_fields
 from .ordering import natural_order
-from .summary import LeadershipStats, Summary, summarise
+from .summary import LeadershipStats, Summary, is_electing, summarise
 from .summary import Steadiness as Steadiness
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
 
@@ -213,6 +213,11 @@ class EventLog(Sequence[Row]):
         """The unplanned changes of leader."""
         found = (e for e in self._history.elections if e.cause == "failover")
         return Listing("failovers", map(Failover.of, found))
+
+    @property
+    def is_electing(self) -> bool:
+        """True if the rows end in an election that nobody has won yet."""
+        return is_electing(self._rows, self._history)
 
     def handovers(self) -> Listing[Handover]:
         """Every attempt of a leader to yield, and what came of it."""

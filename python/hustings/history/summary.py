@@ -66,6 +66,8 @@ class Summary:
     failover_s: tuple[float, float, float] | None
     """Median, 99th percentile and maximum of the failovers whose length is known."""
     steadiness: LeadershipStats
+    is_electing: bool = False
+    """True if the rows end in an election that nobody has won yet."""
 
     def lines(self) -> list[tuple[str, str]]:
         """What there is to say, as (name, text)."""
@@ -75,6 +77,8 @@ class Summary:
             ("leader", f"{self.leader or 'nobody'}, term {self.term}"),
             ("elections", f"{self.elections}: {causes}" if self.elections else "none"),
         ]
+        if self.is_electing:
+            lines.append(("unfinished", "1 election has no winner"))
         if self.failover_s is not None:
             names = ("p50", "p99", "max")
             times = (milliseconds(s) for s in self.failover_s)
@@ -121,7 +125,17 @@ def summarise(
         best_won=(sum(known), len(known)),
         failover_s=_spread([e.duration_s for e in failovers if e.duration_s is not None]),
         steadiness=measure_steadiness(history, rows[-1]["at_us"] if rows else 0),
+        is_electing=is_electing(rows, history),
     )
+
+
+def is_electing(rows: Sequence[Mapping[str, Any]], history: ElectionHistory) -> bool:
+    """Return True if voters have searched for a leader since the last one ceased to lead."""
+    until_us = history.reigns[-1].until_us if history.reigns else 0
+    if until_us is None:
+        return False
+    later = itertools.takewhile(lambda row: row["at_us"] >= until_us, reversed(rows))
+    return any(row["kind"] in ("suspected", "polled", "campaigned") for row in later)
 
 
 def measure_steadiness(history: ElectionHistory, end_us: int) -> LeadershipStats:

@@ -305,7 +305,7 @@ def _title(election: Election) -> list[Part]:
         return say(f"Term {term}: {{}} leads again{took}", old)
     if election.cause == "handover":
         return say(f"Term {term}: {{}} hands over to {{}}{took}", old, election.leader)
-    return say(f"Term {term}: {{}} is lost, {{}} follows{took}", old, election.leader)
+    return say(f"Term {term}: {{}} is lost, {{}} takes over{took}", old, election.leader)
 
 
 def _since(election: Election) -> list[Part]:

@@ -52,7 +52,7 @@ _REASONS = {
     "drain": ", because it was told to",
     "better_voter": ", which has been much better for some time",
 }
-_ORDINALS = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh")
+_ORDINALS = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth")
 
 
 @dataclass
@@ -431,7 +431,10 @@ class Teller:
         )
         if cause == "stale_log":
             older = f"{{}}'s log is older than {'their' if many else 'its'} own"
-            return parts + say(f"{older}, so it may lack committed entries.", candidate)
+            parts += say(f"{older}, so it may lack committed entries.", candidate)
+            if all(value == term for value in event.values):
+                parts.append(f" {'They are' if many else 'It is'} in term {term} now all the same.")
+            return parts
         if cause == "stale_term":
             return [*parts, f"{'they know' if many else 'it knows'} a newer term."]
         if cause != "already_voted":

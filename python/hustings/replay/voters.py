@@ -96,6 +96,9 @@ class Voters:
             yield name, "leader", subject
             yield name, "role", "follower"
             yield name, "doubts", False
+        elif kind == "vote_refused" and self.of(name)["term"] < term == row.get("value"):
+            yield name, "term", term
+            yield from ((name, key, NEW[key]) for key in ("vote", "leader", "role"))
         elif kind == "stepped_down" and self.of(name)["role"] == "leader":
             yield name, "role", "follower"
             yield name, "leader", None

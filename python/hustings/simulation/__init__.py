@@ -5,7 +5,15 @@ among thousands of workers. ``verdict`` checks a history of tasks, simulated or 
 """
 
 from .clusters import MAX_NODES, MAX_SECONDS, MAX_WORKERS, NEIGHBOURS, Simulation, Step, Way
-from .results import LeaderChange, Outcome, Run, SimulationResult, TaskFigures, Violation
+from .results import (
+    LeaderChange,
+    Outcome,
+    Run,
+    SimulationResult,
+    TaskFigures,
+    UnfinishedElection,
+    Violation,
+)
 from .scheduling import Stays, TaskRun, TaskSimulation, grid
 from .sweeps import Sweep
 from .workloads import WORKLOADS, Workload
@@ -27,6 +35,7 @@ __all__ = [
     "TaskFigures",
     "TaskRun",
     "TaskSimulation",
+    "UnfinishedElection",
     "Violation",
     "Way",
     "Workload",

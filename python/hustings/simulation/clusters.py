@@ -7,21 +7,29 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from .. import _core, _ineffective
+from .._local.arguments import PerNode, Position, check_position, cores, per_node
 from .._local.failures import RandomFailures
 from .._numbers import plain
 from ..config import Config
 from ..errors import ConfigError, HustingsWarning, did_you_mean
 from ..history.events import EventLog
-from ..loads import LoadsArgument, constant, resolve
-from ..node import cores
+from ..loads import LoadsArgument, choose_load, constant, resolve
 from ..scoring import ScoreFn, check_score_fn
-from .results import LeaderChange, Run, SimulationResult, TaskFigures, Violation, call_native
+from .results import (
+    LeaderChange,
+    Run,
+    SimulationResult,
+    TaskFigures,
+    UnfinishedElection,
+    Violation,
+    call_native,
+)
 from .results import Outcome as Outcome
 from .sweeps import Sweep
 from .variants import expand
 from .workloads import number, whole
 
-MAX_NODES = 7
+MAX_NODES = 9
 """Nodes of one simulation; all of them vote."""
 MAX_WORKERS = 64
 """Nodes of one simulation that only work."""
@@ -42,6 +50,9 @@ _ACTIONS: dict[str, tuple[int, int]] = {
     "freeze": (1, 1),
     "resume": (1, 1),
     "isolate": (1, 1),
+    "reconnect": (1, 1),
+    "campaign": (1, 1),
+    "lag": (1, 1),
     "partition": (2, MAX_NODES),
     "cut": (2, 2),
     "delay": (3, 4),
@@ -70,9 +81,12 @@ class Simulation:
     last message.
 
     Args:
-        nodes: How many, from 1 to 7; all of them vote. They are called ``n1``, ``n2`` and so on.
+        nodes: How many, from 1 to 9; all of them vote. They are called ``n1``, ``n2`` and so on.
         seed: From 0 to 2**64 - 1.
-        loads: As for ``Cluster.local``; ``None``: the same for every node.
+        idle: As for ``Cluster.local``; ``None``: the same for every node.
+        loads: Another name of ``idle``.
+        positions: Where the voters and then the workers stand, in a list or by name. They limit
+            whom the leader assigns tasks to, and who steals from whom.
         config: The settings of every node; ``None``: ``Config.lan()``.
         latency_s: Least and greatest time of a message, one way, in seconds; at most 10. Or a
             mapping of pairs of nodes to that, ``{("n1", "n2"): (0.04, 0.045)}``: it counts both
@@ -84,8 +98,9 @@ class Simulation:
         script: Timed steps, ``(seconds, action, *arguments)``, named like ``Cluster``'s methods:
             ``(5, "kill", "leader")``, ``(8, "restart", "n1")``,
             ``(9, "partition", ["n1", "n2"], ["n3", "n4", "n5"])``, ``(12, "heal")``. Where a node
-            is meant, ``"leader"`` is the current leader and ``"best"`` the best-ranked other one.
-            To restart or resume ``"leader"`` means the one that was killed or frozen last.
+            is meant, ``"leader"`` is the current leader, ``"best"`` the best-ranked other one, and
+            ``"follower"`` a random one that does not lag. To restart, resume or reconnect
+            ``"leader"`` means the one that was killed, frozen or isolated last.
         failures: Random failures; ``None``: those of ``config.faults``.
         workers: Nodes that only work, from 0 to 64, called ``w1``, ``w2`` and so on.
         tasks_per_s: Tasks that three clients submit together, from 0 to 10 000 a second. They retry
@@ -115,7 +130,9 @@ class Simulation:
         nodes: int = 5,
         *,
         seed: int = 0,
+        idle: LoadsArgument | None = None,
         loads: LoadsArgument | None = None,
+        positions: PerNode[Position] | None = None,
         config: Config | None = None,
         latency_s: Way | Mapping[tuple[str, str], Way] = NEIGHBOURS,
         loss: float = 0.0,
@@ -132,6 +149,7 @@ class Simulation:
         score_fn: ScoreFn | None = None,
     ) -> None:
         nodes, script = plain(nodes), list(script)
+        idle, loads = None, choose_load("loads", idle, loads)
         self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
         if isinstance(nodes, bool) or not isinstance(nodes, int) or not 1 <= nodes <= MAX_NODES:
             raise ConfigError(
@@ -146,7 +164,7 @@ class Simulation:
         config = config or Config()
         failures = failures or config.faults
         unused = [_ineffective.SIMULATION] if tasks_per_s or workers else [_ineffective.NO_TASKS]
-        unused += [] if config.distances else [_ineffective.ONE_PLACE]
+        unused += [] if config.distances or positions is not None else [_ineffective.ONE_PLACE]
         if config.faults is not None and failures != config.faults:
             unused.append(_ineffective.Rule("failures= replaces it", "faults"))
         config._warn_unused(*unused, has_score_fn=check_score_fn(score_fn) is not None)
@@ -157,7 +175,9 @@ class Simulation:
         given = resolve(constant() if loads is None else loads, names)
         if any(load is None or load["kind"] == "measured" for load in given):
             raise ConfigError("loads: give one for every node; a simulated node cannot measure")
+        places = map(check_position, per_node("positions", positions, everybody, (0.0, 0.0)))
         self._spec: dict[str, Any] = {
+            "positions": dict(zip(everybody, places, strict=True)),
             "nodes": nodes,
             "seed": self.seed,
             "seconds": 0.0,
@@ -183,13 +203,19 @@ class Simulation:
         }
 
     def run(self, *, seconds: float = 60.0) -> Run:
-        """Runs it for ``seconds`` of virtual time, at most a year. Blocks; a minute of five idle
-        nodes takes well under a second."""
+        """Runs it for ``seconds`` of virtual time, at most a year. Blocks until then, or until
+        Ctrl-C; a minute of five idle nodes takes well under a second."""
         spec = self._spec_for(seconds)
         result = call_native(_core.run_simulation, spec)
         events = EventLog(result["rows"])
-        rows = result["task_rows"]
-        return Run(**self._outcome(self.seed, result), events=events, task_rows=rows, _spec=spec)
+        return Run(
+            **self._outcome(self.seed, result),
+            events=events,
+            task_rows=result["task_rows"],
+            positions=dict(spec["positions"]),
+            reach=(float(spec["config"]["assign_reach"]), float(spec["config"]["steal.reach"])),
+            _spec=spec,
+        )
 
     def sweep(
         self,
@@ -199,7 +225,7 @@ class Simulation:
         threads: int | None = None,
         settings: Mapping[str, Any] | None = None,
     ) -> Sweep:
-        """Runs it once for every seed and setting. Blocks; obeys Ctrl-C between runs.
+        """Runs it once for every seed and setting. Blocks until then, or until Ctrl-C.
 
         Args:
             seeds: Each also seeds the random failures of its run.
@@ -260,7 +286,15 @@ def _outcome(seed: int, result: Mapping[str, Any]) -> dict[str, Any]:
         "trace": result["trace"],
         "healed_s": result["healed_s"],
         "tasks": _tasks(result),
+        "unfinished": _unfinished(result),
     }
+
+
+def _unfinished(result: Mapping[str, Any]) -> UnfinishedElection | None:
+    if result["unfinished"] is None:
+        return None
+    cause, since_s = result["unfinished"]
+    return UnfinishedElection(cause, since_s, result["duration_s"] - since_s)
 
 
 def _tasks(result: Mapping[str, Any]) -> TaskFigures | None:
@@ -343,10 +377,10 @@ def _step(step: object, names: Sequence[str]) -> Step:
 
 
 def _who(name: object, names: Sequence[str]) -> str:
-    known = [*names, "leader", "best"]
+    known = [*names, "leader", "best", "follower"]
     if name not in known:
         raise ConfigError(
             f"script: {name!r} is no node{did_you_mean(str(name), known)}; they are "
-            f'{", ".join(names)}, and "leader" or "best"'
+            f'{", ".join(names)}, and "leader", "best" or "follower"'
         )
     return str(name)

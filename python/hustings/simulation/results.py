@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -52,6 +53,18 @@ class LeaderChange:
     def best_won(self) -> bool | None:
         """Whether the best-ranked survivor leads now; ``None`` if there was no agreed best."""
         return None if self.best is None else self.best == self.leader
+
+
+@dataclass(frozen=True)
+class UnfinishedElection:
+    """An election that had no winner when its run ended."""
+
+    cause: str
+    """As for :class:`LeaderChange`."""
+    since_s: float
+    """When the old leader was lost, in virtual seconds."""
+    waited_s: float
+    """From then until the end of the run. The election would have taken longer."""
 
 
 @dataclass(frozen=True)
@@ -115,6 +128,8 @@ class SimulationResult:
     """Its label in a sweep over settings."""
     values: Mapping[str, Any] = field(default_factory=dict)
     """The values that such a sweep gave it from lists."""
+    unfinished: UnfinishedElection | None = field(default=None, kw_only=True)
+    """The last election, if nobody leads at the end. It is not among ``changes``."""
 
     def failovers(self) -> list[LeaderChange]:
         """The unplanned changes of leader."""
@@ -122,9 +137,10 @@ class SimulationResult:
 
     def __repr__(self) -> str:
         broken = f", {len(self.violations)} BROKEN PROMISES" if self.violations else ""
+        unfinished = ", 1 unfinished election" if self.unfinished else ""
         return (
             f"{type(self).__name__}(seed={self.seed}, {self.duration_s:.0f} virtual s, "
-            f"{len(self.changes)} leaders, {len(self.failovers())} failovers{broken})"
+            f"{len(self.changes)} leaders, {len(self.failovers())} failovers{unfinished}{broken})"
         )
 
 
@@ -139,6 +155,10 @@ class Run(SimulationResult):
     events: EventLog = field(default_factory=lambda: EventLog([]))
     task_rows: Sequence[Mapping[str, Any]] = ()
     """The task events of clients and nodes, in order, as input for the history checker."""
+    positions: Mapping[str, tuple[float, float]] = field(default_factory=dict, kw_only=True)
+    """Where each node stands."""
+    reach: tuple[float, float] = field(default=(math.inf, math.inf), kw_only=True)
+    """How far the leader assigns, and how far nodes steal."""
     _spec: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     """The arguments that repeat the run."""
 
@@ -167,7 +187,7 @@ class Run(SimulationResult):
         return Recording.of(result)
 
     def _repr_html_(self) -> str:
-        rows = [
+        rows: list[tuple[object, ...]] = [
             (
                 f"{c.at_s:.2f}",
                 c.term,
@@ -178,5 +198,7 @@ class Run(SimulationResult):
             )
             for c in self.changes
         ]
+        if (last := self.unfinished) is not None:
+            rows.append(("never", "-", "nobody", last.cause, f"> {last.waited_s * 1e3:.1f}", "-"))
         header = ("at, s", "term", "leader", "by", "without a leader, ms", "best won")
         return html_table(repr(self), header, rows)

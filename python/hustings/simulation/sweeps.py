@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 import statistics
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
-from dataclasses import asdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict, fields
 from typing import TYPE_CHECKING, Any
 
 from .._client.members import html_table
 from ..history.tables import optional_module
-from .results import LeaderChange, SimulationResult, Violation
+from .results import LeaderChange, SimulationResult, UnfinishedElection, Violation
 
 if TYPE_CHECKING:
     import pandas  # type: ignore[import-untyped,unused-ignore]
@@ -33,6 +33,12 @@ class Sweep(Sequence[SimulationResult]):
     def failovers(self) -> list[LeaderChange]:
         """Every unplanned change of leader in every run."""
         return [change for change in self.changes() if change.cause == "failover"]
+
+    def unfinished(self, cause: str | None = None) -> list[UnfinishedElection]:
+        """The elections that had no winner when their runs ended: all, or those of one
+        ``cause``."""
+        found = (outcome.unfinished for outcome in self._outcomes)
+        return [x for x in found if x is not None and cause in (None, x.cause)]
 
     @property
     def violations(self) -> list[tuple[int, Violation]]:
@@ -69,18 +75,19 @@ class Sweep(Sequence[SimulationResult]):
 
     def to_dicts(self) -> list[dict[str, Any]]:
         """One row for each election: ``setting``, the values from lists, ``seed``, and the fields
-        of :class:`LeaderChange` with ``best_won``."""
+        of :class:`LeaderChange` with ``best_won``. An election without a winner has ``unfinished``
+        set, and of those fields only its ``cause``."""
         return [
-            {"setting": run.setting, **run.values, "seed": run.seed}
-            | {**asdict(change), "best_won": change.best_won}
+            {"setting": run.setting, **run.values, "seed": run.seed} | election
             for run in self._outcomes
-            for change in run.changes
+            for election in _elections(run)
         ]
 
     def to_pandas(self) -> pandas.DataFrame:
         """The rows of :meth:`to_dicts` as a data frame. Needs pandas."""
         frame = optional_module("pandas", "to_pandas").DataFrame(self.to_dicts())
         kinds = {"duration_s": "float64", "accepted_s": "float64", "best_won": "boolean"}
+        kinds |= {"term": "Int64", "terms": "Int64"} if self.unfinished() else {}
         return frame.astype(kinds) if len(frame) else frame
 
     def __getitem__(self, index: Any) -> Any:
@@ -98,18 +105,30 @@ class Sweep(Sequence[SimulationResult]):
         count = len(self.by_setting())
         settings = f" of {count} settings" if count > 1 else ""
         best = "" if math.isnan(self.best_share) else f"best won {self.best_share:.2%}, "
+        unfinished = f"{len(x)} unfinished elections, " if (x := self.unfinished()) else ""
         return (
             f"Sweep({len(self)} runs{settings}, {hours:.1f} virtual hours, "
-            f"{len(self.failovers())} failovers, {best}{len(self.violations)} broken promises)"
+            f"{len(self.failovers())} failovers, {unfinished}{best}"
+            f"{len(self.violations)} broken promises)"
         )
 
     def _repr_html_(self) -> str:
-        header = ("setting", "runs", "elections", "failovers", "median, ms", "best won", "fairness")
+        counted = ("runs", "elections", "failovers", "unfinished")
+        header = ("setting", *counted, "median, ms", "best won", "fairness")
         rows = []
         for label, runs in self.by_setting().items():
             took = [c.duration_s * 1e3 for c in runs.failovers() if c.duration_s is not None]
-            median = f"{statistics.median(took):.1f}" if took else "-"
+            took += [math.inf] * len(runs.unfinished("failover"))
+            median = f"{statistics.median(took):.1f}".replace("inf", "unfinished") if took else "-"
             best = "-" if math.isnan(runs.best_share) else f"{runs.best_share:.0%}"
-            counts = len(runs), len(runs.changes()), len(runs.failovers())
+            counts = len(runs), len(runs.changes()), len(runs.failovers()), len(runs.unfinished())
             rows.append((label or "-", *counts, median, best, f"{runs.fairness():.2f}"))
         return html_table(repr(self), header, rows)
+
+
+def _elections(run: SimulationResult) -> Iterator[dict[str, Any]]:
+    for change in run.changes:
+        yield {**asdict(change), "best_won": change.best_won, "unfinished": False}
+    if run.unfinished is not None:
+        empty = dict.fromkeys([*(field.name for field in fields(LeaderChange)), "best_won"])
+        yield {**empty, "cause": run.unfinished.cause, "unfinished": True}

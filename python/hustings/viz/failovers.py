@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from ..history.events import EventLog
 from ..history.summary import quantile
 from ..node import Node
+from ..simulation.sweeps import Sweep
 from . import style
 from .story import log_of
 
@@ -31,6 +34,8 @@ def failover_cdf(
 ) -> Axes:
     """The share of failovers that took no longer than x; a table of p50, p90, p99 and maximum.
 
+    Failovers that never ended count as longer than all others, so their curve stays below 1.
+
     Args:
         obj: a cluster, its events, a simulated run or sweep, failovers, or seconds; a list of
             these, taken together; or a mapping of labels to any of them, one curve each. A sweep
@@ -46,8 +51,8 @@ def failover_cdf(
     if ax is None:
         ax = style.new_axes(3.6 + 0.18 * len(samples))
     for number, seconds in enumerate(samples.values()):
-        milliseconds = [max(LEAST_MS, s * 1e3) for s in seconds]
-        shares = [(i + 1) / len(milliseconds) for i in range(len(milliseconds))]
+        milliseconds = [max(LEAST_MS, s * 1e3) for s in seconds if s < math.inf]
+        shares = [(i + 1) / len(seconds) for i in range(len(milliseconds))]
         ax.step(
             [*milliseconds[:1], *milliseconds],
             [0.0, *shares] if shares else [],
@@ -60,12 +65,12 @@ def failover_cdf(
 
 
 def _seconds(source: Any) -> list[float]:
-    """The known lengths of failovers."""
+    """The known lengths of failovers; infinite for those that never ended."""
     if isinstance(source, (int, float)) and not isinstance(source, bool):
         return [float(source)]
     failovers = getattr(source, "failovers", None)
     if callable(failovers):
-        return _seconds(failovers())
+        return _seconds(failovers()) + [math.inf] * _count_unfinished(source)
     if hasattr(source, "events") or hasattr(source, "notna"):
         return _seconds(log_of(source))
     if hasattr(source, "duration_s"):
@@ -80,6 +85,15 @@ def _seconds(source: Any) -> list[float]:
     )
 
 
+def _count_unfinished(source: Any) -> int:
+    if isinstance(source, EventLog):
+        return int(source.is_electing and bool(source.reigns()))
+    if isinstance(source, Sweep):
+        return len(source.unfinished("failover"))
+    last = getattr(source, "unfinished", None)
+    return int(last is not None and last.cause == "failover")
+
+
 def _draw_goals(ax: Axes, goals: Mapping[float, float]) -> None:
     for share, seconds in goals.items():
         ax.plot(seconds * 1e3, share, zorder=6, **_GOAL)
@@ -88,6 +102,8 @@ def _draw_goals(ax: Axes, goals: Mapping[float, float]) -> None:
 def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, float]) -> None:
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
+    if not any(s < math.inf for seconds in samples.values() for s in seconds):
+        ax.set_xlim(1.0, 1_000.0)
     ax.set_xscale("log")
     ax.set_ylim(0.0, 1.02)
     ax.set_yticks([0.0, 0.25, 0.5, 0.75, 0.9, 1.0])
@@ -104,7 +120,9 @@ def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, f
     rows: list[tuple[style.Look, list[str]]] = []
     for number, (label, seconds) in enumerate(samples.items()):
         cells = [_cell(quantile(seconds, share)) if seconds else "-" for share in SHARES]
-        rows.append((_look(number), [label, str(len(seconds)), *cells]))
+        unfinished = seconds.count(math.inf)
+        count = f"{len(seconds)}, {unfinished} unfinished" if unfinished else str(len(seconds))
+        rows.append((_look(number), [label, count, *cells]))
     if goals:
         known = [_cell(goals[share]) if share in goals else "" for share in SHARES]
         rows.append((_GOAL, ["goals", "", *known]))
@@ -117,5 +135,7 @@ def _look(number: int) -> style.Look:
 
 
 def _cell(seconds: float) -> str:
+    if seconds == math.inf:
+        return "never"
     milliseconds = seconds * 1e3
     return f"{milliseconds:.1f}" if milliseconds < 100 else f"{milliseconds:.0f}"

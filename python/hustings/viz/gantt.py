@@ -11,6 +11,7 @@ from ..history.attempts import task_rows
 from ..history.events import EventLog
 from ..history.ordering import natural_order
 from . import style
+from .story import as_group
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -29,7 +30,7 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     orange edges mark tasks that were stolen, red ones those that ran before.
 
     Args:
-        obj: a live cluster, a simulated run, or rows of a history of tasks: mappings with
+        obj: a cluster, nodes, a simulated run, or rows of a history of tasks: mappings with
             ``at_us``, ``kind`` (``"started"``, ``"ended"``), ``task``, ``node`` and ``token``. On a
             live cluster a bar begins when its node had the task and a free slot.
         ax: where to draw; without it, a figure of its own.
@@ -38,7 +39,7 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
         TypeError: ``obj`` is neither.
         ValueError: nothing began, or there are too many nodes.
     """
-    attempts = read_attempts(obj)
+    attempts = read_attempts(obj := as_group(obj))
     names = sorted(_known(obj) | {attempt.node for attempt in attempts}, key=natural_order)
     if len(names) > MAX_LANES:
         raise ValueError(f"{len(names)} nodes: at most {MAX_LANES} can be drawn; choose some rows")
@@ -218,7 +219,8 @@ def _mark(attempt: Attempt, seen: set[str]) -> Attempt:
 
 
 def _rows_of(obj: Any) -> Sequence[Mapping[str, Any]]:
-    rows = task_rows(obj) if hasattr(obj, "history") else getattr(obj, "task_rows", obj)
+    is_live = hasattr(obj, "history") or hasattr(obj, "_kept_tasks")
+    rows = task_rows(obj) if is_live else getattr(obj, "task_rows", obj)
     wrong = TypeError(
         f"{type(obj).__name__}: give a Cluster, a simulated run, or rows of a history of tasks "
         "(at_us, kind, task, node, token)"

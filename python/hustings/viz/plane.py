@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from .._local.group import NodeGroup
 from ..history.events import EventLog, Steal
 from ..history.ordering import natural_order
 from . import style
@@ -39,7 +38,7 @@ def map(obj: Any, ax: Axes | None = None) -> Axes:
     leader has a ring, and circles show how far it assigns and thieves steal.
 
     Args:
-        obj: a run of ``TaskSimulation``, or a cluster.
+        obj: a simulated run, a cluster, or nodes.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
@@ -64,7 +63,7 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
     moved; a node is the bluer the more it lost, the greener the more it gained.
 
     Args:
-        obj: a run of ``TaskSimulation``, or a cluster.
+        obj: a simulated run, a cluster, or nodes.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
@@ -97,7 +96,7 @@ def _places(obj: Any) -> dict[str, Place]:
     if not isinstance(found, Mapping) and callable(getattr(obj, "members", None)):
         found = {member.name: member.position for member in obj.members()}
     if not isinstance(found, Mapping):
-        raise TypeError(f"{type(obj).__name__}: give a run of TaskSimulation, or a cluster")
+        raise TypeError(f"{type(obj).__name__}: give a simulated run, a cluster, or nodes")
     if not found:
         raise ValueError("there are no nodes: nothing to draw")
     if len(found) > MAX_NODES:
@@ -158,8 +157,6 @@ def _work(obj: Any) -> Counter[str]:
     rows = getattr(obj, "task_rows", None)
     if rows:
         return Counter(str(row["node"]) for row in rows if row["kind"] == "ended")
-    if isinstance(obj, NodeGroup):
-        obj = obj[obj.wait_leader()]
     tasks = obj.tasks(limit=MAX_TASKS) if hasattr(obj, "tasks") else ()
     done = [task for task in tasks if task["finished_at"] and task["node"]]
     # The state has no name for a node that has left.

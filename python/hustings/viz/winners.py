@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 _LEAST_NAMED = 0.07
 """A smaller share has no room for its label."""
+_UNFINISHED: style.Look = {"facecolor": "white", "edgecolor": style.SOFT, "hatch": "//"}
 
 
 def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Axes:
@@ -25,13 +26,15 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
         ax: where to draw; without it, a figure of its own.
         cause: only these elections, such as ``"failover"``.
     """
-    wins = {label: runs.wins(cause) for label, runs in _sweeps(obj, cause).items()}
+    sweeps = _sweeps(obj, cause)
+    wins = {label: runs.wins(cause) for label, runs in sweeps.items()}
+    unfinished = [len(runs.unfinished(cause)) for runs in sweeps.values()]
     ax = ax or style.new_axes(1.6 + 0.45 * len(wins))
     from matplotlib.patches import Patch
     from matplotlib.ticker import PercentFormatter
 
     for row, won in enumerate(wins.values()):
-        left, total = 0.0, sum(won.values())
+        left, total = 0.0, sum(won.values()) + unfinished[row]
         for name, count in won.items():
             share = count / max(total, 1)
             ax.barh(-row, share, left=left, color=style.colour_of(name), edgecolor="white")
@@ -40,7 +43,10 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
                 look: style.Look = {"fontsize": style.TEXT, "color": style.ink_on(name)}
                 ax.text(left + share / 2, -row, words, ha="center", va="center", **look)
             left += share
-    labels = [f"{label} ({sum(won.values())})".strip() for label, won in wins.items()]
+        if unfinished[row]:
+            ax.barh(-row, 1.0 - left, left=left, **_UNFINISHED)
+    counts = [sum(won.values()) + more for won, more in zip(wins.values(), unfinished, strict=True)]
+    labels = [f"{label} ({count})".strip() for label, count in zip(wins, counts, strict=True)]
     ax.set_yticks([-row for row in range(len(wins))], [style.literal(label) for label in labels])
     ax.set_xlim(0.0, 1.0)
     ax.xaxis.set_major_formatter(PercentFormatter(1.0))
@@ -51,7 +57,9 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
     )
     style.title(ax, "Who wins")
     names = sorted({name for won in wins.values() for name in won}, key=natural_order)
-    style.legend_below(ax, [Patch(color=style.colour_of(name), label=name) for name in names])
+    handles = [Patch(color=style.colour_of(name), label=name) for name in names]
+    handles += [Patch(label="unfinished", **_UNFINISHED)] if any(unfinished) else []
+    style.legend_below(ax, handles)
     return ax
 
 
@@ -77,7 +85,8 @@ def fairness(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> A
         if sum(wins):
             shares = [count / sum(wins) for count in itertools.accumulate(wins, initial=0)]
             ax.plot([i / len(wins) for i in range(len(shares))], shares, **look)
-        rows.append((look, [label, str(sum(wins)), f"{runs.fairness(cause):.2f}"]))
+        more = f" and {count} unfinished" if (count := len(runs.unfinished(cause))) else ""
+        rows.append((look, [label, f"{sum(wins)}{more}", f"{runs.fairness(cause):.2f}"]))
     for axis in (ax.xaxis, ax.yaxis):
         axis.set_major_formatter(PercentFormatter(1.0))
     style.plain(ax, "both")
@@ -93,7 +102,7 @@ def _sweeps(obj: Any, cause: str | None) -> Mapping[str, Sweep]:
     found = obj.by_setting() if isinstance(obj, Sweep) else obj
     if not isinstance(found, Mapping) or not all(isinstance(x, Sweep) for x in found.values()):
         raise TypeError(f"{type(obj).__name__}: give a sweep, or a mapping of labels to sweeps")
-    if not any(sum(runs.wins(cause).values()) for runs in found.values()):
+    if not any(sum(x.wins(cause).values()) or x.unfinished(cause) for x in found.values()):
         raise ValueError(f"there are no {_elections(cause)}: nothing to draw")
     return {str(label): runs for label, runs in found.items()}
 

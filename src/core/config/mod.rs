@@ -51,6 +51,8 @@ pub struct ElectionConfig {
     /// How long a voter refuses other candidates after it heard the leader, and how long a leader without a quorum
     /// still dispatches tasks.
     pub lease: Duration,
+    /// How long a script's leadership lasts without an answer of a majority; see [`crate::leadership`].
+    pub leadership_lease: Duration,
     /// Interval at which a node measures its load.
     pub score_period: Duration,
     /// Time constant of the moving average of the score.
@@ -68,6 +70,16 @@ pub struct ElectionConfig {
     /// Raft as in its paper: a voter campaigns after a random silence between `suspicion_min` and `suspicion_max`.
     /// Scores do not decide who leads.
     pub plain: bool,
+    /// Most voters of a group. Only a simulation changes it.
+    pub max_voters: usize,
+}
+
+impl ElectionConfig {
+    /// How long a leader without a quorum still dispatches tasks. The paper has no such setting, so in plain Raft it
+    /// grows with the timeouts.
+    pub fn dispatch_lease(&self) -> Duration {
+        if self.plain { self.lease.max(self.suspicion_max) } else { self.lease }
+    }
 }
 
 /// Weights of the score. They are normalised to a sum of 1, except in the classic formula.
@@ -199,6 +211,7 @@ impl Default for Config {
                 rank_delay: ms(8),
                 poll_patience: ms(40),
                 lease: ms(600),
+                leadership_lease: ms(800),
                 score_period: ms(250),
                 score_tau: s(8),
                 handover_margin: 0.25,
@@ -207,6 +220,7 @@ impl Default for Config {
                 handover_cooldown: s(60),
                 handover_doublings: 4,
                 plain: false,
+                max_voters: crate::election::membership::MAX_VOTERS,
             },
             score: ScoreWeights {
                 cpu: 0.5,
@@ -301,6 +315,7 @@ impl Config {
                 config.election.rank_delay = ms(90);
                 config.election.poll_patience = ms(450);
                 config.election.lease = ms(2_000);
+                config.election.leadership_lease = ms(3_000);
             }
             "ci" => {
                 config.election.heartbeat = ms(40);
@@ -309,6 +324,7 @@ impl Config {
                 config.election.rank_delay = ms(25);
                 config.election.poll_patience = ms(125);
                 config.election.lease = ms(2_000);
+                config.election.leadership_lease = ms(3_000);
             }
             "raft" => {
                 config.election.plain = true;
@@ -397,20 +413,20 @@ impl Config {
                 ),
             ))
         };
-        less("heartbeat", e.heartbeat * 2, "suspicion_min", e.suspicion_min).map_err(|_| {
-            Error::config(
-                "election.heartbeat_s",
-                format!(
-                    "{} must be less than half of election.suspicion_min_s = {}",
-                    e.heartbeat.as_secs_f64(),
-                    e.suspicion_min.as_secs_f64()
-                ),
-            )
-        })?;
+        if e.plain {
+            less("heartbeat", e.heartbeat, "suspicion_min", e.suspicion_min)?;
+        } else if e.heartbeat * 2 >= e.suspicion_min {
+            let (heartbeat, least) = (e.heartbeat.as_secs_f64(), e.suspicion_min.as_secs_f64());
+            let problem =
+                format!("{heartbeat} must be less than half of election.suspicion_min_s = {least}");
+            return Err(Error::config("election.heartbeat_s", problem));
+        }
         if e.suspicion_min > e.suspicion_max {
             return less("suspicion_min", e.suspicion_min, "suspicion_max", e.suspicion_max);
         }
-        less("suspicion_min", e.suspicion_min, "lease", e.lease)?;
+        if !e.plain {
+            less("suspicion_min", e.suspicion_min, "lease", e.lease)?;
+        }
         if !self.score.classic && self.score.cpu + self.score.memory + self.score.uptime <= 0.0 {
             return Err(Error::config(
                 "score",

@@ -46,6 +46,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("election.rank_delay_s", "wait per rank before a candidate polls", 0.001, 10.0, seconds election.rank_delay),
     setting!("election.poll_patience_s", "how long a poll may be told to wait for a better candidate", 0.0, 10.0, seconds election.poll_patience),
     setting!("election.lease_s", "Raft's voter lease", 0.01, 600.0, seconds election.lease),
+    setting!("election.leadership_lease_s", "how long a script's leadership lasts without an answer of a majority", 0.2, 600.0, seconds election.leadership_lease),
     setting!("election.score_period_s", "how often a node measures itself", 0.05, 60.0, seconds election.score_period),
     setting!("election.score_tau_s", "time constant of the score's moving average", 0.0, 3600.0, seconds election.score_tau),
     setting!("election.handover_margin", "how much better a voter must be; above 1 for the classic score only", 0.0, f64::INFINITY, ratio election.handover_margin),

@@ -17,10 +17,9 @@ pub enum ElectionEffect {
         to: NodeId,
     },
     /// A handover failed and no other voter can take over: become leader again in a newer term.
-    Reclaim {
-        /// The voter that did not take over.
-        from: NodeId,
-    },
+    Reclaim,
+    /// Become a follower of this term, without a vote in it.
+    AdoptTerm(Term),
     /// The elections of this crate have failed for a long time: switch the Raft library's own elections on or off.
     EnableLibraryElections(bool),
     Record(Record),

@@ -97,7 +97,7 @@ impl Elector {
     /// Repairs a failed handover. The leader cannot simply continue: once a transfer has started, the Raft library
     /// sends neither entries nor heartbeats until a leader is elected.
     pub(super) fn repair_transfer(&mut self, now: MonotonicTime) {
-        let Some(Failed { to, first }) = self.transfer.take_overdue(now) else { return };
+        let Some(Failed { first, .. }) = self.transfer.take_overdue(now) else { return };
         self.stabiliser.on_failed(now);
         if !first {
             // Two voters have failed. The others miss the heartbeats by now and elect a leader.
@@ -105,7 +105,7 @@ impl Elector {
         }
         match self.plan_handover(now) {
             Some(next) => self.start_handover(now, next, HandoverReason::NoTakeover),
-            None => self.push(ElectionEffect::Reclaim { from: to }),
+            None => self.push(ElectionEffect::Reclaim),
         }
     }
 

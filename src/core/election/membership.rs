@@ -25,6 +25,7 @@ pub struct Group {
     pub voters: BTreeMap<NodeId, VoterInfo>,
     /// Voters that answered within the last second, including the leader.
     pub reachable: BTreeSet<NodeId>,
+    pub max_voters: usize,
 }
 
 /// A change that is allowed.
@@ -58,12 +59,13 @@ pub enum Refusal {
     NoMajorityNow { reachable: usize, voters: usize },
     /// The group would have too many voters.
     #[error(
-        "{name} would be voter {voters} of at most {MAX_VOTERS}; let it join as a worker, or remove a voter first"
+        "{name} would be voter {voters} of at most {most}; let it join as a worker, or remove a voter first"
     )]
     TooMany {
         name: String,
         /// Voters after the change.
         voters: usize,
+        most: usize,
     },
 }
 
@@ -83,9 +85,9 @@ impl Group {
             voters.remove(&old);
         }
         voters.insert(node);
-        if voters.len() > MAX_VOTERS {
+        if voters.len() > self.max_voters {
             let (name, voters) = (seat.name.clone(), voters.len());
-            return Err(Refusal::TooMany { name, voters });
+            return Err(Refusal::TooMany { name, voters, most: self.max_voters });
         }
         // A new voter is caught up before it counts, so it will be reachable.
         let mut reachable = self.reachable.clone();
@@ -151,7 +153,7 @@ mod tests {
     /// Voters 1 to `voters`; voter 1 leads.
     fn group(voters: u64, reachable: &[u64]) -> Group {
         let voters = (1..=voters).map(|n| (NodeId(n), seat(n))).collect();
-        Group { leader: NodeId(1), voters, reachable: ids(reachable) }
+        Group { leader: NodeId(1), voters, reachable: ids(reachable), max_voters: MAX_VOTERS }
     }
 
     fn check_unseat(voters: u64, reachable: &[u64], node: u64, expected: Result<&[u64], &str>) {

@@ -121,7 +121,7 @@ impl Elector {
             timer: ElectionTimer::new(election, seed),
             ties: TieBreak::of(&config.score),
             heartbeat: Limit::HEARTBEAT.at_least(election.heartbeat),
-            lease: Limit::LEASE.at_least(election.lease),
+            lease: Limit::LEASE.at_least(election.dispatch_lease()),
             trips: RoundTrips::default(),
             own_score: 0.0,
             synthetic: BTreeSet::new(),

@@ -1,9 +1,10 @@
 //! Elections as in the Raft paper, to compare ours with: one random timer, no ranks, no poll, no lease of voters.
 
-use super::Elector;
 use super::boundary::ElectionEffect;
+use super::{Elector, RaftRole};
 use crate::MonotonicTime;
 use crate::config::ElectionConfig;
+use crate::ids::Term;
 use crate::record::{Cause, Record, RecordKind};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -41,6 +42,29 @@ impl ElectionTimer {
 }
 
 impl Elector {
+    /// An answer came from a voter of `term`. Returns true if the next tick has to act on it.
+    pub fn on_term_heard(&mut self, term: Term) -> bool {
+        let is_news = self.plain && term > self.view.term;
+        if is_news {
+            self.push(ElectionEffect::AdoptTerm(term));
+        }
+        is_news
+    }
+
+    /// Campaigns without a poll, unless this node leads or has no vote.
+    pub fn campaign_now(&mut self, now: MonotonicTime) {
+        if self.view.role == RaftRole::Leader || !self.is_voter() {
+            return;
+        }
+        self.stood_in = self.view.term + 1;
+        let rank = self.ranking.rank_of(self.me, self.detector.leader());
+        let record = Record::new(RecordKind::Campaigned).term(self.stood_in).subject(self.me);
+        self.record(record.score(self.agreed_score()).rank(rank));
+        self.push(ElectionEffect::Campaign);
+        self.campaign.on_vote_granted(now, self.stood_in);
+        self.timer.restart(now);
+    }
+
     /// Campaigns if the timer has expired. Returns the time of the next tick.
     pub(super) fn tick_plain(&mut self, now: MonotonicTime) -> MonotonicTime {
         let (since, mut due) = self.timer.running.unwrap_or_else(|| self.timer.restart(now));
@@ -50,12 +74,8 @@ impl Elector {
                 let record = record.subject(leader).value(now.since(since).as_secs_f64());
                 self.record(record.cause(Cause::SILENCE).detail("silence"));
             }
-            self.stood_in = self.view.term + 1;
-            let rank = self.ranking.rank_of(self.me, self.detector.leader());
-            let record = Record::new(RecordKind::Campaigned).term(self.stood_in).subject(self.me);
-            self.record(record.score(self.agreed_score()).rank(rank));
-            self.push(ElectionEffect::Campaign);
-            due = self.timer.restart(now).1;
+            self.campaign_now(now);
+            due = self.timer.deadline().unwrap_or(due);
         }
         // A heartbeat may draw an earlier deadline, and does not wake the loop.
         due.min(now.after(self.timer.range.0))

@@ -95,7 +95,8 @@ pub struct Position {
     pub last_log: (Term, LogIndex),
 }
 
-/// The record of a vote that Raft has refused. `follows`: the voter knows the leader of its term.
+/// The record of a vote that Raft has refused. Its value is the voter's term afterwards. `follows`: the voter knows the
+/// leader of that term.
 pub fn refusal(candidate: NodeId, its: Position, own: Position, follows: bool) -> Record {
     let (cause, detail) = if its.term < own.term {
         (Cause::STALE_TERM, "the candidate's term is older")
@@ -107,7 +108,7 @@ pub fn refusal(candidate: NodeId, its: Position, own: Position, follows: bool) -
         (Cause::LEADER_HEARD, "follows a leader")
     };
     let record = Record::new(RecordKind::VoteRefused).term(its.term).subject(candidate);
-    record.cause(cause).detail(detail)
+    record.value(own.term as f64).cause(cause).detail(detail)
 }
 
 /// Summary of the answers to a lost poll, for the history.

@@ -12,6 +12,7 @@ use super::requests::NodeRequests;
 use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
+use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
 use crate::shared_map::SharedMap;
 use crate::values;
@@ -63,6 +64,7 @@ pub struct ClusterState {
     /// Names of the functions whose tasks are not assigned.
     pub(super) paused: BTreeSet<String>,
     pub(super) node_requests: NodeRequests,
+    pub(super) lease: LeaseRecord,
 }
 
 impl ClusterState {
@@ -232,6 +234,11 @@ impl ClusterState {
         self.schedule_changes
     }
 
+    /// The last leadership that a script has claimed.
+    pub fn lease(&self) -> LeaseRecord {
+        self.lease
+    }
+
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
@@ -323,6 +330,8 @@ impl ClusterState {
                 out.extend(is_news.then(|| Change::Paused { name: name.clone(), paused: *paused }));
             }
             Command::RequestNodes(requests) => self.request_nodes(requests),
+            Command::Lease(record) if record.token < self.lease.token => {}
+            Command::Lease(record) => self.lease = *record,
             Command::Raise { level } => self.raise(*level),
             Command::Value(command) => self.apply_value(command, out),
             Command::Remove { node } => self.remove(*node, out),

@@ -351,3 +351,17 @@ fn what_tells_submissions_apart_is_the_same_in_every_release() {
     // Nodes compare fingerprints with those that older releases stored, so the hash must never change.
     assert_eq!(crate::state::active::fingerprint(&spec(1, 0)), 309_584_595_252_271_603);
 }
+
+#[test]
+fn the_lease_with_the_greatest_token_survives_the_log_and_a_snapshot() {
+    let record = |token, length_ms| crate::leadership::LeaseRecord { token, length_ms };
+    let commands = [record(5, 800), record(5, 0), record(7, 300), record(6, 0)].map(Command::Lease);
+    let batch = Batch { at_ms: 1, commands: commands.to_vec() };
+    assert_eq!(batch.level(), crate::leadership::LEVEL);
+    let mut state = ClusterState::default();
+    state.apply(1, &Batch::decode(batch.encode()).unwrap());
+    assert_eq!(state.lease(), record(7, 300));
+    let mut snapshot = Vec::new();
+    state.encode(&mut snapshot).unwrap();
+    assert_eq!(ClusterState::decode(&mut &snapshot[..]).unwrap(), state);
+}

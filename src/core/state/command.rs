@@ -4,6 +4,7 @@ use super::journal::entry::JournalChange;
 use super::requests::NodeRequests;
 use super::schedules::{Fire, Schedule};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use crate::leadership::LeaseRecord;
 use crate::load::Position;
 pub(crate) use crate::task::DedupKey;
 pub use crate::task::{
@@ -140,6 +141,8 @@ pub enum Command {
     },
     /// Replaces the requests for nodes.
     RequestNodes(NodeRequests),
+    /// Claims or releases a script's leadership.
+    Lease(LeaseRecord),
     Value(ValueCommand),
 }
 
@@ -178,6 +181,7 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Expire { .. }
             | Command::Adopt(_)
+            | Command::Lease(_)
             | Command::Raise { .. }
             | Command::Remove { .. }
             | Command::Expel { .. } => 48,

@@ -8,6 +8,7 @@ use super::journal::entry::{Blame, Entry, JournalChange, Signal};
 use super::needs::{labels_from_proto, labels_to_proto, resources_from_proto, resources_to_proto};
 use super::schedules::{Fire, Schedule};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use crate::leadership::{self, LeaseRecord};
 use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
@@ -45,6 +46,7 @@ impl Batch {
             | Command::FireSchedule(_) => 2,
             Command::PauseFunction { .. } => super::PAUSE_LEVEL,
             Command::RequestNodes(_) => super::requests::LEVEL,
+            Command::Lease(_) => leadership::LEVEL,
             Command::Raise { level } => *level,
             Command::Adopt(rules) if rules.journal_bytes > 0 => journal::LEVEL,
             Command::Adopt(rules) if rules.blobs_bytes > 0 => values::LEVEL,
@@ -165,6 +167,7 @@ impl Command {
                 C::PauseFunction(pb::PauseFunction { name: name.clone(), paused: *paused })
             }
             Command::RequestNodes(requests) => C::RequestNodes(requests.to_proto()),
+            Command::Lease(record) => C::Lease(record.to_proto()),
             Command::Raise { level } => C::Raise(*level),
             Command::Remove { node } => C::Remove(pb::Remove { node: node.0, expelled: false }),
             Command::Expel { node } => C::Remove(pb::Remove { node: node.0, expelled: true }),
@@ -259,6 +262,7 @@ impl Command {
             Some(C::RequestNodes(requests)) => {
                 Command::RequestNodes(super::requests::NodeRequests::from_proto(requests))
             }
+            Some(C::Lease(record)) => Command::Lease(LeaseRecord::from_proto(record)),
             Some(C::Raise(level)) => Command::Raise { level },
             Some(C::Offer(offer)) => Command::Offer(offer.names),
             Some(C::Forget(forget)) => {

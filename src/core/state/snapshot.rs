@@ -9,6 +9,7 @@ use super::messages::{Keep, LEVEL};
 use super::requests::NodeRequests;
 use super::schedules::Scheduled;
 use crate::ids::{NodeId, TaskId};
+use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
 use crate::task::{function_hash, function_hash_to_proto, id_bytes, task_id};
@@ -138,6 +139,7 @@ impl ClusterState {
             value_floor: self.blobs.floor(),
             paused: self.paused.iter().cloned().collect(),
             node_requests: (self.node_requests.revision > 0).then(|| self.node_requests.to_proto()),
+            lease: (self.lease.token > 0).then(|| self.lease.to_proto()),
         }
     }
 
@@ -158,6 +160,7 @@ impl ClusterState {
             schedule_changes: head.schedule_changes,
             paused: head.paused.into_iter().collect(),
             node_requests: head.node_requests.map(NodeRequests::from_proto).unwrap_or_default(),
+            lease: head.lease.map(LeaseRecord::from_proto).unwrap_or_default(),
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);

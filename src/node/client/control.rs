@@ -144,6 +144,19 @@ impl Client {
         }
     }
 
+    /// The `limit` tasks that were accepted last, with their histories.
+    pub async fn latest_tasks(
+        &self,
+        limit: u32,
+        timeout: Duration,
+    ) -> Result<proto::ListTasksResponse> {
+        let call = |mut grpc: Grpc| async move {
+            grpc.list_tasks(proto::ListTasksRequest { limit, latest: true, ..Default::default() })
+                .await
+        };
+        self.ask(timeout, "the latest tasks", call).await
+    }
+
     /// At most `limit` failed tasks that match the filter, the latest first, and their total number. With `whole`,
     /// includes tracebacks, outputs and arguments.
     pub async fn failed(

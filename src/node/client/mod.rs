@@ -49,9 +49,9 @@ pub mod messages {
         Counters, LimitStatus, RankedVoter, Refusals, Steals, TaskState,
     };
     pub use crate::proto::{
-        ExplainResponse, FailedFilter, FailedTask, InjectFaultsRequest, LinkFault, Load, Member,
-        MemberStatus, Record, Retried, Role, ScheduleInfo, StatusResponse, TaskEvent, TaskInfo,
-        fact, outcome,
+        ExplainResponse, FailedFilter, FailedTask, InjectFaultsRequest, LinkFault,
+        ListTasksResponse, Load, Member, MemberStatus, Record, Retried, Role, ScheduleInfo,
+        StatusResponse, TaskEvent, TaskInfo, fact, outcome,
     };
 }
 pub use crate::proto::change_schedule_request::Change as ScheduleChange;

@@ -17,6 +17,8 @@ mod task_loop;
 pub mod upstream;
 mod values;
 pub(crate) mod views;
+
+pub use views::explanation_out;
 mod worker_links;
 
 pub use handle::{DriverHandle, Input};

@@ -38,6 +38,7 @@ pub enum Request {
     Members(Sender<Vec<Member>>),
     /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads a
     /// cluster that can have requests.
+    LatestTasks(usize, Sender<pb::ListTasksResponse>),
     NodeRequests(Sender<Option<(NodeRequests, usize)>>),
     /// Proposes to pause or resume a function. The state shows the result.
     PauseFunction {
@@ -87,6 +88,7 @@ impl TaskLoop {
                 reply(answer, explain(scheduler, &host.state(), now, task));
             }
             Request::Figures(answer) => reply(answer, views::figures(self)),
+            Request::LatestTasks(limit, answer) => reply(answer, views::latest_tasks(self, limit)),
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
             Request::Members(answer) => reply(answer, self.told_members.clone()),

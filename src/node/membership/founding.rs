@@ -100,14 +100,23 @@ impl<T: FounderTransport> Founder<'_, T> {
     async fn call_all(&self, addresses: &[String]) -> Result<Vec<Introduction>> {
         let calls = addresses.iter().map(|address| self.transport.call(address));
         let mut answers = Vec::new();
-        for answer in futures::future::join_all(calls).await {
+        let (mut missing, mut trouble) = (Vec::new(), String::new());
+        for (address, answer) in addresses.iter().zip(futures::future::join_all(calls).await) {
             match answer {
                 Ok(them) => answers.push(them),
                 Err(Refused::ForGood(error) | Refused::Stranger(error)) => return Err(error),
                 // The process that had the id may be dead; the others will forget it soon.
                 Err(Refused::InUse(_)) => {}
-                Err(Refused::ForNow(trouble)) => self.transport.note(trouble),
+                Err(Refused::ForNow(why)) => {
+                    missing.push(address.as_str());
+                    trouble = why;
+                }
             }
+        }
+        if !missing.is_empty() {
+            let founders = if missing.len() == 1 { "founder" } else { "founders" };
+            let missing = missing.join(", ");
+            self.transport.note(format!("it waits for the {founders} at {missing} ({trouble})"));
         }
         Ok(answers)
     }

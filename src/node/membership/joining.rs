@@ -19,7 +19,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -70,7 +70,8 @@ pub(crate) struct Joiner {
 impl Joiner {
     /// Founds, joins or resumes, then keeps this node a member until it stops.
     pub(crate) async fn enter(self: Arc<Self>, entry: Entry) {
-        spawn(self.clone().tell_trouble());
+        let was_admitted = Arc::<AtomicBool>::default();
+        spawn(self.clone().tell_trouble(was_admitted.clone()));
         let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
         contacts.extend(entry.founders.iter().cloned());
         let given = contacts.clone();
@@ -97,7 +98,7 @@ impl Joiner {
             }
         }
         contacts.remove(&self.view.me.address);
-        self.stay_joined(contacts, &given).await;
+        self.stay_joined(contacts, &given, &was_admitted).await;
     }
 
     /// Resumes with this node's log; nothing is founded. Returns false if another process uses this node's id.
@@ -191,14 +192,14 @@ impl Joiner {
         founded.is_ok()
     }
 
-    /// While this node is not a member, logs each reason once.
-    async fn tell_trouble(self: Arc<Self>) {
+    /// Until a leader has admitted this node, logs each reason once.
+    async fn tell_trouble(self: Arc<Self>, was_admitted: Arc<AtomicBool>) {
         let mut told = BTreeSet::new();
         loop {
             tokio::time::sleep(TELL_EVERY).await;
             let Lifecycle { stopping, removed, .. } = &*self.lifecycle;
             let is_over = stopping.load(Ordering::Acquire) || removed.load(Ordering::Acquire);
-            if is_over || self.leader.is_connected() {
+            if is_over || self.leader.is_connected() || was_admitted.load(Ordering::Acquire) {
                 return;
             }
             let why = self.view.refusal().map_or_else(|| self.view.trouble(), |e| e.to_string());
@@ -207,7 +208,12 @@ impl Joiner {
             }
             if !why.is_empty() && told.insert(why.clone()) {
                 let name = &self.view.me.name;
-                tracing::warn!("node {name} is no member of a cluster yet: {why}");
+                match self.has_log() {
+                    true => {
+                        tracing::warn!("node {name} is a member, and waits for a leader: {why}")
+                    }
+                    false => tracing::warn!("node {name} is no member of a cluster yet: {why}"),
+                }
             }
         }
     }
@@ -219,11 +225,11 @@ impl Joiner {
         self: &Arc<Self>,
         mut contacts: BTreeSet<String>,
         given: &BTreeSet<String>,
+        was_admitted: &AtomicBool,
     ) {
         let mut wait = ROUND;
         let mut turn = 0;
         let mut unseated = 0;
-        let mut introduced = false;
         let mut in_use_since = None;
         let mut refusals = Refusals::default();
         // Whether a leader has reached this node since its last admission.
@@ -233,6 +239,7 @@ impl Joiner {
                 return;
             }
             self.listen_at_voters().await;
+            let introduced = was_admitted.load(Ordering::Acquire);
             let content = introduced && unseated < SEAT_ROUNDS;
             if content && self.leader.is_connected() {
                 (wait, was_reached, refusals) = (ROUND, true, Refusals::default());
@@ -281,7 +288,10 @@ impl Joiner {
                 };
                 match asked {
                     Asked::Removed => return self.accept_removal().await,
-                    Asked::Admitted => (introduced, was_reached) = (true, false),
+                    Asked::Admitted => {
+                        was_admitted.store(true, Ordering::Release);
+                        was_reached = false;
+                    }
                     Asked::NotYet => refusals = Refusals::default(),
                     Asked::NoAnswer | Asked::Stranger(_) => {}
                     Asked::Refused(error) => {

@@ -7,6 +7,7 @@ pub mod allocator;
 pub(crate) mod async_runtime;
 mod async_tasks;
 pub(crate) mod background;
+pub(crate) mod boot_time;
 pub(crate) mod files;
 pub(crate) mod freeze;
 pub(crate) mod limits;

@@ -3,7 +3,7 @@
 use super::Consensus;
 use crate::net::raft_transport::{Dialled, Heartbeat, Target};
 use crate::platform::spawn;
-use crate::storage::raft_types::{TypeConfig, Vote};
+use crate::storage::raft_types::TypeConfig;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hustings_core::MonotonicTime;
@@ -15,7 +15,6 @@ use hustings_core::ids::{NodeId, Term};
 use hustings_core::round_trips::Limit;
 use openraft::ServerState;
 use openraft::errors::Fatal;
-use openraft::raft::VoteRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -127,7 +126,7 @@ impl Consensus {
             let acked = self.last_quorum_ack().map_or(since, |at| at.max(since));
             let lease = self.elector().lease();
             let alone = || server.value().membership_config.membership().voter_ids().count() == 1;
-            let speaks = may_speak(now, acked, lease) || alone();
+            let speaks = self.config.election.plain || may_speak(now, acked, lease) || alone();
             self.is_mute.store(!speaks, SeqCst);
             if speaks && self.raft.trigger().heartbeat().await.is_err() {
                 return;
@@ -146,9 +145,14 @@ impl Consensus {
             }
             ElectionEffect::Campaign => self.raft.trigger().elect(false).await,
             ElectionEffect::TransferLeader { to } => {
+                self.release_leadership().await;
                 self.raft.trigger().transfer_leader(to.0).await
             }
-            ElectionEffect::Reclaim { from } => self.reclaim(from).await,
+            ElectionEffect::Reclaim => self.reclaim().await,
+            ElectionEffect::AdoptTerm(term) => {
+                let _ = self.adopt_term(term).await;
+                Ok(())
+            }
             ElectionEffect::EnableLibraryElections(on) => {
                 self.raft.runtime_config().elect(on);
                 self.raft.runtime_config().tick(on);
@@ -161,22 +165,22 @@ impl Consensus {
         };
     }
 
-    /// Becomes leader again, in a newer term, after a failed transfer. openraft ends its old leadership only for a
-    /// newer vote for another node. So this node first votes for the intended successor, without asking it, and then
-    /// campaigns itself. This costs one extra term.
-    async fn reclaim(&self, from: NodeId) -> Result<(), Fatal<TypeConfig>> {
-        let (term, last_log_id) = {
-            let metrics = self.raft.server_metrics();
-            let last_log = self.raft.data_metrics().value().last_log;
-            (metrics.value().vote.leader_id().term + 1, last_log)
-        };
-        let vote = Vote::new(term, from.0);
-        let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
-        match self.raft.vote(request).await {
+    /// Becomes leader again after a failed transfer. openraft ends its old leadership only for a newer term, so this
+    /// costs one extra term.
+    async fn reclaim(&self) -> Result<(), Fatal<TypeConfig>> {
+        match self.adopt_term(self.raft_view().term + 1).await {
             Ok(_) => self.raft.trigger().elect(false).await,
             // Raft has stopped.
             Err(_) => Ok(()),
         }
+    }
+
+    /// Campaigns at once, as if this voter's time were up.
+    pub fn campaign(&self) {
+        self.observe_raft();
+        let now = self.clock.now();
+        self.elector().campaign_now(now);
+        self.wake.notify_one();
     }
 
     fn others(&self) -> Vec<Target> {
@@ -222,7 +226,7 @@ impl Consensus {
             }
             let heartbeat =
                 Heartbeat { term, table: table.to_vec(), told, synthetic: synthetic.clone() };
-            let begun = self.clock.now();
+            let (begun, sent) = (self.clock.now(), self.clock.lease_time());
             let ttl = self.elector().limit(Limit::TABLE, target.node);
             let answer = self.peers.heartbeat(&target, heartbeat, ttl);
             let this = self.clone();
@@ -230,6 +234,7 @@ impl Consensus {
                 let answer = answer.await;
                 lock(&this.in_flight.heartbeats).remove(&target.node);
                 if let Ok(reply) = answer {
+                    this.note_answer(target.node, term, sent, reply.term);
                     this.note_round_trip(begun);
                     this.observe_raft();
                     let now = this.clock.now();

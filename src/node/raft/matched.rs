@@ -70,15 +70,15 @@ impl Matched {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::leader_id::LeaderId;
     use crate::storage::raft_types::{Entry, Vote};
     use openraft::entry::RaftEntry;
-    use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId;
 
     const VOTER: NodeId = NodeId(2);
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId::new(LeaderId::<u64, u64>::new(term, 1).to_committed(), index)
+        LogId::new(LeaderId::new(term, 1).to_committed(), index)
     }
 
     fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {

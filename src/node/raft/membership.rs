@@ -4,7 +4,7 @@ use super::{Consensus, Voter, stopped, voters_of};
 use crate::storage::raft_types::TypeConfig;
 use hustings_core::election::RaftRole;
 use hustings_core::election::handover::HandoverReason;
-use hustings_core::election::membership::{Group, MAX_VOTERS, Plan, Refusal, VoterInfo};
+use hustings_core::election::membership::{Group, Plan, Refusal, VoterInfo};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::round_trips::Limit;
@@ -29,9 +29,10 @@ impl Consensus {
     /// Founds the group. Every founder may call this with the same `members`; an existing group does not change.
     pub async fn found(&self, members: BTreeMap<NodeId, Member>) -> Result<()> {
         let refuse = |problem: String| Err(Error::InvalidPeers { problem });
-        if members.is_empty() || members.len() > MAX_VOTERS {
+        let most = self.config.election.max_voters;
+        if members.is_empty() || members.len() > most {
             let count = members.len();
-            return refuse(format!("{count} founders; give between 1 and {MAX_VOTERS} voters"));
+            return refuse(format!("{count} founders; give between 1 and {most} voters"));
         }
         let Some(mine) = members.get(&self.me) else {
             return refuse(format!("this node ({}) is not among the founders", self.me));
@@ -240,6 +241,7 @@ impl Consensus {
             leader: self.me,
             voters: self.voters().iter().map(|(id, voter)| (*id, seat(voter.clone()))).collect(),
             reachable: self.elector().answering(now),
+            max_voters: self.config.election.max_voters,
         }
     }
 

@@ -9,6 +9,7 @@
 
 mod compaction;
 mod elector;
+mod leadership;
 mod matched;
 mod membership;
 pub mod network;
@@ -30,6 +31,7 @@ use crate::net::raft_transport::RaftTransport;
 use crate::platform::random::random_u64;
 use crate::platform::watch;
 use crate::storage::Stores;
+use crate::storage::leader_id::LeaderId;
 use crate::storage::raft_types::{EncodedBatch, TypeConfig};
 use elector::InFlight;
 use futures::future::BoxFuture;
@@ -45,7 +47,7 @@ use hustings_core::record::Record;
 use hustings_core::state::command::Batch;
 use matched::Matched;
 use network::Network;
-use openraft::impls::{ProgressResponder, leader_id_std};
+use openraft::impls::ProgressResponder;
 use openraft::vote::RaftLeaderId;
 use openraft::{ServerState, SnapshotPolicy};
 use state_machine::{Progress, StateMachine};
@@ -122,6 +124,7 @@ pub struct Consensus {
     /// See [`Network::is_mute`].
     is_mute: Arc<AtomicBool>,
     times: Times,
+    leadership: leadership::Shared,
     changing: tokio::sync::Mutex<()>,
     stopping: AtomicBool,
     tasks: Mutex<Vec<JoinHandle<()>>>,
@@ -222,6 +225,7 @@ impl Consensus {
             matched,
             is_mute,
             times: Times::default(),
+            leadership: leadership::Shared::new(options.me),
             changing: tokio::sync::Mutex::new(()),
             stopping: AtomicBool::new(false),
             tasks: Mutex::default(),
@@ -261,7 +265,7 @@ impl Consensus {
             return lost("no quorum has answered this leader within its lease");
         }
         let (responder, receiver) = ProgressResponder::complete_only();
-        let leader = leader_id_std::LeaderId::<u64, u64>::new(term, self.me.0).to_committed();
+        let leader = LeaderId::new(term, self.me.0).to_committed();
         let batch = EncodedBatch::from(&batch);
         match self.raft.write(batch).with_leader(leader).responder(responder).await {
             Ok(()) => Proposal(Ok(receiver)),
@@ -331,6 +335,7 @@ impl Consensus {
 
     /// Stops Raft. The other voters see their streams from this node end.
     pub async fn shutdown(&self) {
+        self.end_leadership();
         self.stopping.store(true, SeqCst);
         let tasks = std::mem::take(&mut *self.tasks());
         for task in tasks {
@@ -362,7 +367,7 @@ fn settings(config: &Config, clock: &Clock) -> Result<openraft::Config> {
     let ms = |d: Duration| (clock.stretch(d).as_millis() as u64).max(1);
     let election = &config.election;
     let (heartbeat, lease) =
-        (election.heartbeat.max(HEARTBEAT_TTL), election.lease.max(LONGEST_LEASE));
+        (election.heartbeat.max(HEARTBEAT_TTL), election.dispatch_lease().max(LONGEST_LEASE));
     let patience = VOTE_TTL.max((heartbeat + lease) / 2);
     let entries = config.limits.log_entries;
     let settings = openraft::Config {

@@ -4,6 +4,7 @@ use super::matched::Matched;
 use crate::clock::Clock;
 use crate::net::raft_transport::{Lane, RaftTransport, Target};
 use crate::platform::lock;
+use crate::storage::leader_id::NOBODY;
 use crate::storage::log_store::LogStore;
 use crate::storage::raft_messages::{FromProto, ToProto, append_answer, transfer_answer, vote_in};
 use crate::storage::raft_types::{Snapshot, TypeConfig, Vote, Voter};
@@ -11,7 +12,7 @@ use crate::storage::snapshots::SnapshotData;
 use futures::{Stream, StreamExt, future, stream};
 use hustings_core::election::Elector;
 use hustings_core::election::addresses::Addresses;
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto as pb;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -127,6 +128,11 @@ fn worth_sending(
     later.filter(|request| future::ready(!request.entries.is_empty()))
 }
 
+/// openraft copies the vote of a voter that answers with a higher term. By the paper, only the term is taken over.
+fn without_vote(term: Term) -> Vote {
+    Vote::new(term, NOBODY)
+}
+
 // openraft waits for the backoff after `Unreachable`, but not after `Network`.
 fn unreachable<E: std::error::Error + 'static>(error: E) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&error))
@@ -173,9 +179,12 @@ impl NetStreamAppend<TypeConfig> for Link {
             };
             let news = self.network.news.clone();
             let results = answers.take(expected).map(move |answer| {
-                let answer = answer.map_err(unreachable)?;
+                let mut answer = answer.map_err(unreachable)?;
                 if answer.has_news {
                     news.notify_one();
+                }
+                if let Some(vote) = answer.higher_vote.as_mut().filter(|vote| !vote.granted) {
+                    *vote = without_vote(vote.term).to_proto();
                 }
                 Ok(append_answer(&answer))
             });
@@ -192,8 +201,16 @@ impl NetVote<TypeConfig> for Link {
     ) -> Reply<VoteResponse<TypeConfig>> {
         let (target, peers) = (self.locate(), &self.network.peers);
         let answer = peers.request_vote(&target, request.to_proto(), option.soft_ttl()).await;
-        let response =
-            VoteResponse::from_proto(answer.map_err(unreachable)?).map_err(unreachable)?;
+        let mut response = VoteResponse::<TypeConfig>::from_proto(answer.map_err(unreachable)?)
+            .map_err(unreachable)?;
+        let term = response.vote.leader_id().term;
+        if term > request.vote.leader_id().term {
+            response.vote = without_vote(term);
+            // openraft ignores the answer if this node has won or has campaigned again meanwhile.
+            if lock(&self.network.elector).on_term_heard(term) {
+                self.network.news.notify_one();
+            }
+        }
         self.network.matched.on_vote(self.target.node, &response);
         Ok(response)
     }
@@ -245,16 +262,16 @@ impl NetTransferLeader<TypeConfig> for Link {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::leader_id::LeaderId;
     use crate::storage::raft_types::{Entry, LogId};
     use futures::FutureExt;
     use openraft::entry::RaftEntry;
-    use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId;
 
     #[test]
     fn a_message_that_only_tells_of_commits_is_not_sent() {
         let request = |entries: &[u64]| {
-            let id = |index| LogId::new(LeaderId::<u64, u64>::new(1, 1).to_committed(), index);
+            let id = |index| LogId::new(LeaderId::new(1, 1).to_committed(), index);
             AppendEntriesRequest {
                 vote: Vote::new(1, 1),
                 prev_log_id: None,

@@ -2,8 +2,9 @@
 
 use super::{Consensus, stopped};
 use crate::net::raft_transport::{Heartbeat, HeartbeatReply, Lane};
+use crate::storage::leader_id::{LeaderId, NOBODY};
 use crate::storage::raft_messages::{FromProto, ToProto, append_result, transfer_result, vote_in};
-use crate::storage::raft_types::{Snapshot, SnapshotMeta, TypeConfig, position};
+use crate::storage::raft_types::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote, position};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -41,12 +42,16 @@ impl Consensus {
             return Err(stranger(NodeId(*leader_id.node_id())));
         }
         self.observe_raft();
-        if self.elector().ignores_lease(self.clock.now()) {
-            request.leadership_transfer = true;
-        }
-        let response = self.raft.vote(request).await.map_err(stopped)?;
+        let ignores_lease = self.elector().ignores_lease(self.clock.now());
+        request.leadership_transfer |= ignores_lease;
+        let mut response = self.raft.vote(request).await.map_err(stopped)?;
         let (candidate, term) = (NodeId(*leader_id.node_id()), leader_id.term);
+        // openraft keeps its term when it refuses a candidate with an older log.
+        if ignores_lease && response.vote.leader_id().term < term {
+            response.vote = self.adopt_term(term).await?;
+        }
         let record = if response.vote_granted {
+            self.note_term(term);
             self.elector().on_vote_granted(self.clock.now(), term, candidate)
         } else {
             let last_log = position(response.last_log_id.as_ref());
@@ -56,6 +61,15 @@ impl Consensus {
         };
         (self.records)(record);
         Ok(response.to_proto())
+    }
+
+    /// Becomes a follower of `term` that has not voted, unless this node has reached that term. Returns its vote.
+    pub(super) async fn adopt_term(&self, term: Term) -> Result<Vote> {
+        // Every log of an earlier term ends before this.
+        let last_log_id = Some(LogId::new(LeaderId::new(term, NOBODY).to_committed(), 0));
+        let vote = Vote::new(term, NOBODY);
+        let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
+        Ok(self.raft.vote(request).await.map_err(stopped)?.vote)
     }
 
     /// Handles a stream of appends and returns the answers in order.
@@ -197,6 +211,8 @@ impl Consensus {
     /// Stores the leader's ranking and returns this node's score.
     pub fn on_heartbeat(&self, heartbeat: Heartbeat) -> HeartbeatReply {
         let view = self.raft_view();
+        // The answer renews a leadership, and openraft may show a vote only after it has been sent.
+        let term = view.term.max(self.highest_term());
         let mut elector = self.elector();
         if heartbeat.term >= view.term {
             for row in heartbeat.table.iter().filter(|row| row.node != self.me) {
@@ -206,12 +222,7 @@ impl Consensus {
             elector.on_told(heartbeat.told);
         }
         let load = *self.load.lock().unwrap_or_else(PoisonError::into_inner);
-        HeartbeatReply {
-            term: view.term,
-            score: elector.tell_score(),
-            load,
-            last_log: view.last_log,
-        }
+        HeartbeatReply { term, score: elector.tell_score(), load, last_log: view.last_log }
     }
 
     /// A stream that never sends. Its end tells the other side that this process is gone.
@@ -222,6 +233,7 @@ impl Consensus {
     /// Gives the elector the present state of Raft, before it is asked for a decision.
     pub(super) fn observe_raft(&self) {
         let (now, view) = (self.clock.now(), self.raft_view());
+        self.note_role(&view);
         self.elector().on_raft_changed(now, view);
     }
 }

@@ -3,6 +3,7 @@
 use super::{Consensus, Voter};
 use crate::net::succession::LeaderHint;
 use crate::platform::{lock, watch};
+use crate::storage::leader_id::NOBODY;
 use crate::storage::raft_types::{TypeConfig, position};
 use hustings_core::MonotonicTime;
 use hustings_core::election::lease::may_dispatch;
@@ -218,7 +219,8 @@ impl Consensus {
     fn voted_for(&self, term: Term) -> Option<NodeId> {
         let metrics = self.raft.server_metrics();
         let leader_id = *metrics.value().vote.leader_id();
-        (leader_id.term == term).then_some(NodeId(leader_id.voted_for))
+        let has_voted = leader_id.term == term && leader_id.voted_for != NOBODY;
+        has_voted.then_some(NodeId(leader_id.voted_for))
     }
 
     pub(super) fn holds_lease(&self) -> bool {

@@ -230,7 +230,11 @@ impl ClientService for Client {
         let after = after.transpose()?.map(|task| (task, request.after_finished));
         self.confirm().await?;
         let query = TaskQuery { filter, wanted, after, limit, only: TaskFilter::of(&request) };
-        let listed = self.ask(|answer| driver::Request::Tasks(query, answer)).await?;
+        let question = |answer| match request.latest {
+            true => driver::Request::LatestTasks(limit, answer),
+            false => driver::Request::Tasks(query, answer),
+        };
+        let listed = self.ask(question).await?;
         self.answer(from, listed).await
     }
 
@@ -279,7 +283,7 @@ impl ClientService for Client {
         let task = wire::task_id(&request.into_inner().task_id)?;
         self.confirm().await?;
         let explanation = self.ask(|answer| driver::Request::Explain(task, answer)).await?;
-        self.answer(from, status::explanation_out(explanation)).await
+        self.answer(from, driver::explanation_out(explanation)).await
     }
 
     type WatchStream = Answers<pb::WatchResponse>;

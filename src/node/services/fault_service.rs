@@ -24,16 +24,20 @@ pub struct FaultService {
 }
 
 impl FaultService {
-    /// Applies all requested faults, or none if one is invalid.
+    /// Applies the faults that a client requests, if clients may.
     pub(crate) fn inject(&self, request: pb::InjectFaultsRequest) -> Result<(), Status> {
         if !self.is_allowed {
             let error = Error::FaultInjectionDisabled { node: self.me.name.clone() };
             return Err(Status::permission_denied(error.to_string()));
         }
-        let invalid = |error: Error| Status::invalid_argument(error.to_string());
+        self.apply(request).map_err(|error| Status::invalid_argument(error.to_string()))
+    }
+
+    /// Applies all requested faults, or none if one is invalid.
+    pub(crate) fn apply(&self, request: pb::InjectFaultsRequest) -> Result<()> {
         let links = request.links.iter().map(|link| link_in(link, self.me.id));
-        let links = links.collect::<Result<Vec<_>>>().map_err(invalid)?;
-        let rate = request.clock_rate.map(check_rate).transpose().map_err(invalid)?;
+        let links = links.collect::<Result<Vec<_>>>()?;
+        let rate = request.clock_rate.map(check_rate).transpose()?;
         let mut rows = Vec::new();
         if request.heal {
             self.injector.table().heal();
@@ -41,7 +45,7 @@ impl FaultService {
         }
         for (from, to, fault) in links {
             let before = self.injector.table().fault(from, to);
-            self.injector.table().set(from, to, fault).map_err(invalid)?;
+            self.injector.table().set(from, to, fault)?;
             // Only the sender's node records a link fault, so that the cluster's history has it once.
             if from == self.me.id {
                 rows.extend(changes(before, fault, to));

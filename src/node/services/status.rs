@@ -18,7 +18,6 @@ use hustings_core::election::RaftRole;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
-use hustings_core::scheduler::explanation::{Explanation, Fact, Told};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -199,30 +198,6 @@ fn refusals(refusals: &Refusals) -> pb::Refusals {
         wrong_cluster: refusals.wrong_cluster.load(Ordering::Relaxed),
         wrong_node: refusals.wrong_node.load(Ordering::Relaxed),
         strangers: refusals.strangers.load(Ordering::Relaxed),
-    }
-}
-
-pub fn explanation_out(explanation: Explanation) -> pb::ExplainResponse {
-    let fact = |(name, fact): (&str, Fact)| pb::Fact {
-        name: name.to_owned(),
-        value: Some(match fact {
-            Fact::Text(text) => pb::fact::Value::Text(text),
-            Fact::Number(number) => pb::fact::Value::Number(number),
-        }),
-    };
-    let event = |told: Told| pb::TaskEvent {
-        at_ms: told.at_ms,
-        kind: told.kind.to_owned(),
-        node: told.node.0,
-        node_name: told.node_name,
-        attempt: told.attempt,
-    };
-    pb::ExplainResponse {
-        kind: explanation.kind.to_owned(),
-        sentence: explanation.sentence,
-        facts: explanation.facts.into_iter().map(fact).collect(),
-        history: explanation.history.into_iter().map(event).collect(),
-        skipped: explanation.skipped,
     }
 }
 

@@ -277,12 +277,12 @@ impl LogStore {
 mod tests {
     use super::*;
     use crate::raft::state_machine::StateMachine;
+    use crate::storage::leader_id::LeaderId;
     use crate::storage::raft_types::UNKNOWN_KIND;
     use hustings_core::state::command::{Batch, Command, Function, FunctionSource};
     use hustings_core::state::messages::LEVEL;
     use openraft::StorageError;
     use openraft::entry::RaftEntry;
-    use openraft::impls::leader_id_std::LeaderId;
     use openraft::testing::log::{StoreBuilder, Suite};
     use openraft::vote::RaftLeaderId;
 
@@ -302,7 +302,7 @@ mod tests {
     #[tokio::test]
     async fn an_append_is_bounded_by_bytes_but_never_empty() {
         let mut log = LogStore::default();
-        let leader = openraft::impls::leader_id_std::LeaderId::<u64, u64>::new(1, 1);
+        let leader = crate::storage::leader_id::LeaderId::new(1, 1);
         let blob = FunctionSource::Pickled(vec![0; MAX_APPEND_BYTES as usize * 2 / 3].into());
         let command = Command::Register(Arc::new(Function::new("f".into(), blob)));
         for index in 0..4 {
@@ -323,7 +323,7 @@ mod tests {
     #[tokio::test]
     async fn what_this_version_cannot_apply_is_not_taken() {
         let entry = |level| {
-            let id = LogId::new(LeaderId::<u64, u64>::new(1, 1).to_committed(), 7);
+            let id = LogId::new(LeaderId::new(1, 1).to_committed(), 7);
             Entry::new_normal(id, EncodedBatch { level, ..EncodedBatch::default() })
         };
         for (level, problem) in [(LEVEL + 1, "entry 7: it needs feature"), (UNKNOWN_KIND, "kind")] {

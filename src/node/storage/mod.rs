@@ -27,6 +27,7 @@ mod format5;
 mod health;
 mod identity;
 mod journal;
+pub(crate) mod leader_id;
 pub mod log_store;
 pub(crate) mod raft_messages;
 pub mod raft_types;

@@ -65,7 +65,6 @@ pub struct Applied {
     pub index: LogIndex,
 }
 
-// The standard leader id allows one leader per term; fencing tokens rely on it.
 openraft::declare_raft_types!(
     /// openraft's types with our choices.
     pub TypeConfig:
@@ -73,7 +72,7 @@ openraft::declare_raft_types!(
         R = Applied,
         NodeId = u64,
         Node = Voter,
-        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+        LeaderId = super::leader_id::LeaderId,
         AsyncRuntime = Runtime,
 );
 

@@ -20,9 +20,12 @@ pub(crate) mod g17_schedules;
 pub(crate) mod g18_inputs;
 mod g19_values;
 pub(crate) mod g20_journals;
+mod g21_paper;
+mod g22_leadership;
 mod task_facts;
 
 pub(crate) use g19_values::ValueFact;
+pub(crate) use g21_paper::PaperFact;
 pub(crate) use task_facts::TaskFact;
 
 use crate::world::NetworkModel;
@@ -88,6 +91,10 @@ pub enum Fact {
     },
     /// `node` started, possibly without its old data.
     Started { node: NodeId },
+    /// An observation of an election in plain Raft.
+    Paper(PaperFact),
+    /// The nodes that hold a leadership at this moment, with their tokens.
+    Held(Vec<(NodeId, u64)>),
     /// An event of a task.
     Task(TaskFact),
     /// An observation of large values.
@@ -150,8 +157,8 @@ impl Observer {
     ) -> Self {
         // Nodes measure round trips and add a margin for their variation.
         let trip = (ways.longest_trip() + fault * 2) * if ways.loss > 0.0 { 10 } else { 3 };
-        let lease = Limit::LEASE.at_least(config.election.lease).of(trip);
-        let promises: Vec<Box<dyn Promise>> = vec![
+        let lease = Limit::LEASE.at_least(config.election.dispatch_lease()).of(trip);
+        let mut promises: Vec<Box<dyn Promise>> = vec![
             Box::<g01_election_safety::ElectionSafety>::default(),
             Box::new(g02_score_is_advice::ScoreIsAdvice::new(voters.clone())),
             Box::new(g03_lease::Lease::new(lease, voters.clone())),
@@ -169,7 +176,11 @@ impl Observer {
             Box::<g17_schedules::Schedules>::default(),
             Box::<g18_inputs::Inputs>::default(),
             Box::new(g19_values::Values::new(config.limits.blobs_bytes)),
+            Box::<g22_leadership::OneLeadership>::default(),
         ];
+        if config.election.plain {
+            promises.push(Box::new(g21_paper::Paper::new(&config.election)));
+        }
         Observer { promises, violations: Vec::new(), facts: 0 }
     }
 

@@ -98,6 +98,7 @@ pub fn run_measured(spec: &SchedulerSpec, meter: &mut dyn Meter) -> Result<Sched
     spec.check()?;
     let mut sim = SchedulerSim::open(spec, meter);
     sim.work_off();
+    spec.interrupt.check()?;
     Ok(sim.close())
 }
 
@@ -153,7 +154,7 @@ impl<'a> SchedulerSim<'a> {
         let bound = self.client.bound(self.spec);
         let last = self.client.last_arrival();
         let limit = START.after(OPENING + last + (bound * PATIENCE.0).max(PATIENCE.1));
-        while !self.client.is_done() {
+        while !self.client.is_done() && self.spec.interrupt.check().is_ok() {
             let Some((at, what)) = self.agenda.next().filter(|(at, _)| *at <= limit) else {
                 return;
             };

@@ -1,6 +1,7 @@
 //! The parameters of a simulation: machines, tasks, configuration and faults.
 
 use super::workload::Workload;
+use crate::interrupt::Interrupt;
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::load::Position;
@@ -46,12 +47,14 @@ pub struct SchedulerSpec {
     pub elections: Vec<Duration>,
     /// Keep rows for plots, and observe idle machines. Both take time.
     pub detail: bool,
+    pub interrupt: Interrupt,
 }
 
 impl Default for SchedulerSpec {
     fn default() -> Self {
         let us = Duration::from_micros;
         SchedulerSpec {
+            interrupt: Interrupt::default(),
             machines: 16,
             slots: 1,
             speeds: vec![1.0],

@@ -40,6 +40,7 @@ def test_a_block_runs_on_its_own(text: str, tmp_path: Path) -> None:
     said = run(script)
     if "start_all" in text:
         assert re.search(r"Leader\(n\d, term=[2-9]", said)
+        assert (tmp_path / "election.png").stat().st_size > 0
     if "failovers()" in text:
         assert "Leader(n" in said
         assert str(sum(i * i for i in range(1_000))) in said

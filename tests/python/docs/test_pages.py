@@ -21,6 +21,7 @@ SCRIPTS = (
     "functions.md",
     "futures.md",
     "lab.md",
+    "leadership.md",
     "messages.md",
     "migrating.md",
     "observing.md",

@@ -18,6 +18,7 @@ SAYS = {
     "grid_search": r"\{'C': .+\} 0\.9\d*\n",
     "mail": r"0 minutes later: .*retry 1 of 50.*\n(.*\n){2}20 minutes later: sent to ada.*\n",
     "nightly_report": r"report: 0 3 \* \* \* Europe/Paris, next .*\nParis 50, Oslo 15\n",
+    "one_of_three": r"(copy \d runs the job\n)that copy is killed\n(?!\1)copy \d runs the job\n",
     "order": "40 paid, approved by Ada\nlamp: reserved shipped\ndesk: reserved released\n",
     "pipeline": r"11 rows after 2 attempts\nextracted: 1 2 3 \n",
     "shared_frame": r"0\.0 5\.0 .* 45\.0\n",

@@ -28,9 +28,17 @@ def founders(addresses, folder=None):
 
 
 def test_a_founder_that_waits_alone_names_both_ways_to_start_several():
-    node = founders(free_addresses(3))[0]
+    addresses = free_addresses(3)
+    node = founders(addresses)[0]
     with pytest.raises(hs.WaitTimeoutError, match=r"start\(wait=False\) or hs.Node.start_all"):
         node.start(timeout=0.2)
+
+    def names_the_missing():
+        with pytest.raises(hs.WaitTimeoutError) as caught:
+            node.wait_ready(0)
+        return f"waits for the founders at {', '.join(sorted(addresses[1:]))}" in str(caught.value)
+
+    eventually(names_the_missing)
     node.abort()
 
 

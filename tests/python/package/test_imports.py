@@ -39,6 +39,7 @@ TYPE_ONLY_BACK_EDGES = [
     ("tasks", "_client.submission"),  # a task caches its binding to a cluster
     ("names", "_portable"),  # the main module of the running task
     ("_local.group", "node"),  # Node.start_all() returns a group of nodes
+    ("_local.group_access", "node"),
     ("replay", "history.events"),  # EventLog.replay() passes itself
     ("replay.scenes", "history.events"),
 ]

@@ -122,7 +122,9 @@ function findTroublesOfNodes(model, { about, broken, leaderless_since, may_act }
   const { status } = model;
   const members = [...model.members.values()].sort(byName);
   const start = (gone) => gone.map((member) => startCommand(about?.start, member)).find(Boolean) ?? null;
-  const missing = about?.start ? "" : " Nobody told this page how nodes are started (--http-start).";
+  const howToStart = may_act ? " \"Heal all\" starts nodes again." : " cluster.restart() in Python starts a node again.";
+  const untold = about?.start ? "" : " Nobody told this page how nodes are started (--http-start).";
+  const missing = model.controls ? howToStart : untold;
   const need = Math.floor(status.voters / 2) + 1;
   const heal = may_act && model.controls ? "The button \"Heal all\" ends it." : "cluster.heal() in Python ends it.";
   const lacking = model.lackOfVoters();
@@ -293,7 +295,8 @@ function troubles(source) {
       line.command.set(more[index].command);
     });
     const counters = model.status?.counters;
-    const waits = Math.max(0, (counters?.pending ?? 0) - (counters?.delayed ?? 0));
+    const onNodes = sum([...model.members.values()].map((member) => member.queued ?? 0));
+    const waits = Math.max(0, (counters?.pending ?? 0) - (counters?.delayed ?? 0)) + onNodes;
     const oldest = seen.told?.waiting.oldest_s;
     const queue = waits === 0 ? "Nothing waits" : `${plural(waits, "task")} ${waits === 1 ? "waits" : "wait"}${
       oldest ? `, the oldest for ${ago(oldest)}` : ""}`;

@@ -10,4 +10,5 @@ pub(super) use figures::figures;
 pub(crate) use status::{LoopStatus, WorkerView};
 pub(super) use status::{status, worker};
 pub(crate) use tasks::TaskQuery;
-pub(super) use tasks::tasks;
+pub use tasks::explanation_out;
+pub(super) use tasks::{latest_tasks, tasks};

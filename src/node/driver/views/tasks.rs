@@ -4,13 +4,17 @@ use crate::driver::task_loop::TaskLoop;
 use crate::net::task_filter::TaskFilter;
 use crate::net::wire;
 use hustings_core::ids::TaskId;
-use hustings_core::proto as pb;
+use hustings_core::proto::{self as pb, Message};
 use hustings_core::scheduler::Scheduler;
-use hustings_core::scheduler::explanation::suspension;
+use hustings_core::scheduler::explanation::{Explanation, Fact, Told, explain, suspension};
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::{Outcome, TaskSpec};
 use hustings_core::state::retention::Done;
+use std::cmp::Reverse;
+
+/// Bytes of the latest tasks in one answer; below the default of `limits.message_bytes`.
+const LATEST_BYTES: usize = 3 << 20;
 
 pub struct TaskQuery {
     /// `Unspecified`: tasks in any state.
@@ -64,6 +68,36 @@ pub(crate) fn tasks(task_loop: &TaskLoop, query: TaskQuery) -> pb::ListTasksResp
     pb::ListTasksResponse { tasks, total }
 }
 
+/// The `limit` tasks that were accepted last, oldest first, each with its explanation.
+pub(crate) fn latest_tasks(task_loop: &TaskLoop, limit: usize) -> pb::ListTasksResponse {
+    let state = task_loop.host.state.lock();
+    let (live, done) = (state.live(), state.retention().done());
+    let (leader, now) = (task_loop.engine.scheduler(), task_loop.host.clock.now());
+    let unfinished = live.iter().map(|(id, live)| Reverse((live.story.submitted_ms, *id)));
+    let finished = done.iter().map(|(id, done)| Reverse((done.story.submitted_ms, *id)));
+    let mut latest: Vec<_> = unfinished.chain(finished).collect();
+    let total = latest.len() as u64;
+    if limit < latest.len() {
+        latest.select_nth_unstable(limit);
+        latest.truncate(limit);
+    }
+    latest.sort_unstable();
+    let mut room = LATEST_BYTES;
+    let info = |Reverse((_, id))| {
+        let info = match live.get(&id) {
+            Some(live) => live_out(&state, (leader, leader.log_ms(now)), live),
+            None => done_out(&state, leader, done.get(&id)?),
+        };
+        let explanation = Some(explanation_out(explain(leader, &state, now, id)));
+        let info = pb::TaskInfo { explanation, ..info };
+        room = room.checked_sub(info.encoded_len())?;
+        Some(info)
+    };
+    let mut tasks: Vec<_> = latest.into_iter().map_while(info).collect();
+    tasks.reverse();
+    pb::ListTasksResponse { tasks, total }
+}
+
 fn key_of(spec: &TaskSpec) -> &str {
     spec.dedup_key.as_ref().map_or("", |dedup_key| &dedup_key.key)
 }
@@ -103,6 +137,7 @@ fn live_out(
         error: String::new(),
         waits_for: suspension(state, live, log_ms).map(|why| why.sentence).unwrap_or_default(),
         is_cleanup: live.spec.is_cleanup(),
+        explanation: None,
     }
 }
 
@@ -130,5 +165,30 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         error: done.finished.outcome.error().unwrap_or_default(),
         waits_for: String::new(),
         is_cleanup: false,
+        explanation: None,
+    }
+}
+
+pub fn explanation_out(explanation: Explanation) -> pb::ExplainResponse {
+    let fact = |(name, fact): (&str, Fact)| pb::Fact {
+        name: name.to_owned(),
+        value: Some(match fact {
+            Fact::Text(text) => pb::fact::Value::Text(text),
+            Fact::Number(number) => pb::fact::Value::Number(number),
+        }),
+    };
+    let event = |told: Told| pb::TaskEvent {
+        at_ms: told.at_ms,
+        kind: told.kind.to_owned(),
+        node: told.node.0,
+        node_name: told.node_name,
+        attempt: told.attempt,
+    };
+    pb::ExplainResponse {
+        kind: explanation.kind.to_owned(),
+        sentence: explanation.sentence,
+        facts: explanation.facts.into_iter().map(fact).collect(),
+        history: explanation.history.into_iter().map(event).collect(),
+        skipped: explanation.skipped,
     }
 }

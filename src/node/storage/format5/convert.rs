@@ -420,6 +420,7 @@ pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::Snap
     let head = pb::StateHead {
         paused: Vec::new(),
         node_requests: None,
+        lease: None,
         level: 1,
         applied: state.applied,
         clock_ms: state.clock_ms,

@@ -1,0 +1,58 @@
+"""The latest tasks of a cluster with their histories, kept for after its end."""
+
+from __future__ import annotations
+
+import time
+import uuid
+import warnings
+from functools import cached_property
+from typing import Any
+
+from .. import _core
+from ..errors import ConfigError, HustingsWarning, TaskNotFoundError, did_you_mean
+from ..history.tasks import TaskEvent, build_history
+
+MAX_KEPT = 5_000
+"""Tasks that are kept, the latest ones."""
+_STATES = ("pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired")
+
+
+class KeptTasks:
+    """Answers questions about tasks from one reading."""
+
+    def __init__(self, listed: _core.TaskList) -> None:
+        self._listed = listed
+        self.read_at = time.time()
+
+    @cached_property
+    def _by_id(self) -> dict[str, tuple[dict[str, Any], dict[str, Any] | None]]:
+        return {task["task_id"]: (task, told) for task, told in self._listed.rows()}
+
+    def tasks(
+        self, state: str | None = None, limit: int | None = None, name: str = "", key: str = ""
+    ) -> list[dict[str, Any]]:
+        """Return the tasks that fit, as ``Cluster.tasks`` does. Warns if earlier ones are gone."""
+        if state is not None and state not in _STATES:
+            raise ConfigError(f"state={state!r}: no such state{did_you_mean(state, _STATES)}")
+        if (kept := len(self._by_id)) < self._listed.total:
+            text = f"only the latest {kept} of {self._listed.total} tasks are kept"
+            warnings.warn(text, HustingsWarning, stacklevel=3)
+        return [
+            dict(task)
+            for task, _ in self._by_id.values()
+            if state in (None, task["state"])
+            and (not key or key == task["key"])
+            and (not name or f".{task['function']}".endswith(f".{name}"))
+        ][:limit]
+
+    def explain(self, task_id: bytes) -> dict[str, Any]:
+        """Return what ``Client.explain`` said of a task. Raises ``TaskNotFoundError``."""
+        text = str(uuid.UUID(bytes=task_id))
+        _, told = self._by_id.get(text, (None, None))
+        if told is None:
+            raise TaskNotFoundError(f"task {text} is not among the latest ones, which are kept")
+        return told
+
+    def history(self, task_id: str) -> list[TaskEvent]:
+        """Return the events of a task."""
+        return build_history(self.explain(uuid.UUID(task_id).bytes))

@@ -1,0 +1,98 @@
+"""Checks of the arguments that single nodes and local clusters share."""
+
+from __future__ import annotations
+
+import math
+import os
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias, TypeVar
+
+from .. import _core
+from .._numbers import plain
+from ..errors import ConfigError, HustingsWarning
+
+Position: TypeAlias = "tuple[float, float] | tuple[float] | float"
+"""Where a node stands: two coordinates, or one on a line."""
+
+T = TypeVar("T")
+PerNode: TypeAlias = Sequence[T] | Mapping[str, T]
+"""One value for each node, or the values of some nodes by their names."""
+
+MAX_SLOTS = 4_096
+"""Callbacks one node may run at once."""
+
+
+def cores() -> int:
+    """Callbacks that this process has cores for: a part of a core, as a container may have it,
+    counts as one."""
+    return min(max(1, math.ceil(_core.usable_cores())), MAX_SLOTS)
+
+
+def check_position(value: object) -> tuple[float, float]:
+    """A position is two finite numbers, or one on a line. Raises ``ConfigError``."""
+    value = plain(value)
+    if isinstance(value, (int, float)) and not isinstance(value, bool):
+        value = (value, 0.0)
+    elif isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 1:
+        value = (value[0], 0.0)
+    if isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 2:
+        x, y = map(plain, value)
+        if all(
+            isinstance(c, (int, float)) and not isinstance(c, bool) and abs(c) < 1e12
+            for c in (x, y)
+        ):
+            return float(x), float(y)
+    raise ConfigError(f"position={value!r}: give two finite numbers, e.g. (0.0, 1.5), or one")
+
+
+def per_node(what: str, given: PerNode[T] | None, names: Sequence[str], default: T) -> list[T]:
+    """Return one value for each node, from a list or a map by name. ``what`` is for errors."""
+    given = plain(given)
+    if given is None:
+        return [default] * len(names)
+    if isinstance(given, Mapping):
+        if unknown := [name for name in given if name not in names]:
+            known = ", ".join(names)
+            raise ConfigError(f"{what}: no node is called {unknown[0]!r}; the nodes are {known}")
+        return [given.get(name, default) for name in names]
+    if len(given) != len(names):
+        raise ConfigError(f"{what}: {len(given)} for {len(names)} nodes; give one per node")
+    return list(given)
+
+
+def check_data_dir(value: object) -> str | None:
+    """A data directory is a path, or ``None``."""
+    if value is None:
+        return None
+    if not isinstance(value, (str, os.PathLike)) or not os.fspath(value):
+        raise ConfigError(f"data_dir={value!r}: give the path of a folder, or None")
+    return str(os.fspath(value))
+
+
+def check_slots(value: object, least: int = 1) -> int:
+    """Slots are a whole number from ``least`` to ``MAX_SLOTS``."""
+    value = plain(value)
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= MAX_SLOTS:
+        raise ConfigError(f"slots={value!r}: give a whole number from {least} to {MAX_SLOTS}")
+    return value
+
+
+MAX_VOTERS = 7
+"""More voters than this make every commit slower and hardly anything safer."""
+
+
+def check_voters(voters: object, most: int) -> int:
+    """Refuses impossible voter counts and warns about even ones."""
+    if isinstance(voters, bool) or not isinstance(voters, int) or not 1 <= voters <= most:
+        raise ConfigError(
+            f"voters={voters!r}: give a whole number from 1 to {most}; 3 or 5 is usual"
+        )
+    if voters % 2 == 0:
+        warnings.warn(
+            f"voters={voters} is even: it survives no more failures than {voters - 1} and needs "
+            "more votes",
+            HustingsWarning,
+            stacklevel=4,
+        )
+    return voters

@@ -1,0 +1,245 @@
+"""Breaks and repairs the nodes of a local cluster or of a group, and the links of any cluster."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from typing import Generic, Protocol, TypeVar
+
+from .._client.members import ClockFault, LinkFault, Snapshot
+from ..errors import ConfigError, HustingsError
+from .failures import RandomFailures
+from .faults import CALL_TIMEOUT_S, AnyNode, LinkFaults, NodeAccess, OwnNode, unknown_node
+from .injector import FailureInjector
+
+N = TypeVar("N", bound=OwnNode)
+
+ALIVE = ("running", "frozen")
+
+
+class BreakableNodes(Protocol[N]):
+    """Nodes that this process has started, and how it ends and starts them."""
+
+    @property
+    def nodes(self) -> Sequence[N]:
+        """All of them, in whatever state."""
+
+    def kill(self, node: N) -> None:
+        """End a node as a crash would."""
+
+    def freeze(self, node: N) -> None:
+        """Suspend a node, but not its runners."""
+
+    def resume(self, node: N) -> None:
+        """Resume a frozen node."""
+
+    def restart(self, node: N, before_enter: Callable[[N], None]) -> N:
+        """Start a dead node again. ``before_enter`` is called before it speaks to anybody."""
+
+    def has_majority(self) -> bool:
+        """Return True if most of the voters run."""
+
+
+class FaultController(Generic[N]):
+    """The faults that this script has injected into one cluster."""
+
+    def __init__(
+        self,
+        access: NodeAccess,
+        own: BreakableNodes[N] | None,
+        note: Callable[[N, str], None] | None = None,
+    ) -> None:
+        """``note`` records a fault of a node, for nodes that do not do so themselves."""
+        self.links = LinkFaults(access, own)
+        self.own = own
+        self._access = access
+        self._note = note or (lambda _node, _what: None)
+        self._injector: FailureInjector | None = None
+
+    def find(self, node: AnyNode) -> N | None:
+        """Return the node of this name, id or address, if this process has started it."""
+        wanted = node if isinstance(node, str) else node.name
+        nodes = () if self.own is None else self.own.nodes
+        return next((x for x in nodes if wanted in (x.name, x.id, x.address)), None)
+
+    def kill(self, node: AnyNode | None) -> N:
+        """End a node as a crash would."""
+        own, found = self._resolve(node)
+        if found.state in ALIVE:
+            self._note(found, "killed")
+            own.kill(found)
+        return found
+
+    def freeze(self, node: AnyNode | None) -> N:
+        """Suspend a node."""
+        own, found = self._resolve(node)
+        own.freeze(found)
+        self._note(found, "frozen")
+        return found
+
+    def resume(self, node: AnyNode | None) -> N:
+        """Resume a frozen node, with the faults of links that were set meanwhile."""
+        own, found = self._resolve(node)
+        own.resume(found)
+        self._note(found, "resumed")
+        self.links.reapply(found)
+        return found
+
+    def restart(self, node: AnyNode | None) -> N:
+        """Start a dead node again, with the faults of its links."""
+        own, found = self._resolve(node)
+        if found.state in ALIVE:
+            raise ConfigError(
+                f"restart({found.name!r}): it is {found.state}; kill or stop it first"
+            )
+        fresh = own.restart(found, self.links.reapply)
+        self._note(fresh, "restarted")
+        return fresh
+
+    def fail_randomly(self, failures: RandomFailures) -> FailureInjector:
+        """Let the nodes fail and come back by chance."""
+        if not isinstance(failures, RandomFailures):
+            raise ConfigError(f"failures={failures!r}: give a RandomFailures(...)")
+        if self.own is None:
+            raise ConfigError("fail_randomly: only a local cluster; its nodes are yours to break")
+        if self._injector is not None and self._injector.running:
+            raise ConfigError("fail_randomly: failures are under way; stop() them first")
+        self._injector = FailureInjector(self, failures, [node.name for node in self.own.nodes])
+        return self._injector
+
+    def stop(self) -> None:
+        """End the random failures, and repair nothing."""
+        if self._injector is not None:
+            self._injector.stop(mend=False)
+
+    def repair(self) -> None:
+        """Repair every fault of this process's nodes, except that killed nodes stay dead."""
+        if self.own is None:
+            return
+        if self._injector is not None:
+            self._injector.stop()
+        for node in self.own.nodes:
+            if node.state == "frozen":
+                with contextlib.suppress(HustingsError, OSError):
+                    self.resume(node)
+        if self.links:
+            with contextlib.suppress(HustingsError):
+                self.links.heal()
+
+    def _resolve(self, node: AnyNode | None) -> tuple[BreakableNodes[N], N]:
+        if self.own is None:
+            raise ConfigError(
+                "only the script that started a cluster (Cluster.local) can break its nodes"
+            )
+        if node is None:
+            raise ConfigError("node is None: nobody leads at the moment; wait_leader() first")
+        if (found := self.find(node)) is None:
+            wanted = node if isinstance(node, str) else node.name
+            raise unknown_node(wanted, [x.name for x in self.own.nodes])
+        return self.own, found
+
+    # --- the injector's FaultTarget
+
+    def snapshot(self) -> Snapshot:
+        """Return the cluster as its leader sees it."""
+        return Snapshot.from_status(self._access.status(None, CALL_TIMEOUT_S))
+
+    def _down(self, name: str, kind: str) -> None:
+        {"kill": self.kill, "freeze": self.freeze}.get(kind, self.links.isolate)(name)
+
+    def _up(self, name: str, kind: str) -> None:
+        {"kill": self.restart, "freeze": self.resume}.get(kind, self.links.rejoin)(name)
+
+    def _standing(self) -> set[str]:
+        return self.links.standing()
+
+
+class FaultMethods(Generic[N]):
+    """The methods of ``Cluster`` and ``NodeGroup`` that inject faults."""
+
+    _faults: FaultController[N]
+
+    def _open_faults(self) -> FaultController[N]:
+        """Return the controller for a change. Raises ``StoppedError`` if none is possible."""
+        return self._faults
+
+    def kill(self, node: AnyNode | None) -> N:
+        """Ends a node as a crash would: SIGKILL where it is a process, abort where it lives
+        here."""
+        return self._open_faults().kill(node)
+
+    def freeze(self, node: AnyNode | None) -> N:
+        """Stops a node: SIGSTOP where it is a process; where it lives here its threads are held.
+        Its runners go on, but nobody hears of it."""
+        return self._open_faults().freeze(node)
+
+    def resume(self, node: AnyNode | None) -> N:
+        """Lets a frozen node go on."""
+        return self._open_faults().resume(node)
+
+    def restart(self, node: AnyNode | None) -> N:
+        """Starts a killed or stopped node again. With a data directory it keeps its id and its
+        state; without one it starts empty, under a new id."""
+        return self._open_faults().restart(node)
+
+    def partition(self, *groups: Iterable[AnyNode] | AnyNode) -> None:
+        """Cut all links between nodes of different groups, in both directions.
+
+        Args:
+            groups: Names of nodes, or nodes; nodes in no group keep all their links.
+
+        Raises:
+            ConfigError: An unknown node, a node in two groups, or fewer than two groups.
+            FaultInjectionDisabledError: Another process started a node without ``allow_faults``.
+        """
+        self._open_faults().links.partition(*groups)
+
+    def cut(self, source: AnyNode, target: AnyNode) -> None:
+        """Drop all messages from ``source`` to ``target``. The other direction stays open."""
+        self._open_faults().links.cut(source, target)
+
+    def delay(
+        self,
+        source: AnyNode | None,
+        target: AnyNode | None,
+        seconds: float,
+        jitter: float = 0.0,
+    ) -> None:
+        """Every message of ``source`` to ``target`` takes ``seconds`` longer, and up to ``jitter``
+        seconds more by chance; ``None``: of all, to all. Zero ends it. Order is kept."""
+        self._open_faults().links.delay(source, target, seconds, jitter)
+
+    def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
+        """Loses this share of the messages of ``source`` to ``target``, in [0, 1]; ``None``: of
+        all, to all. Zero ends it.
+
+        A question or answer that is lost is gone; what travels on a stream is sent again after
+        0.2 s, as TCP would, and everything behind it waits.
+        """
+        self._open_faults().links.drop(source, target, ratio)
+
+    def clock_rate(self, node: AnyNode, rate: float) -> None:
+        """Makes a node's clock run ``rate`` times as fast as it should, in [0.01, 100]; 1 is right.
+
+        Everything the node times itself is affected: when it suspects, polls and hands over, its
+        lease, its score's smoothing. What the consensus library times itself, its heartbeats above
+        all, is not.
+        """
+        self._open_faults().links.clock_rate(node, rate)
+
+    def heal(self) -> None:
+        """Ends every fault of links and clocks; killed and frozen nodes stay as they are."""
+        self._open_faults().links.heal()
+
+    def faults(self) -> list[LinkFault | ClockFault]:
+        """The faults in force, as the nodes themselves say; who is down or frozen is left out."""
+        return self._faults.links.in_force()
+
+    def fail_randomly(self, failures: RandomFailures) -> FailureInjector:
+        """Lets the nodes that this script has started fail and come back by chance, in a thread of
+        its own, until ``stop()`` of what is returned, the end of its ``with`` block, or their end.
+
+        Raises:
+            ConfigError: This is a connection, or failures are under way already.
+        """
+        return self._open_faults().fail_randomly(failures)

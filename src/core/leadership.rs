@@ -1,0 +1,362 @@
+//! Decides when a script may act as the only leader. This lease is independent of elections and of tasks.
+//!
+//! ```text
+//!   leads ──the earlier lease is over──▶ claim in the log ──a majority answers──▶ held ──▶ lapsed, deposed or released
+//! ```
+//!
+//! A lease counts from the sending of a message that a majority answered in the holder's term. One voter of that
+//! majority votes for the successor, and does so after its answer. So the lease ends at most one length after the
+//! successor was elected. The log has that length. Only a leader that has waited it out claims, so each claim proves
+//! that all earlier leases are over.
+//!
+//! All times are of a clock that runs through pauses of the process and of the machine.
+
+use crate::MonotonicTime;
+use crate::ids::{NodeId, Term};
+use crate::proto as pb;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The feature level from which leaderships can be claimed.
+pub const LEVEL: u32 = 7;
+/// Leaderships never overlap while the rate of each clock is off by at most this share.
+pub const MAX_DRIFT: f64 = 0.01;
+/// Renewals within one length of the lease.
+const RENEWALS: u32 = 8;
+/// A claim that is not in the log after this time counts as lost. It is far longer than a slow disk takes.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The last leadership, as the log has it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaseRecord {
+    pub token: u64,
+    /// 0: it was released.
+    pub length_ms: u64,
+}
+
+impl LeaseRecord {
+    pub(crate) fn from_proto(pb::LeaseRecord { token, length_ms }: pb::LeaseRecord) -> Self {
+        LeaseRecord { token, length_ms }
+    }
+
+    pub(crate) fn to_proto(self) -> pb::LeaseRecord {
+        pb::LeaseRecord { token: self.token, length_ms: self.length_ms }
+    }
+
+    fn length(self) -> Duration {
+        Duration::from_millis(self.length_ms)
+    }
+
+    /// How long a successor with a fast clock waits for a holder with a slow one.
+    fn wait(self) -> Duration {
+        self.length().mul_f64((1.0 + MAX_DRIFT) / (1.0 - MAX_DRIFT))
+    }
+}
+
+/// What a leader knows when it ticks.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation<'a> {
+    pub term: Term,
+    /// `None` until an entry of `term` is applied, and below [`LEVEL`].
+    pub logged: Option<LeaseRecord>,
+    /// One set, or two while the voters change. A majority of each must answer.
+    pub voters: &'a [Vec<NodeId>],
+    /// The length of a new lease.
+    pub length: Duration,
+    /// Milliseconds since 1970. Tokens start there, so that they also grow in a cluster that has lost its log.
+    pub wall_ms: u64,
+}
+
+/// What the driver does after a tick.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Actions {
+    pub propose: Option<LeaseRecord>,
+    /// Send a message to all voters, and report their answers.
+    pub ask_voters: bool,
+    /// The longest time until the next tick.
+    pub next: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Phase {
+    #[default]
+    Waiting,
+    /// The claim is proposed again if it is not held by `until`.
+    Claimed {
+        record: LeaseRecord,
+        until: MonotonicTime,
+    },
+    Held {
+        record: LeaseRecord,
+        until: MonotonicTime,
+    },
+    /// This leader hands over, and claims nothing more.
+    Released,
+}
+
+/// One term that this node leads.
+#[derive(Debug, Default)]
+struct Tenure {
+    term: Term,
+    since: MonotonicTime,
+    /// When the last message was sent that each voter has answered.
+    answered: BTreeMap<NodeId, MonotonicTime>,
+    ask_at: MonotonicTime,
+    phase: Phase,
+}
+
+/// One voter's part in leaderships.
+#[derive(Debug)]
+pub struct Leadership {
+    me: NodeId,
+    highest_term: Term,
+    last_token: u64,
+    is_stopped: bool,
+    tenure: Option<Tenure>,
+}
+
+impl Leadership {
+    pub fn new(me: NodeId) -> Self {
+        Leadership { me, highest_term: 0, last_token: 0, is_stopped: false, tenure: None }
+    }
+
+    /// The term with which this voter must answer a leader.
+    pub fn highest_term(&self) -> Term {
+        self.highest_term
+    }
+
+    /// This node knows of `term`. For a vote, this must be called before the candidate learns of it. Returns true if
+    /// that ends the time in which this node led.
+    pub fn on_term(&mut self, term: Term) -> bool {
+        self.highest_term = self.highest_term.max(term);
+        self.tenure.take_if(|tenure| tenure.term < term).is_some()
+    }
+
+    /// Raft reports this node's role in `term`. Returns true if the node begins or ceases to lead.
+    pub fn on_role(&mut self, now: MonotonicTime, term: Term, leads: bool) -> bool {
+        let (is_deposed, leads) = (self.on_term(term), leads && !self.is_stopped);
+        if term < self.highest_term || leads == self.tenure.is_some() {
+            return is_deposed;
+        }
+        self.tenure = leads.then(|| Tenure { term, since: now, ..Tenure::default() });
+        true
+    }
+
+    /// This node stops, whatever Raft still reports.
+    pub fn on_stopped(&mut self) {
+        (self.is_stopped, self.tenure) = (true, None);
+    }
+
+    /// `voter`, which is in `its_term`, answered a message that this node `sent` as the leader of `term`.
+    pub fn on_answer(&mut self, voter: NodeId, term: Term, sent: MonotonicTime, its_term: Term) {
+        if let Some(tenure) = self.tenure.as_mut().filter(|t| t.term == term && its_term <= term) {
+            let last = tenure.answered.entry(voter).or_default();
+            *last = sent.max(*last);
+        }
+    }
+
+    /// The token of the leadership that this node holds. Once a token is not returned, it never is again.
+    pub fn held(&mut self, now: MonotonicTime) -> Option<u64> {
+        let tenure = self.tenure.as_mut()?;
+        let Phase::Held { record, until } = tenure.phase else { return None };
+        if now >= until {
+            tenure.phase = Phase::Waiting;
+        }
+        (now < until).then_some(record.token)
+    }
+
+    /// The claim was not accepted for the log.
+    pub fn on_claim_lost(&mut self, claim: LeaseRecord) {
+        if let Some(tenure) = &mut self.tenure
+            && matches!(tenure.phase, Phase::Claimed { record, .. } if record == claim)
+        {
+            tenure.phase = Phase::Waiting;
+        }
+    }
+
+    /// Ends the leadership before a handover. Returns the record that spares the successor its wait.
+    pub fn release(&mut self) -> Option<LeaseRecord> {
+        match std::mem::replace(&mut self.tenure.as_mut()?.phase, Phase::Released) {
+            Phase::Claimed { record, .. } | Phase::Held { record, .. } => {
+                Some(LeaseRecord { length_ms: 0, ..record })
+            }
+            Phase::Waiting | Phase::Released => None,
+        }
+    }
+
+    /// Claims or renews the leadership. `None`: there is nothing to do until this node's role changes.
+    pub fn tick(&mut self, now: MonotonicTime, situation: &Situation<'_>) -> Option<Actions> {
+        self.held(now);
+        let tenure = self.tenure.as_mut().filter(|tenure| tenure.term == situation.term)?;
+        let period = match tenure.phase {
+            Phase::Released => return None,
+            Phase::Waiting => situation.length / RENEWALS,
+            Phase::Claimed { record, .. } | Phase::Held { record, .. } => {
+                record.length() / RENEWALS
+            }
+        };
+        let mut actions = Actions { ask_voters: now >= tenure.ask_at, ..Actions::default() };
+        if actions.ask_voters {
+            tenure.ask_at = now.after(period);
+        }
+        actions.next = tenure.ask_at.since(now);
+        let confirmed = tenure.confirmed(self.me, now, situation.voters);
+        let end = |length| confirmed.map(|at| at.after(length)).filter(|end| *end > now);
+        match (tenure.phase, situation.logged) {
+            (Phase::Held { record, until }, _) => {
+                let until = end(record.length()).map_or(until, |end| end.max(until));
+                tenure.phase = Phase::Held { record, until };
+            }
+            (Phase::Claimed { record, until }, logged) => {
+                if let Some(until) = end(record.length()).filter(|_| logged == Some(record)) {
+                    tenure.phase = Phase::Held { record, until };
+                } else if now >= until && logged != Some(record) {
+                    tenure.phase = Phase::Waiting;
+                }
+            }
+            (Phase::Waiting, Some(earlier)) => {
+                let free_at = tenure.since.after(earlier.wait());
+                if now < free_at {
+                    actions.next = actions.next.min(free_at.since(now));
+                } else if end(situation.length).is_some() {
+                    self.last_token = situation.wall_ms.max(earlier.token.max(self.last_token) + 1);
+                    let length_ms = situation.length.as_millis() as u64;
+                    let record = LeaseRecord { token: self.last_token, length_ms };
+                    tenure.phase = Phase::Claimed { record, until: now.after(CLAIM_TIMEOUT) };
+                    actions.propose = Some(record);
+                }
+            }
+            (Phase::Waiting | Phase::Released, _) => {}
+        }
+        Some(actions)
+    }
+}
+
+impl Tenure {
+    /// The latest time since which a majority of each set has answered.
+    fn confirmed(
+        &self,
+        me: NodeId,
+        now: MonotonicTime,
+        voters: &[Vec<NodeId>],
+    ) -> Option<MonotonicTime> {
+        let answered = |voter: &NodeId| {
+            if *voter == me { Some(now) } else { self.answered.get(voter).copied() }
+        };
+        let of_set = |set: &Vec<NodeId>| {
+            let mut times: Vec<_> = set.iter().map(answered).collect();
+            times.sort_unstable_by(|a, b| b.cmp(a));
+            times.get(set.len() / 2).copied().flatten()
+        };
+        voters.iter().map(of_set).min().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TERM: Term = 4;
+    const EARLIER: LeaseRecord = LeaseRecord { token: 9_000, length_ms: 2_000 };
+
+    fn at(ms: u64) -> MonotonicTime {
+        MonotonicTime(ms * 1_000)
+    }
+
+    fn tick_among(
+        node: &mut Leadership,
+        ms: u64,
+        logged: LeaseRecord,
+        sets: &[&[u64]],
+    ) -> Option<LeaseRecord> {
+        let voters: Vec<_> =
+            sets.iter().map(|set| set.iter().map(|n| NodeId(*n)).collect()).collect();
+        let (logged, length) = (Some(logged), Duration::from_millis(800));
+        let situation = Situation { term: TERM, logged, voters: &voters, length, wall_ms: 50 };
+        node.tick(at(ms), &situation)?.propose
+    }
+
+    fn tick(node: &mut Leadership, ms: u64, logged: LeaseRecord) -> Option<LeaseRecord> {
+        tick_among(node, ms, logged, &[&[1, 2, 3]])
+    }
+
+    /// Voter 1 of three, elected at 0 ms.
+    fn elected() -> Leadership {
+        let mut node = Leadership::new(NodeId(1));
+        node.on_role(at(0), TERM, true);
+        node
+    }
+
+    /// It holds a lease of 800 ms that counts from 100 ms.
+    fn holder() -> (Leadership, LeaseRecord) {
+        let mut node = elected();
+        node.on_answer(NodeId(2), TERM, at(100), TERM);
+        let claim = tick(&mut node, 110, LeaseRecord::default()).unwrap();
+        assert_eq!(node.held(at(110)), None, "the claim is not in the log yet");
+        tick(&mut node, 120, claim);
+        assert_eq!((node.held(at(120)), claim.token), (Some(50), 50));
+        (node, claim)
+    }
+
+    #[test]
+    fn a_successor_waits_for_the_length_in_the_log_and_not_for_its_own() {
+        let mut node = elected();
+        node.on_answer(NodeId(2), TERM, at(2_000), TERM);
+        assert_eq!(tick(&mut node, 2_040, EARLIER), None);
+        let claim = LeaseRecord { token: 9_001, length_ms: 800 };
+        assert_eq!(tick(&mut node, 2_041, EARLIER), Some(claim));
+    }
+
+    #[test]
+    fn a_released_lease_is_not_waited_for_and_its_leader_claims_no_more() {
+        let (mut old, claim) = holder();
+        let released = old.release().unwrap();
+        assert_eq!((old.held(at(121)), tick(&mut old, 122, claim)), (None, None));
+        let mut next = elected();
+        next.on_answer(NodeId(2), TERM, at(0), TERM);
+        assert_eq!(tick(&mut next, 1, released).map(|claim| claim.token), Some(51));
+    }
+
+    #[test]
+    fn a_lease_counts_from_the_sending_and_a_late_answer_does_not_revive_it() {
+        let (mut node, claim) = holder();
+        node.on_answer(NodeId(3), TERM, at(200), TERM);
+        tick(&mut node, 899, claim);
+        assert_eq!(node.held(at(999)), Some(claim.token));
+        node.on_answer(NodeId(3), TERM, at(990), TERM);
+        let next = tick(&mut node, 1_000, claim).unwrap();
+        assert_eq!(node.held(at(1_000)), None);
+        tick(&mut node, 1_010, next);
+        assert_eq!(node.held(at(1_010)), Some(claim.token + 1));
+    }
+
+    #[test]
+    fn only_answers_of_its_term_and_of_every_set_of_voters_renew() {
+        let (mut node, claim) = holder();
+        node.on_answer(NodeId(2), TERM, at(500), TERM + 1);
+        node.on_answer(NodeId(3), TERM - 1, at(500), TERM - 1);
+        tick(&mut node, 600, claim);
+        node.on_answer(NodeId(2), TERM, at(700), TERM);
+        tick_among(&mut node, 710, claim, &[&[1, 2, 3], &[1, 4, 5]]);
+        assert_eq!((node.held(at(899)), node.held(at(900))), (Some(claim.token), None));
+    }
+
+    #[test]
+    fn a_vote_ends_it_at_once_although_raft_still_shows_the_old_role() {
+        let (mut node, claim) = holder();
+        node.on_term(TERM + 1);
+        node.on_role(at(130), TERM, true);
+        node.on_answer(NodeId(2), TERM, at(130), TERM);
+        assert_eq!((tick(&mut node, 2_000, claim), node.held(at(140))), (None, None));
+        assert_eq!(node.highest_term(), TERM + 1);
+    }
+
+    #[test]
+    fn a_lost_claim_is_made_again_with_a_greater_token() {
+        let (mut node, none) = (elected(), LeaseRecord::default());
+        let alone = |node: &mut Leadership, ms| tick_among(node, ms, none, &[&[1]]);
+        let first = alone(&mut node, 0).unwrap();
+        assert_eq!((alone(&mut node, 4_999), alone(&mut node, 5_000)), (None, None));
+        assert!(alone(&mut node, 5_001).unwrap().token > first.token);
+    }
+}

@@ -1,0 +1,182 @@
+//! Claims and renews a script's leadership, as `hustings_core::leadership` decides. It has a loop of its own, which
+//! runs only once a script has asked, so that neither elections nor tasks wait for it.
+
+use super::Consensus;
+use crate::platform::{lock, spawn};
+use hustings_core::MonotonicTime;
+use hustings_core::election::{RaftRole, RaftView};
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::leadership::{Actions, LEVEL, Leadership, LeaseRecord, Situation};
+use hustings_core::round_trips::Limit;
+use hustings_core::state::command::{Batch, Command};
+use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Longest time between two checks of a waiting script. A lease may end while the node is frozen.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// A cluster that is still below the feature level after this time is reported.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Shared {
+    decisions: Mutex<Leadership>,
+    is_wanted: AtomicBool,
+    /// Wakes the loop.
+    wake: Notify,
+    /// Wakes the scripts that wait.
+    changed: Notify,
+}
+
+impl Shared {
+    pub(super) fn new(me: NodeId) -> Self {
+        let (is_wanted, wake, changed) = Default::default();
+        Shared { decisions: Mutex::new(Leadership::new(me)), is_wanted, wake, changed }
+    }
+
+    fn notify(&self) {
+        self.wake.notify_one();
+        self.changed.notify_waiters();
+    }
+}
+
+impl Consensus {
+    /// From now on, this node claims a leadership whenever it leads.
+    pub fn want_leadership(self: &Arc<Self>) {
+        if !self.leadership.is_wanted.swap(true, SeqCst) {
+            self.keep(spawn(self.clone().run_leadership()));
+        }
+    }
+
+    /// The token of the leadership that this node holds right now. Any thread may ask, also while the node is frozen.
+    pub fn held_leadership(&self) -> Option<u64> {
+        let mut decisions = lock(&self.leadership.decisions);
+        decisions.held(self.clock.lease_time())
+    }
+
+    /// Waits until [`Consensus::held_leadership`] differs from `known`. It may run in any runtime.
+    pub async fn leadership_change(&self, known: Option<u64>) {
+        loop {
+            let mut changed = pin!(self.leadership.changed.notified());
+            changed.as_mut().enable();
+            if self.held_leadership() != known {
+                return;
+            }
+            let _ = tokio::time::timeout(CHECK_EVERY, changed).await;
+        }
+    }
+
+    /// This node stops, and holds no leadership again.
+    pub(crate) fn end_leadership(&self) {
+        lock(&self.leadership.decisions).on_stopped();
+        self.leadership.notify();
+    }
+
+    /// Ends the leadership, and queues its release, so that it enters the log before the handover.
+    pub(super) async fn release_leadership(&self) {
+        let released = lock(&self.leadership.decisions).release();
+        self.leadership.changed.notify_waiters();
+        if let Some(record) = released {
+            // If it is lost, the successor waits.
+            drop(self.propose(self.raft_view().term, batch_of(record)).await);
+        }
+    }
+
+    pub(super) fn highest_term(&self) -> Term {
+        lock(&self.leadership.decisions).highest_term()
+    }
+
+    pub(super) fn note_term(&self, term: Term) {
+        if lock(&self.leadership.decisions).on_term(term) {
+            self.leadership.notify();
+        }
+    }
+
+    pub(super) fn note_role(&self, view: &RaftView) {
+        let mut decisions = lock(&self.leadership.decisions);
+        // The time is read under the lock, so that it is later than every answer with the old term.
+        if decisions.on_role(self.clock.lease_time(), view.term, view.role == RaftRole::Leader) {
+            self.leadership.notify();
+        }
+    }
+
+    pub(super) fn note_answer(&self, voter: NodeId, term: Term, sent: MonotonicTime, its: Term) {
+        lock(&self.leadership.decisions).on_answer(voter, term, sent, its);
+        self.leadership.wake.notify_one();
+    }
+
+    async fn run_leadership(self: Arc<Self>) {
+        let mut below_level_since = None;
+        let mut has_warned = false;
+        loop {
+            let Some((term, actions, level)) = self.tick_leadership() else {
+                below_level_since = None;
+                self.leadership.wake.notified().await;
+                continue;
+            };
+            let now = self.clock.now();
+            if level < LEVEL
+                && now.since(*below_level_since.get_or_insert(now)) > LEVEL_TIMEOUT
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!(
+                    "this node leads, but gets no leadership: that needs feature level {LEVEL}, and the cluster is at \
+                     {level}; run all voters, and all nodes with this release"
+                );
+            }
+            if actions.ask_voters {
+                self.news.notify_one();
+            }
+            if let Some(claim) = actions.propose {
+                self.keep(spawn(self.clone().claim(term, claim)));
+            }
+            let _ = tokio::time::timeout(
+                self.clock.stretch(actions.next),
+                self.leadership.wake.notified(),
+            )
+            .await;
+        }
+    }
+
+    /// Returns this leader's term, what it has to do, and the feature level of its cluster.
+    fn tick_leadership(&self) -> Option<(Term, Actions, u32)> {
+        let term = Some(self.raft_view()).filter(|view| view.role == RaftRole::Leader)?.term;
+        let length = self.config.election.leadership_lease;
+        let length = self.elector().quorum_limit(Limit::LEASE.at_least(length));
+        let group = self.raft.server_metrics().value().membership_config.clone();
+        let sets = group.membership().get_joint_config().iter();
+        let voters: Vec<Vec<_>> =
+            sets.map(|set| set.iter().map(|id| NodeId(*id)).collect()).collect();
+        let (is_current, before) = (self.applied().0 == term, self.held_leadership());
+        // A renewal must not wait for the state, which long work may have locked.
+        let (lease, level) = match before {
+            Some(_) => (None, LEVEL),
+            None => {
+                let state = self.state.lock();
+                (Some(state.lease()), state.level())
+            }
+        };
+        let logged = lease.filter(|_| is_current && level >= LEVEL);
+        let wall_ms = self.clock.today_us() / 1_000;
+        let situation = Situation { term, logged, voters: &voters, length, wall_ms };
+        let actions = lock(&self.leadership.decisions).tick(self.clock.lease_time(), &situation)?;
+        if self.held_leadership() != before {
+            self.leadership.changed.notify_waiters();
+        }
+        Some((term, actions, level))
+    }
+
+    async fn claim(self: Arc<Self>, term: Term, claim: LeaseRecord) {
+        match self.propose(term, batch_of(claim)).await.await {
+            Ok(_) => self.leadership.wake.notify_one(),
+            Err(_) => lock(&self.leadership.decisions).on_claim_lost(claim),
+        }
+    }
+}
+
+/// With the time 0, the entry does not move the clock of the log.
+fn batch_of(record: LeaseRecord) -> Batch {
+    Batch { at_ms: 0, commands: vec![Command::Lease(record)] }
+}

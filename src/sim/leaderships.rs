@@ -1,0 +1,53 @@
+//! A script on each simulated voter asks for the leadership, and keeps reading whether it holds it.
+
+use crate::bugs::Bug;
+use crate::invariants::Fact;
+use crate::world::{SimVoter, World};
+use hustings_core::leadership::{LEVEL, MAX_DRIFT};
+use hustings_core::state::command::{Batch, Command};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+const READ_EVERY: Duration = Duration::from_millis(2);
+
+/// Tells the invariants who holds a leadership, until a clock drifts by more than the promise allows. The scripts of
+/// frozen nodes read too, as other threads of a process can.
+pub(super) async fn watch(world: Arc<World>) {
+    let (mut last_read, mut newest) = (BTreeMap::new(), 0);
+    loop {
+        world.clock.sleep(READ_EVERY).await;
+        let mut holders = Vec::new();
+        for (_, post) in world.living() {
+            if (post.clock.rate() - 1.0).abs() > MAX_DRIFT + f64::EPSILON {
+                return;
+            }
+            post.consensus.want_leadership();
+            raise_level(&world, &post).await;
+            let token = last_read.entry(post.id).or_default();
+            if world.bug != Some(Bug::LeaseClockStops) || !post.life.is_frozen() {
+                *token = post.consensus.held_leadership();
+            }
+            holders.extend(token.map(|token| (post.id, token)));
+        }
+        for (_, token) in &holders {
+            if std::mem::replace(&mut newest, *token) != *token {
+                world.leaderships.fetch_add(1, SeqCst);
+            }
+        }
+        world.note(Fact::Held(holders));
+    }
+}
+
+/// Without tasks there is no task loop, which would do this.
+async fn raise_level(world: &World, post: &SimVoter) {
+    if post.consensus.state().lock().level() >= LEVEL || !world.places().is_empty() {
+        return;
+    }
+    let view = post.consensus.view();
+    if view.ready {
+        let raise = Batch { at_ms: 0, commands: vec![Command::Raise { level: LEVEL }] };
+        drop(post.consensus.propose(view.term, raise).await);
+    }
+}

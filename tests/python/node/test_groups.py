@@ -1,0 +1,214 @@
+"""A group of nodes does what a local cluster does, and both can be looked at after their end."""
+
+import gc
+import textwrap
+import time
+import weakref
+
+import matplotlib
+import pytest
+
+import hustings as hs
+from harness import eventually, run_script, whole
+from hustings import cluster as cluster_module
+
+matplotlib.use("Agg")
+CI = hs.Config.ci()
+PLOTS = ("elections", "scores", "tasks", "load", "map", "steals", "picture")
+
+
+def start(names="abc", folder=None, **options):
+    options = {"slots": 1, "config": CI, **options}
+    return hs.Node.start_all(hs.Node(x, data_dir=folder and folder / x, **options) for x in names)
+
+
+def draw_all(source):
+    from matplotlib import pyplot
+
+    try:
+        return {name: getattr(hs.viz, name)(source) for name in PLOTS}
+    finally:
+        pyplot.close("all")
+
+
+@pytest.mark.parametrize("on_disk", [False, True])
+def test_a_crashed_node_is_inspected_and_starts_again_with_its_functions(tmp_path, on_disk):
+    with start(folder=tmp_path if on_disk else None, idle=0.8) as nodes:
+        node = nodes[nodes.wait_leader()]
+        node.register("negate", lambda x: -x)
+        address, term, identity = node.address, node.term, node.id
+        assert nodes.kill(node) is node
+        assert (node.role, node.term, node.address, node.leader) == ("stopped", term, address, None)
+        assert node.score == pytest.approx(0.8, abs=0.1)
+        assert (len(node.members()), node.tasks(), node.metrics()["accepted"]) == (3, [], 0)
+        assert nodes.wait_leader().name != node.name
+        node.start()
+        assert (node.address, node.id == identity) == (address, on_disk)
+        assert nodes.submit("negate", 4).result(60) == -4
+        eventually(lambda: whole(nodes))
+        assert [(x.what, x.until_us is None) for x in nodes.events.faults()] == [("killed", False)]
+        assert node.events.filter("became_leader", term=term)
+        with pytest.raises(hs.StoppedError, match="is running"):
+            node.start()
+
+
+def test_a_whole_group_starts_again(tmp_path):
+    with start(folder=tmp_path) as nodes:
+        nodes.register("negate", "operator:neg")
+        future = nodes.submit("negate", 4)
+    with hs.Node.start_all(nodes):
+        assert nodes.cluster.future(future.task_id).result(60) == future.result() == -4
+
+
+def test_a_partition_holds_for_a_node_that_restarts_behind_it(tmp_path):
+    with start(folder=tmp_path, slots=0) as nodes:
+        old = nodes.wait_leader().name
+        nodes.partition([old], set("abc") - {old})
+        assert nodes.wait_leader().name != old
+        nodes[old].abort()
+        nodes[old].start(wait=False)
+        assert len(nodes[old].snapshot().faults) == len(nodes.faults()) == 4
+        with (
+            pytest.raises(hs.FaultInjectionDisabledError),
+            hs.Cluster.connect(*nodes.addresses) as c,
+        ):
+            c.heal()
+        nodes.heal()
+        nodes[old].wait_ready()
+        assert nodes.faults() == []
+
+
+def test_a_frozen_node_says_so_and_can_be_resumed_or_killed():
+    with start(slots=0) as nodes:
+        node = nodes.freeze(nodes.wait_leader())
+        assert (node.role, node.tasks()) == ("frozen", [])
+        assert nodes.wait_leader().name != node.name
+        with pytest.raises(hs.ConfigError, match="it is frozen"):
+            nodes.restart(node)
+        nodes.resume(node).wait_ready()
+        nodes.kill(nodes.freeze(node))
+        nodes.restart(node.name).wait_ready()
+        with pytest.raises(hs.ConfigError, match="no such node"):
+            nodes.kill("z")
+
+
+def test_an_added_node_has_the_functions_and_may_vote():
+    with start("a", slots=0) as nodes:
+        nodes.register("negate", "operator:neg")
+        worker = nodes.add_node(slots=1, position=(1, 2))
+        future = nodes.submit("negate", 4)
+        assert (future.result(60), future.node_name, worker.role) == (-4, "n2", "worker")
+        nodes.add_node("b", voter=True)
+        assert {m.name for m in nodes.members() if m.voter} == {"a", "b"}
+        with pytest.raises(hs.ConfigError, match="has that name"):
+            nodes.add_node("b")
+
+
+def test_the_functions_of_a_script_are_submitted_and_a_stale_copy_warns():
+    code = """
+        import warnings
+        import hustings as hs
+        FACTOR = 2
+        with hs.Node.start_all([hs.Node("a", slots=1)]) as nodes:
+            @nodes["a"].task
+            def scale(x):
+                return FACTOR * x
+            def plain(x):
+                return x + 1
+            def unknown():
+                pass
+            nodes.register("add one", plain)
+            print(scale.options(retries=1).submit(21).result(), list(scale.map([1, 2])))
+            print(list(nodes.map(plain, [1, 2])))
+            with hs.Cluster.connect(*nodes.addresses):
+                print(scale.submit(4).result())
+            try:
+                nodes.submit(unknown)
+            except hs.TaskNotRegisteredError as error:
+                print("@node.task" in str(error))
+            FACTOR = 3
+            try:
+                scale.submit(1)
+            except hs.HustingsWarning as warning:
+                print("register it again" in str(warning))
+            nodes.register(scale.name, scale)
+            print(scale.submit(1).result())
+    """
+    done = run_script(textwrap.dedent(code))
+    assert (done.stdout, done.stderr) == ("42 [2, 4]\n[2, 3]\n8\nTrue\nTrue\n3\n", "")
+
+
+def test_the_end_of_the_block_finishes_the_tasks_and_all_can_be_plotted_afterwards():
+    with start(allow_pickle=True) as nodes:
+        futures = [nodes.submit(time.sleep, 0.01) for _ in range(9)]
+        nodes.freeze(nodes.wait_leader())
+    assert [future.result(0) for future in futures] == [None] * 9
+    assert ({node.role for node in nodes}, nodes.leader) == ({"stopped"}, None)
+    assert nodes.metrics()["succeeded"] == len(nodes.tasks("succeeded")) == 9
+    assert nodes.history(futures[0])[-1].kind == "succeeded"
+    assert {member.name for member in nodes.members()} == set("abc")
+    assert "9 tasks" in draw_all(nodes)["map"].get_title("left")
+    draw_all(list(nodes))
+    with pytest.raises(hs.StoppedError, match="no node runs"):
+        nodes.submit(abs, 1)
+
+
+def test_a_group_of_workers_leaves_the_tasks_of_its_cluster_alone():
+    with start("a") as voters:
+        voters.register("negate", "operator:neg")
+        worker = hs.Node("w", join=[voters[0].address], config=CI, slots=0)
+        with hs.Node.start_all([worker]) as workers:
+            future = workers.cluster.options(delay=3600).submit("negate", 1)
+        assert voters.cluster.why(future.task_id).kind == "delayed"
+        voters.cluster.cancel(future.task_id)
+
+
+def test_a_group_that_nobody_refers_to_ends():
+    nodes = start("a", slots=0)
+    nodes.heal()
+    nodes[0].on_elected(lambda _: None)
+    single = weakref.ref(nodes[0]._single)
+    del nodes
+    eventually(lambda: gc.collect() >= 0 and single() is None)
+
+
+@pytest.mark.parametrize("isolated", [False, True])
+def test_a_local_cluster_is_inspected_and_plotted_after_its_block(isolated):
+    with hs.Cluster.local(1, slots=1, config=CI, isolated=isolated, idle=[0.5]) as cluster:
+        futures = [cluster.submit(abs, -1), cluster.submit(divmod, 1, 0)]
+    assert (cluster.leader, cluster.term, cluster.metrics()["accepted"]) == (None, 1, 2)
+    assert [task["task_id"] for task in cluster.tasks("failed")] == [futures[1].task_id]
+    assert [task["task_id"] for task in cluster.tasks(name="abs")] == [futures[0].task_id]
+    assert [event.kind for event in cluster.history(futures[0])][-1] == "succeeded"
+    assert "2 attempts" in draw_all(cluster)["tasks"].get_title("left")
+
+
+def test_only_the_latest_tasks_are_kept_and_that_is_said(monkeypatch):
+    monkeypatch.setattr(cluster_module, "MAX_KEPT", 2)
+    with hs.Cluster.local(1, slots=1, config=CI) as cluster:
+        futures = [cluster.submit(time.sleep, 0.002)]
+        futures[0].result(60)
+        futures += [cluster.submit(abs, -1) for _ in range(2)]
+    with pytest.warns(hs.HustingsWarning, match="latest 2 of 3"):
+        assert {task["task_id"] for task in cluster.tasks()} == {x.task_id for x in futures[1:]}
+    with pytest.raises(hs.TaskNotFoundError):
+        cluster.history(futures[0])
+
+
+def test_a_member_never_logs_that_it_is_none(caplog):
+    with start(slots=0) as nodes:
+        nodes.kill("a")
+        nodes.kill("b")
+        # It logs after the same time as the others would, and has started later.
+        with hs.Node("lonely", join=[nodes["a"].address], slots=0).start(wait=False):
+            eventually(lambda: "lonely is no member" in caplog.text)
+        assert "c is no member" not in caplog.text
+
+
+def test_idle_and_load_are_one_argument():
+    with pytest.raises(hs.ConfigError, match="only one"):
+        hs.Node("a", idle=0.5, load=0.5)
+    traces = {
+        hs.Simulation(3, **{x: [0.1, 0.9, 0.5]}).run(seconds=1).trace for x in ("idle", "loads")
+    }
+    assert len(traces) == 1

@@ -1,0 +1,162 @@
+"""Leadership for scripts: at most one holder, growing tokens, and callbacks in turn."""
+
+import asyncio
+import itertools
+import os
+import signal
+import threading
+import time
+
+import pytest
+
+import hustings as hs
+from harness import eventually, whole
+from hustings import leadership
+from leadership_holders import Holders
+
+CONFIG = hs.Config.ci(election=hs.ElectionConfig(leadership_lease_s=2))
+FAULTS = int(os.environ.get("LEADERSHIP_FAULTS", "6"))
+
+
+def start(names="abc", folder=None, config=CONFIG):
+    made = (hs.Node(x, slots=0, config=config, data_dir=folder and folder / x) for x in names)
+    return hs.Node.start_all(made)
+
+
+def record(nodes):
+    calls = []
+    for node in nodes:
+        node.on_elected(lambda lead, name=node.name: calls.append((name, "elected", lead)))
+        node.on_deposed(lambda lead, name=node.name: calls.append((name, "deposed", lead)))
+    return calls
+
+
+def holder(calls):
+    found = eventually(lambda: [(x, lead) for x, _, lead in list(calls) if lead.held])
+    return found[-1]
+
+
+def test_callbacks_alternate_and_tokens_grow_through_every_fault():
+    with start() as nodes:
+        calls, leads = record(nodes), []
+        for fault, repair in [
+            (nodes.kill, nodes.restart),
+            (nodes.freeze, nodes.resume),
+            (lambda x: nodes.partition([x], set("abc") - {x}), lambda _: nodes.heal()),
+            (lambda x: nodes[x].stop(), lambda x: nodes[x].start()),
+        ]:
+            name, lead = holder(calls)
+            fault(name)
+            assert lead.wait_lost(30)
+            leads += [lead, holder(calls)[1]]
+            repair(name)
+            eventually(lambda: whole(nodes))
+            assert not lead.held
+    assert all(old.token < new.token for old, new in zip(leads[::2], leads[1::2], strict=True))
+    for node in nodes:
+        own = [(kind, lead.token) for name, kind, lead in calls if name == node.name]
+        tokens = sorted({token for _, token in own})
+        assert own == [(kind, token) for token in tokens for kind in ("elected", "deposed")]
+
+
+def test_a_handover_releases_the_lease_and_tasks_never_wait_for_one():
+    config = hs.Config.ci(election=hs.ElectionConfig(leadership_lease_s=600))
+    with hs.Node.start_all(hs.Node(name, slots=1, config=config) for name in "abc") as nodes:
+        nodes.register("negate", "operator:neg")
+        calls = record(nodes)
+        first, lead = holder(calls)
+        nodes.cluster.handover(timeout=30)
+        assert not lead.held
+        second, _ = holder(calls)
+        assert second != first
+        nodes.kill(second)
+        assert nodes.submit("negate", 3).result(60) == -3
+        assert not any(lead.held for _, _, lead in calls)
+
+
+@pytest.mark.parametrize("on_disk", [True, False])
+def test_the_token_grows_when_all_nodes_restart(tmp_path, on_disk):
+    (node,) = start("a", tmp_path if on_disk else None)
+    with node, node.leadership(30) as first:
+        assert (first.held, first.wait_lost(0)) == (True, False)
+    with node, node.leadership(30) as second:
+        assert (first.held, second.held) == (False, True)
+    assert second.token > first.token
+
+
+async def test_a_coroutine_waits_for_it_and_is_called_back_on_its_loop():
+    (node,) = start("a")
+    elected = asyncio.Event()
+
+    @node.on_elected
+    async def note(_lead):
+        elected.set()
+
+    async with node, node.leadership(30) as lead:
+        await asyncio.wait_for(elected.wait(), 30)
+        assert lead.held
+
+
+def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monkeypatch):
+    monkeypatch.setattr(leadership, "LATE_S", 0.1)
+    released, deposed = threading.Event(), []
+    with start() as nodes:
+        node = nodes[nodes.wait_leader()]
+        node.on_elected(lambda _: 1 / 0)
+        node.on_elected(lambda _: released.wait())
+        node.on_deposed(deposed.append)
+        eventually(lambda: "ZeroDivisionError" in caplog.text)
+        with node.leadership(30) as lead:
+            nodes.cluster.handover(timeout=30)
+        eventually(lambda: "on_deposed waits for" in caplog.text)
+        assert (deposed, lead.held) == ([], False)
+        assert nodes.wait_leader().name != node.name
+        released.set()
+        assert eventually(lambda: deposed)[0].token == lead.token
+
+
+def test_who_cannot_lead_is_told_so():
+    with start() as nodes:
+        follower = next(node for node in nodes if node.name != nodes.wait_leader().name)
+        with pytest.raises(hs.WaitTimeoutError, match="is follower"), follower.leadership(0.05):
+            pass
+        with pytest.raises(TypeError, match="one argument"):
+            follower.on_elected(lambda: None)
+        with pytest.raises(hs.ConfigError, match="worker and never leads"):
+            nodes.add_node("w").leadership()
+    with pytest.raises(hs.StoppedError, match="is stopped"), follower.leadership():
+        pass
+
+
+def test_a_cluster_below_the_feature_level_says_why_nobody_holds_it(caplog):
+    with start("a", config=hs.Config.ci(limits=hs.Limits(feature_level=6))) as nodes:
+        calls = record(nodes)
+        eventually(lambda: "needs feature level 7" in caplog.text)
+        assert calls == []
+
+
+@pytest.mark.timeout(60 + 10 * FAULTS)
+def test_the_leaderships_of_processes_never_overlap(tmp_path):
+    with Holders(tmp_path) as holders:
+        holders.wait_held(0)
+        with hs.Cluster.connect(*holders.addresses, timeout=60) as cluster:
+            for fault in itertools.islice(itertools.cycle(("kill", "freeze", "cut")), FAULTS):
+                eventually(lambda: whole(cluster))
+                held = holders.wait_held(time.monotonic())
+                process, name = holders.processes[held.index], f"n{held.index}"
+                if fault == "cut":
+                    cluster.partition([name], {"n0", "n1", "n2"} - {name})
+                else:
+                    process.send_signal(signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
+                eventually(lambda old=held: holders.leaderships()[-1].index != old.index)
+                if fault == "cut":
+                    cluster.heal()
+                elif fault == "kill":
+                    holders.restart(held.index)
+                else:
+                    process.send_signal(signal.SIGCONT)
+        holders.wait_held(time.monotonic())
+        found = holders.leaderships()
+    assert len(found) > FAULTS
+    pairs = itertools.pairwise(found)
+    assert [(a, b) for a, b in pairs if a.until >= b.since or a.token >= b.token] == []
