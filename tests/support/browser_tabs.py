@@ -107,11 +107,11 @@ class Told(Tab):
             }"""
         )
 
-    def tell(self, rows: Rows, status: dict[str, Any], ended_s: float) -> None:
+    def tell(self, rows: Rows, status: dict[str, Any], ended_s: float, **more: Any) -> None:
         """Tells the view everything at once; ``ended_s`` on the clock of ``rows`` is now."""
         late_us = round(time.time() * 1e6) - START_US - round(ended_s * 1e6)
         moved = [{**row, "at_us": row["at_us"] + late_us, "count": 1} for row in rows]
-        message = {"first": True, "missed": 0, "status": status, "rows": moved}
+        message = {"first": True, "missed": 0, "status": status, "rows": moved, **more}
         self.page.evaluate("(message) => window.heard.message(message)", message)
         self.page.wait_for_selector("[data-ready=yes]")
 

@@ -17,10 +17,9 @@ mod task_loop;
 pub mod upstream;
 mod values;
 pub(crate) mod views;
-
-pub use views::explanation_out;
 mod worker_links;
 
 pub use handle::{DriverHandle, Input};
 pub use requests::{Cancellation, Request};
 pub use task_loop::{Host, Observer, TaskLoop, TaskLoopOptions};
+pub use views::explanation_out;

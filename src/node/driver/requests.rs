@@ -36,9 +36,10 @@ pub enum Request {
     LogTime(Sender<u64>),
     /// The members as the leader last sent them.
     Members(Sender<Vec<Member>>),
+    /// The tasks that were accepted last, at most this many.
+    LatestTasks(usize, Sender<pb::ListTasksResponse>),
     /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads a
     /// cluster that can have requests.
-    LatestTasks(usize, Sender<pb::ListTasksResponse>),
     NodeRequests(Sender<Option<(NodeRequests, usize)>>),
     /// Proposes to pause or resume a function. The state shows the result.
     PauseFunction {

@@ -44,6 +44,30 @@ def test_the_next_leaders_stand_in_the_agreed_order(browser: Any) -> None:  # no
     assert view.complaints == []
 
 
+def test_the_page_of_a_local_cluster_says_how_its_killed_node_starts(browser: Any) -> None:  # noqa: F811
+    rows = Rows()
+    rows.add(0.0, "n1", "became_leader", "n1", term=1)
+    rows.fault(5.0, "killed", "n3")
+    view = Told(browser)
+    view.tell(rows, make_status("n1", 1, "n3", voters=3), 10.0)
+    view.wait_text(".hst-todo", "--http-start")
+    controls = {"nodes": {"n1": "running", "n2": "running", "n3": "killed"}, "apart": []}
+    view.tell(rows, make_status("n1", 1, "n3", voters=3), 10.0, controls=controls)
+    view.wait_text(".hst-todo", "cluster.restart()")
+    assert "--http-start" not in view.text(".hst-verdict")
+    assert view.complaints == []
+
+
+def test_tasks_in_the_queues_of_nodes_count_as_waiting(browser: Any) -> None:  # noqa: F811
+    view, status = Told(browser), make_status("n1", 1)
+    view.tell(Rows(), status, 1.0)
+    view.wait_text(".hst-now", "Nothing waits")
+    status["counters"] = {"pending": 2}
+    status["members"][1]["queued"] = 3
+    view.tell(Rows(), status, 2.0)
+    view.wait_text(".hst-now", "5 tasks wait")
+
+
 def test_every_term_says_how_it_came_about_and_how_long_it_took(browser: Any) -> None:  # noqa: F811
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)

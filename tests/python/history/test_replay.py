@@ -52,6 +52,7 @@ def test_each_kind_of_election_is_told_in_plain_sentences(replay: Any) -> None:
     assert in_order(founding, "Nobody leads yet", "n1 has", "leads in term 1")
     assert in_order(
         kill,
+        "n1 is lost, n2 takes over",
         "n1 leads in term 1",
         "n1, the leader, is killed",
         "n2, n3, n4 and n5 know that it is gone",
