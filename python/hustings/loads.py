@@ -230,6 +230,9 @@ def replay(
 def _points(recording: Recording, memory: float) -> Iterator[tuple[float, float, float]]:
     """(time, cpu, memory) of each row; says which one is wrong."""
     rows = _table(recording) if isinstance(recording, (str, os.PathLike)) else recording
+    if hasattr(rows, "to_dict"):  # a pandas frame iterates over the names of its columns
+        rows = rows.to_dict("records")
+    before = -math.inf
     for number, row in enumerate(rows, start=1):
         if isinstance(row, Mapping):
             cells: list[Any] = [row.get(name) for name in COLUMNS]
@@ -245,6 +248,11 @@ def _points(recording: Recording, memory: float) -> Iterator[tuple[float, float,
             raise ConfigError(
                 f"recording, row {number}: {row!r}: give time_s, cpu and perhaps memory as numbers"
             ) from None
+        if not 0 <= cpu <= 1:
+            raise ConfigError(f"recording, row {number}: cpu={cpu}: give the idle share, 0 to 1")
+        if time < before:
+            raise ConfigError(f"recording, row {number}: time_s={time} follows {before}; sort it")
+        before = time
         yield time, cpu, free
 
 

@@ -257,7 +257,8 @@ impl Director {
         let (Some(leader), Some(voter)) = (leader, self.id(who)) else { return };
         self.world().lags().insert((leader.id, voter));
         let at_ms = self.world().elapsed().as_millis() as u64;
-        let entry = Batch { at_ms, commands: vec![Command::Cancel { task: TaskId(0) }] };
+        // No task has this id, so the entry changes nothing.
+        let entry = Batch { at_ms, commands: vec![Command::Cancel { task: TaskId(u128::MAX) }] };
         drop(leader.consensus.propose(leader.consensus.view().term, entry).await);
     }
 

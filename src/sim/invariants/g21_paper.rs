@@ -247,7 +247,11 @@ impl Promise for Paper {
                 (voter.timer, voter.candidacy) = (None, None);
             }
             // A voter without a seat has no timer, and a candidate may count other voters than before.
-            Fact::Grouped { .. } => self.voters.clear(),
+            Fact::Grouped { .. } => {
+                for voter in self.voters.values_mut() {
+                    (voter.timer, voter.candidacy) = (None, None);
+                }
+            }
             Fact::Dispatched { node, term } => {
                 let known = self.voter(node).known_term(at);
                 return (term < known).then(|| format!("{node} leads term {term}; it saw {known}"));

@@ -72,8 +72,8 @@ def test_each_node_may_begin_elsewhere_in_a_recording() -> None:
         ("", "give a header with time_s, cpu"),
         ("time,cpu\n0,1\n", "give a header with time_s, cpu"),
         ("time_s,cpu\n0,1\n1,x\n", "row 2"),
-        ("time_s,cpu\n0,nan\n", r"values\[0\]"),
-        ("time_s,cpu\n1,1\n0,1\n", r"times\[1\]"),
+        ("time_s,cpu\n0,nan\n", "row 1: cpu=nan"),
+        ("time_s,cpu\n1,1\n0,1\n", "row 2: time_s=0"),
         ("time_s,cpu,memory\n0,1,7\n", r"memory\[0\]"),
     ],
 )

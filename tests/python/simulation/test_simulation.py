@@ -105,7 +105,7 @@ def test_a_planted_bug_is_reported_with_its_promise():
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        ({"nodes": 8}, "nodes=8"),
+        ({"nodes": 10}, "nodes=10"),
         ({"nodes": True}, "nodes=True"),
         ({"seed": -1}, "seed=-1"),
         ({"latency_s": (0.2, 0.1)}, "latency_s=(0.2, 0.1)"),

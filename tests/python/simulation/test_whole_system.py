@@ -6,6 +6,7 @@ import sys
 import time
 
 import matplotlib
+import pandas
 import pytest
 
 import hustings as hs
@@ -62,6 +63,19 @@ def test_followers_that_lag_hear_the_leader_and_cannot_succeed_it():
     assert {change.leader for change in sweep.failovers()} == {"n4", "n5"}
     assert (len(sweep.failovers()), sweep.violations) == (20, [])
     assert [change for change in sweep.changes() if 1 < change.at_s < 2] == []
+
+
+def test_the_others_serve_on_while_a_follower_lags_and_it_catches_up_afterwards():
+    run = hs.Simulation(5, idle=RANKED, script=[(1, "lag", "n5")]).run(seconds=3)
+    assert (len(run.changes), run.violations) == (1, ())
+    assert run.writes[1] > 0.9 * run.writes[0]
+
+
+def test_a_heartbeat_of_a_deposed_leader_is_no_false_alarm_while_the_cluster_is_founded():
+    timers = hs.ElectionConfig(heartbeat_s=0.006, suspicion_min_s=0.012, suspicion_max_s=0.024)
+    options = {"config": hs.Config.raft(election=timers), "writes_per_s": 0, "heal": False}
+    sweep = hs.Simulation(5, latency_s=(0.0005, 0.0145), **options).sweep(range(20), seconds=0.3)
+    assert sweep.violations == []
 
 
 @pytest.mark.parametrize("disk", [True, False])
@@ -139,3 +153,12 @@ def test_a_load_file_says_which_column_it_lacks(tmp_path, text, words):
         hs.loads.replay(tmp_path / "load.csv")
     with pytest.raises(hs.ConfigError, match=r"row 1: .* lacks cpu"):
         hs.loads.replay([{"time_s": 0}])
+
+
+@pytest.mark.parametrize(
+    ("times", "cpu", "words"),
+    [([0, 1], [0.5, 90], "row 2: cpu=90"), ([10, 5], [0.5, 0.5], "row 2: time_s=5.0 follows 10")],
+)
+def test_a_recorded_load_says_which_row_is_wrong(times, cpu, words):
+    with pytest.raises(hs.ConfigError, match=words):
+        hs.loads.replay(pandas.DataFrame({"time_s": times, "cpu": cpu}))
