@@ -417,9 +417,8 @@ class ElectionReader:
             found = self._terms[number] = _Term()
         return found
 
-    def read(self) -> ElectionHistory:
-        """All elections, handovers and reigns."""
-        history = ElectionHistory()
+    def read_into(self, history: ElectionHistory) -> None:
+        """Append all elections, handovers and reigns."""
         reign: _Reign | None = None
         for number in sorted(self._terms):
             term = self._terms[number]
@@ -437,7 +436,6 @@ class ElectionReader:
         if reign is not None:
             self._end(reign, None)
         self._close(history, reign, None)
-        return history
 
     def _close(self, history: ElectionHistory, reign: _Reign | None, then: Election | None) -> None:
         """Adds what ended a reign, and the reign."""

@@ -20,6 +20,7 @@ from .elections import (
 from .elections import Reign as Reign
 from .faults import Fault, read_faults
 from .fields import with_fields
+from .foundings import split_by_cluster
 from .ordering import natural_order
 from .summary import LeadershipStats, Summary, is_electing, summarise
 from .summary import Steadiness as Steadiness
@@ -117,6 +118,16 @@ class ScoreHistory:
         return f"ScoreHistory({self.node}, {len(self.scores)} {kind}{last})"
 
 
+def _current_scores(rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield the scores that the newest leader of one cluster wrote at each time."""
+    newest = 0
+    for row in rows:
+        if row["kind"] == "became_leader":
+            newest = max(newest, int(row["term"]))
+        elif row["kind"] == "scored" and row["term"] >= newest:
+            yield row
+
+
 class EventLog(Sequence[Row]):
     """Rows of history in order of time; frozen.
 
@@ -203,10 +214,18 @@ class EventLog(Sequence[Row]):
 
     @cached_property
     def _history(self) -> ElectionHistory:
-        return ElectionReader(self._rows, self.name_of, self._faults).read()
+        history = ElectionHistory()
+        for rows in self._rows_by_cluster:
+            ElectionReader(rows, self.name_of, self._faults).read_into(history)
+        return history
+
+    @cached_property
+    def _rows_by_cluster(self) -> list[Sequence[Row]]:
+        return split_by_cluster(self._rows)
 
     def elections(self) -> Listing[Election]:
-        """Every change of leader, the first included, in order of term."""
+        """Every change of leader, the first included, in order of term. If the nodes have founded a
+        new cluster, its elections follow."""
         return Listing("elections", self._history.elections)
 
     def failovers(self) -> Listing[Failover]:
@@ -237,18 +256,14 @@ class EventLog(Sequence[Row]):
         What a deposed leader wrote before it knew is left out.
         """
         found: dict[str, ScoreHistory] = {}
-        newest, synthetic = 0, self.synthetic
-        for row in self._rows:
-            if row["kind"] == "became_leader":
-                newest = max(newest, int(row["term"]))
-            elif row["kind"] == "scored" and row["term"] >= newest:
-                name = row["subject_name"]
-                history = found.get(name)
-                if history is None:
-                    history = found[name] = ScoreHistory(name, synthetic=name in synthetic)
-                history.at_us.append(int(row["at_us"]))
-                history.scores.append(float(row["score"]))
-                history.ranks.append(int(row["rank"]))
+        for row in (row for rows in self._rows_by_cluster for row in _current_scores(rows)):
+            name = row["subject_name"]
+            history = found.get(name)
+            if history is None:
+                history = found[name] = ScoreHistory(name, synthetic=name in self.synthetic)
+            history.at_us.append(int(row["at_us"]))
+            history.scores.append(float(row["score"]))
+            history.ranks.append(int(row["rank"]))
         return {name: found[name] for name in sorted(found, key=natural_order)}
 
     def steadiness(self) -> LeadershipStats:

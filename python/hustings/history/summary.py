@@ -159,8 +159,8 @@ def measure_steadiness(history: ElectionHistory, end_us: int) -> LeadershipStats
 def _regained_s(history: ElectionHistory) -> float:
     """Seconds after which a leader that had lost its majority led on in its term."""
     pairs = itertools.pairwise(history.reigns)
-    gaps = [new.since_us - (old.until_us or 0) for old, new in pairs if old.term == new.term]
-    return sum(gaps) / 1e6
+    regained = [(a, b) for a, b in pairs if (a.term, a.believed_until_us) == (b.term, b.since_us)]
+    return sum(new.since_us - (old.until_us or 0) for old, new in regained) / 1e6
 
 
 def _known(elections: Sequence[Election]) -> list[float]:

@@ -113,8 +113,8 @@ def spans_of(log: EventLog, elections: Sequence[Election]) -> list[Span]:
     """Which parts of the history each election is shown in."""
     every = list(log.elections())
     starts = [e.at_us - round((e.duration_s or 0.0) * 1e6) for e in every]
-    ends = dict(zip((e.term for e in every), [*starts[1:], int(log[-1]["at_us"])], strict=True))
-    return [_span_of(log, election, ends[election.term]) for election in elections]
+    ends = dict(zip(every, [*starts[1:], int(log[-1]["at_us"])], strict=True))
+    return [_span_of(log, election, ends[election]) for election in elections]
 
 
 def _span_of(log: EventLog, election: Election, next_us: int) -> Span:

@@ -87,7 +87,7 @@ class Voters:
             yield name, "role", "leader" if kind == "became_leader" else _ROLES[stands]
             if kind == "became_leader":
                 yield name, "doubts", False
-                self._term = max(self._term, term)
+                self._term = term  # a new cluster begins with term 1 again
                 yield from self._line_up()
         elif kind == "followed":
             if self.of(name)["term"] < term:

@@ -54,7 +54,7 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     for lane in lanes.values():
         ax.barh(lane, time.end, height=0.8, color=IDLE, zorder=0)
     _draw(ax, time, attempts, lanes, begin, stolen)
-    time.dress(ax)
+    time.dress(ax, since="the first task")
     every = 1 + (len(names) - 1) // 32
     shown = [name for i, name in enumerate(names) if i % every == 0]
     ax.set_yticks([lanes[name] for name in shown], [style.literal(name) for name in shown])

@@ -228,10 +228,10 @@ class TimeAxis:
         """Where a moment stands."""
         return seconds / self.unit_s
 
-    def dress(self, ax: Axes) -> None:
+    def dress(self, ax: Axes, since: str = "the start") -> None:
         """Limits and label of the axis."""
         ax.set_xlim(-0.01 * self.end, 1.01 * self.end)
-        ax.set_xlabel(f"{self.unit} since the start", fontsize=TEXT, color=INK)
+        ax.set_xlabel(f"{self.unit} since {since}", fontsize=TEXT, color=INK)
 
 
 def gather(moments: Sequence[float], gap: float) -> list[tuple[float, int]]:

@@ -37,7 +37,7 @@ _MARKS = {
 
 def elections(obj: Any, ax: Axes | None = None, *, zoom: bool = True) -> Axes:
     """Who led when: a lane per node that had a part in it, as few workers have; without ``ax`` the
-    last failover is drawn enlarged as well.
+    last failover is drawn enlarged as well, preferably one after a kill.
 
     Args:
         obj: a cluster, its events, a simulated run, a list of rows or a data frame of them.

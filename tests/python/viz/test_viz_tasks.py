@@ -74,8 +74,8 @@ def test_a_live_cluster_has_a_map_too(cluster: hs.Cluster) -> None:
         (hs.viz.tasks, 3, TypeError, "int: give a Cluster, a simulated run"),
         (hs.viz.tasks, [{"at_us": 1}], TypeError, "rows of a history"),
         (hs.viz.tasks, [], ValueError, "nothing to draw"),
-        (hs.viz.map, 3, TypeError, "int: give a run of TaskSimulation"),
-        (hs.viz.steals, [], TypeError, "list: give a run of TaskSimulation"),
+        (hs.viz.map, 3, TypeError, "int: give a simulated run, a cluster, or nodes"),
+        (hs.viz.steals, [], TypeError, "list: give a simulated run, a cluster, or nodes"),
         (hs.viz.load, [], ValueError, "no events"),
     ],
 )
