@@ -10,10 +10,10 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from .. import _core, loads
+from .. import _core
+from .._local.arguments import check_slots
 from ..config import Config
 from ..errors import BindError, ConfigError
-from ..node import Node, check_slots
 from ..options import check_labels, check_resources
 from ..registry import check_modules
 
@@ -45,22 +45,6 @@ def pack(
         "profile": config.profile,
         "settings": {name: operator.attrgetter(name)(config) for name in changed},
     }
-
-
-def make_node(options: Mapping[str, Any], name: str, **own: Any) -> Node:
-    """Return the node of this process, with the result of :func:`pack` and its own arguments."""
-    _core.share_arenas()
-    return Node(
-        name,
-        slots=options["slots"],
-        tasks=options["tasks"],
-        labels=options["labels"],
-        resources=options["resources"],
-        config=Config(profile=options["profile"])._with(options["settings"]),
-        allow_pickle=True,
-        load=loads.measured(own_process=True),
-        **own,
-    )
 
 
 def check_words(field: str, given: object) -> list[str]:

@@ -16,9 +16,9 @@ from typing import Any
 
 from .. import _core, certs
 from .._durations import Duration, as_seconds
+from .._local.arguments import MAX_VOTERS, check_voters
 from .._local.runners import package_env, runner_argv
 from ..errors import ConfigError, HustingsError, LaunchError
-from ..node import MAX_VOTERS, check_voters
 from .launcher import GONE, STOPPED, Launcher
 from .node_options import check_words
 from .records import Record, write_private

@@ -17,7 +17,8 @@ from typing import NamedTuple, TypeVar
 from .. import certs
 from ..errors import DataDirLockedError, HustingsError
 from ..node import Node, cores
-from .node_options import free_ports, make_node
+from .host_node import make_node
+from .node_options import free_ports
 from .slurm_folder import SharedFolder
 from .slurm_orders import Orders
 from .slurm_queue import QueueError

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from .. import _core, certs
+from .._local.arguments import MAX_VOTERS, check_voters
 from ..errors import ConfigError, HustingsError, HustingsWarning, LaunchError
-from ..node import MAX_VOTERS, check_voters
 from .host_agent import HostError
 from .launcher import GONE, STOPPED, Launcher
 from .node_options import check_words

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from .._platform.signals import SignalWaiter
 from .host_agent import READY
-from .node_options import make_node
+from .host_node import make_node
 
 GRACE_S = 30.0
 """For running tasks, if the signal to stop does not come from ``hustings down``."""
