@@ -4,6 +4,7 @@ A copy is ``python one_of_three.py INDEX ADDRESS ADDRESS ADDRESS``. Without argu
 starts three, and kills the one that runs the job.
 """
 
+import logging
 import socket
 import subprocess
 import sys
@@ -21,8 +22,11 @@ def serve(index: int, addresses: list[str]) -> None:
     @node.on_elected
     def run_job(lead: hs.Leadership) -> None:
         while lead.held:
-            # Store lead.token with what the job writes, and refuse smaller tokens there.
-            print(f"copy {index} runs the job", flush=True)
+            try:
+                # Store lead.token with what the job writes, and refuse smaller tokens there.
+                print(f"copy {index} runs the job", flush=True)
+            except Exception:
+                logging.exception("the job failed; it runs again in a minute")
             lead.wait_lost(timeout=60)
 
     node.start(wait=False)

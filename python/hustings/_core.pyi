@@ -393,6 +393,8 @@ class Node:
     @property
     def leadership(self) -> int | None:
         """The token of the leadership that the node holds right now."""
+    def expire_leadership(self) -> None:
+        """Ends the current leadership, if any. The node goes on leading, and claims a new one."""
     def watch_leadership(self, known: int | None, timeout: float) -> None:
         """Has the node claim leaderships, and blocks until ``leadership`` differs from ``known``,
         or for ``timeout`` seconds."""

@@ -1250,7 +1250,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 _say(f"cluster {self.name!r} ends ({why}): {left} unfinished tasks are {fate}")
         self._close(cancel=bool(why) and self._data_dir is None)
 
-    def _finish(self) -> str:
+    def _finish(self, limit_s: float = math.inf) -> str:
         """Waits until everything submitted is done, but what is delayed until later, as long as a
         majority of the voters lives; returns why not all is, if it is not."""
         self._faults.repair()
@@ -1262,6 +1262,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             led_at = led_at if left is None else now
             if self._faults.own is not None and not self._faults.own.has_majority():
                 return "a majority of its voters is gone"
+            if now - began >= limit_s:
+                return f"after {limit_s:g} s"
             if self._launched is not None and (why := self._launched.why_hopeless(now - led_at)):
                 return why
             self._close_unread(untouched, now)

@@ -20,7 +20,7 @@ from .future import Deadline
 from .imports import asyncio
 
 LATE_S = 5.0
-"""A callback that holds up ``on_deposed`` for this long is logged, and ``stop`` waits no longer."""
+"""A callback that holds up ``on_deposed`` for this long is logged."""
 _SLICE_S = 0.2
 """Longest wait in one native node, since another one replaces it at a restart."""
 _DOWN_POLL_S = 0.05
@@ -49,6 +49,13 @@ class Leadership:
             self._core.watch_leadership(self.token, _slice(deadline))
         return not self.held
 
+    async def wait_lost_async(self, timeout: Duration | None = None) -> bool:
+        """:meth:`wait_lost` for a coroutine: the event loop goes on meanwhile."""
+        deadline = Deadline(timeout)
+        while self.held and not deadline.passed():
+            await asyncio.to_thread(self.wait_lost, _slice(deadline))
+        return not self.held
+
     def __repr__(self) -> str:
         state = "held" if self.held else "lost"
         return f"Leadership({self._core.name}, token={self.token}, {state})"
@@ -70,7 +77,32 @@ def _wait_once(node: SingleNode, seconds: float) -> Leadership | None:
     else:
         time.sleep(min(seconds, _DOWN_POLL_S))
     token = core.leadership
-    return None if token is None else Leadership(core, token)
+    # A node that stops goes on leading until its callbacks have returned.
+    return None if token is None or node.state == "stopped" else Leadership(core, token)
+
+
+def _running_loop() -> Any:
+    with contextlib.suppress(RuntimeError):
+        return asyncio.get_running_loop()
+    return None
+
+
+class _Registered:
+    """A callback, and the event loop that registered it."""
+
+    def __init__(self, fn: Callback) -> None:
+        self.fn, self.loop = fn, _running_loop()
+        self.is_async = inspect.iscoroutinefunction(fn)
+
+    def call(self, lead: Leadership) -> None:
+        """Call it. A coroutine that it returns runs on that loop, or else on one of its own."""
+        if not inspect.iscoroutine(result := self.fn(lead)):
+            return
+        self.is_async = True
+        if self.loop is None or self.loop.is_closed():
+            asyncio.run(result)
+        else:
+            asyncio.run_coroutine_threadsafe(result, self.loop).result()
 
 
 class LeadershipRequest:
@@ -122,13 +154,16 @@ class LeadershipRequest:
 
 
 class Callbacks:
-    """The callbacks of one node. One thread calls them, one after another."""
+    """The callbacks of one node. Each of ``on_elected`` has a thread, since it may run for as long
+    as the leadership lasts. Those of ``on_deposed`` are called in turn, when all have returned."""
 
     def __init__(self, node: SingleNode) -> None:
         self._name = node.core.name
         self._node = weakref.ref(node)  # a node that nobody refers to ends
-        self._callbacks: dict[str, dict[object, Callback]] = {"on_elected": {}, "on_deposed": {}}
+        self._callbacks: dict[str, dict[object, _Registered]] = {"on_elected": {}, "on_deposed": {}}
         self._thread: threading.Thread | None = None
+        self._jobs: dict[threading.Thread, _Registered] = {}
+        """The calls of ``on_elected`` with the current leadership."""
         self._lock = threading.Lock()
         self._is_idle = threading.Event()
         self._is_idle.set()
@@ -145,20 +180,38 @@ class Callbacks:
         is_top_level = inspect.isfunction(fn) and name.isidentifier() and name != "_"
         key = (fn.__module__, name) if is_top_level else id(fn)
         with self._lock:
-            self._callbacks[kind][key] = _blocking(fn)
+            earlier = self._callbacks[kind].get(key)
+            if earlier is not None and earlier.fn is fn:
+                return
+            self._callbacks[kind][key] = _Registered(fn)
+            if earlier is not None and kind == "on_elected" and (node := self._node()) is not None:
+                node.core.expire_leadership()  # so that the earlier function returns
             if self._thread is None:
                 self._thread = threading.Thread(
                     target=self._run, name="hustings-leadership", daemon=True
                 )
                 self._thread.start()
 
-    def wait_idle(self) -> None:
-        """Block until ``on_deposed`` has been called for a node that has stopped."""
-        if threading.current_thread() is not self._thread:
-            self._is_idle.wait(LATE_S)
+    @property
+    def has_jobs(self) -> bool:
+        """Whether a callback is registered for ``on_elected``."""
+        return bool(self._listed("on_elected"))
+
+    def finish(self, core: _core.Node, timeout: float) -> None:
+        """End the leadership of a node that stops, and wait until its callbacks have returned. The
+        node still leads meanwhile, so no successor begins."""
+        core.expire_leadership()
+        if self._is_idle.is_set() or threading.current_thread() in (self._thread, *self._jobs):
+            return
+        every, loop = [*self._listed("on_elected"), *self._listed("on_deposed")], _running_loop()
+        if loop is not None and any(x.is_async and x.loop is loop for x in every):
+            text = "node %r stops without waiting for callbacks on this event loop; use stop_async"
+            _log.warning(text, self._name)
+        else:
+            self._is_idle.wait(timeout)
 
     def _run(self) -> None:
-        with contextlib.suppress(HustingsError):  # the interpreter exits
+        with contextlib.suppress(HustingsError, RuntimeError):  # the interpreter exits
             while (node := self._node()) is not None:
                 lead = _wait_once(node, _SLICE_S)
                 del node
@@ -168,61 +221,44 @@ class Callbacks:
 
     def _serve(self, lead: Leadership) -> None:
         self._is_idle.clear()
-        called: list[Callback] = []
-        while True:
-            # Also those that are registered while the leadership lasts.
-            for fn in [fn for fn in self._listed("on_elected") if fn not in called]:
-                called.append(fn)
-                self._call_elected(fn, lead)
+        self._start_jobs(lead)
+        while not lead.wait_lost(_SLICE_S):
             if self._node() is None:
                 return
-            if lead.wait_lost(_SLICE_S):
-                break
-        for fn in self._listed("on_deposed"):
-            self._call("on_deposed", fn, lead)
+            self._start_jobs(lead)  # those that were registered meanwhile
+        late = Deadline(LATE_S)
+        for thread, job in self._jobs.items():
+            thread.join(late.left())
+            if thread.is_alive():
+                text = "node %r lost its leadership, and on_deposed waits for %r; return once %s"
+                _log.warning(text, self._name, job.fn, "lead.held is false")
+                thread.join()
+        self._jobs = {}
+        for callback in self._listed("on_deposed"):
+            self._call("on_deposed", callback, lead)
         self._is_idle.set()
 
-    def _listed(self, kind: str) -> list[Callback]:
+    def _start_jobs(self, lead: Leadership) -> None:
+        """Call each callback of ``on_elected`` that has not been called with this leadership."""
+        started = list(self._jobs.values())
+        new = [job for job in self._listed("on_elected") if job not in started]
+        # A callback that has just replaced another one belongs to the next leadership.
+        for job in new if lead.held or not started else ():
+            arguments = ("on_elected", job, lead)
+            thread = threading.Thread(None, self._call, "hustings-elected", arguments, daemon=True)
+            self._jobs = {**self._jobs, thread: job}
+            thread.start()
+
+    def _listed(self, kind: str) -> list[_Registered]:
         with self._lock:
             return list(self._callbacks[kind].values())
 
-    def _call_elected(self, fn: Callback, lead: Leadership) -> None:
-        has_returned = threading.Event()
-
-        def report_if_late() -> None:
-            while not has_returned.wait(_SLICE_S) and lead.held:
-                continue
-            if not has_returned.wait(LATE_S):
-                text = "node %r lost its leadership, and on_deposed waits for %r; return once %s"
-                _log.warning(text, self._name, fn, "lead.held is false")
-
-        with contextlib.suppress(RuntimeError):  # the interpreter exits
-            threading.Thread(target=report_if_late, name="hustings-late", daemon=True).start()
-        self._call("on_elected", fn, lead)
-        has_returned.set()
-
-    def _call(self, kind: str, fn: Callback, lead: Leadership) -> None:
+    def _call(self, kind: str, callback: _Registered, lead: Leadership) -> None:
         try:
-            fn(lead)
+            callback.call(lead)
         except BaseException:  # also SystemExit, which would end only this thread
-            _log.exception("%s of node %r failed", kind, self._name)
-
-
-def _blocking(fn: Callback) -> Callback:
-    """Return a function that waits for a coroutine function. That runs on the event loop that
-    registers it, or else on one of its own."""
-    if not inspect.iscoroutinefunction(fn):
-        return fn
-    loop: Any = None
-    with contextlib.suppress(RuntimeError):
-        loop = asyncio.get_running_loop()
-
-    def call(lead: Leadership) -> object:
-        if loop is None or loop.is_closed():
-            return asyncio.run(fn(lead))
-        return asyncio.run_coroutine_threadsafe(fn(lead), loop).result()
-
-    return call
+            text = "%s of node %r failed, and is not called again for this leadership"
+            _log.exception(text, kind, self._name)
 
 
 __all__ = ["Leadership"]

@@ -31,7 +31,7 @@ from ._local.arguments import cores as cores
 from ._local.group import NodeGroup
 from ._local.injector import check_live
 from ._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
-from ._local.single import DOWN, ENDED, NAMES, SingleNode
+from ._local.single import DOWN, ENDED, NAMES, SEAT_TIMEOUT_S, SingleNode
 from ._platform import require_processes
 from ._portable import refuse_import
 from .config import Config
@@ -334,9 +334,9 @@ class Node:
         """``@node.on_elected``: call ``fn(lead)`` when this node gains a :class:`Leadership`, or at
         once if it holds one.
 
-        One thread calls the node's callbacks in turn, so those of :meth:`on_deposed` wait until
-        ``fn`` has returned: a long job runs ``while lead.held``. An exception is logged. A callback
-        may be late, and never holds up the node.
+        ``fn`` has a thread of its own. Callbacks of :meth:`on_deposed` wait until it has returned,
+        so a long job runs ``while lead.held``. An exception is logged. A callback may be late, and
+        never holds up the node.
 
         Raises:
             ConfigError: The node has no vote, so it never leads.
@@ -398,6 +398,7 @@ class Node:
         self._begin()
         with self._ending_if_refused(), self._advice():
             await self._node.wait_ready_async(timeout)
+        await asyncio.to_thread(self._wait_seat, timeout)
         return self
 
     @staticmethod
@@ -510,28 +511,38 @@ class Node:
         )
 
     def wait_ready(self, timeout: Duration = 30.0) -> None:
-        """Blocks until this node is a member and knows a leader."""
+        """Blocks until this node is a member and knows a leader. A founder that has come back
+        empty also waits until it votes again."""
+        end = time.monotonic() + as_seconds("timeout", timeout)
         with self._advice():
             self._single.wait_ready(as_seconds("timeout", timeout))
+        self._wait_seat(end - time.monotonic())
+
+    def _wait_seat(self, timeout: float) -> None:
+        if self._founders:
+            self._single.wait_seat(min(timeout, SEAT_TIMEOUT_S))
 
     def stop(self, grace: float = 30.0) -> bool:
-        """Hands over, finishes running tasks for up to ``grace`` seconds and ends. True: nothing
-        was cut off."""
-        is_whole = self._node.stop(grace) if self._leave() else True
-        self._callbacks.wait_idle()
-        return is_whole
+        """Waits for the callbacks of its leadership, hands over, finishes running tasks, and ends.
+        Each of the two waits takes up to ``grace`` seconds. True: no task was cut off."""
+        is_member = self._leave()
+        try:
+            self._callbacks.finish(self._node, grace)
+        except BaseException:  # interrupted: nobody would finish it
+            self._node.abort()
+            raise
+        return self._node.stop(grace) if is_member else True
 
     async def stop_async(self, grace: float = 30.0) -> bool:
         """:meth:`stop` for a coroutine. Cancelled, it ends the node at once."""
         if not self._leave():
             return True
         try:
-            is_whole = await self._node.stop_async(grace)
+            await asyncio.to_thread(self._callbacks.finish, self._node, grace)
+            return await self._node.stop_async(grace)
         except BaseException:  # cancelled: nobody would finish it
             self._node.abort()
             raise
-        await asyncio.to_thread(self._callbacks.wait_idle)
-        return is_whole
 
     def _leave(self) -> bool:
         """From now on it counts as stopped; true if there is somebody to say goodbye to."""
@@ -556,6 +567,7 @@ class Node:
 
     def run_forever(self) -> None:
         """Starts the node and blocks until Ctrl-C, SIGTERM, or ``stop()`` from another thread.
+        It waits for the other nodes without a time limit, and logs for whom.
 
         SIGTERM is only heard in the main thread, and if the script has no handler for it. Raises
         :attr:`failure` if the node ends by itself.
@@ -566,11 +578,13 @@ class Node:
         if hears:
             signal.signal(signal.SIGTERM, lambda *_: gone.set())
         try:
-            if self._state == "new":
-                self.start()
-            while self._state in ("running", *DOWN) and not gone.wait(0.5):
+            is_ready = self._state != "new"
+            if not is_ready:
+                self._begin()
+            while self._state in ("running", *DOWN) and not gone.wait(0.5 if is_ready else 0):
                 if self.failure is not None:
                     raise self.failure
+                is_ready = is_ready or self._becomes_ready(0.2)
             if self._state != "bound":
                 self.stop()
         except KeyboardInterrupt:
@@ -578,6 +592,12 @@ class Node:
         finally:
             if hears:
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    def _becomes_ready(self, timeout: float) -> bool:
+        with self._ending_if_refused(), contextlib.suppress(WaitTimeoutError, StoppedError):
+            self._single.wait_ready(timeout)
+            return True
+        return False
 
     def notify_failure(self, descriptor: int) -> None:
         """Writes a zero byte to ``descriptor``, the writing end of a pipe, if it ends by itself."""

@@ -102,6 +102,8 @@ struct Tenure {
     /// When the last message was sent that each voter has answered.
     answered: BTreeMap<NodeId, MonotonicTime>,
     ask_at: MonotonicTime,
+    /// The leases of all earlier leaders are over.
+    has_claimed: bool,
     phase: Phase,
 }
 
@@ -165,6 +167,11 @@ impl Leadership {
         (now < until).then_some(record.token)
     }
 
+    /// Ends the leadership as if its lease had run out. A node that still leads gets a new one.
+    pub fn expire(&mut self) {
+        self.held(MonotonicTime(u64::MAX));
+    }
+
     /// The claim was not accepted for the log.
     pub fn on_claim_lost(&mut self, claim: LeaseRecord) {
         if let Some(tenure) = &mut self.tenure
@@ -176,12 +183,10 @@ impl Leadership {
 
     /// Ends the leadership before a handover. Returns the record that spares the successor its wait.
     pub fn release(&mut self) -> Option<LeaseRecord> {
-        match std::mem::replace(&mut self.tenure.as_mut()?.phase, Phase::Released) {
-            Phase::Claimed { record, .. } | Phase::Held { record, .. } => {
-                Some(LeaseRecord { length_ms: 0, ..record })
-            }
-            Phase::Waiting | Phase::Released => None,
-        }
+        let tenure = self.tenure.as_mut()?;
+        tenure.phase = Phase::Released;
+        let released = LeaseRecord { token: self.last_token, length_ms: 0 };
+        std::mem::take(&mut tenure.has_claimed).then_some(released)
     }
 
     /// Claims or renews the leadership. `None`: there is nothing to do until this node's role changes.
@@ -216,13 +221,14 @@ impl Leadership {
             }
             (Phase::Waiting, Some(earlier)) => {
                 let free_at = tenure.since.after(earlier.wait());
-                if now < free_at {
+                if now < free_at && !tenure.has_claimed {
                     actions.next = actions.next.min(free_at.since(now));
                 } else if end(situation.length).is_some() {
                     self.last_token = situation.wall_ms.max(earlier.token.max(self.last_token) + 1);
                     let length_ms = situation.length.as_millis() as u64;
                     let record = LeaseRecord { token: self.last_token, length_ms };
                     tenure.phase = Phase::Claimed { record, until: now.after(CLAIM_TIMEOUT) };
+                    tenure.has_claimed = true;
                     actions.propose = Some(record);
                 }
             }
@@ -328,6 +334,22 @@ mod tests {
         assert_eq!(node.held(at(1_000)), None);
         tick(&mut node, 1_010, next);
         assert_eq!(node.held(at(1_010)), Some(claim.token + 1));
+    }
+
+    #[test]
+    fn an_expired_leadership_is_followed_by_one_with_a_greater_token() {
+        let (mut node, claim) = holder();
+        node.expire();
+        assert_eq!(node.held(at(121)), None);
+        assert_eq!(tick(&mut node, 122, claim).map(|next| next.token), Some(claim.token + 1));
+    }
+
+    #[test]
+    fn only_a_leader_that_has_claimed_releases_and_it_does_so_after_an_expiry_too() {
+        assert_eq!(elected().release(), None);
+        let (mut node, claim) = holder();
+        node.expire();
+        assert_eq!(node.release(), Some(LeaseRecord { length_ms: 0, ..claim }));
     }
 
     #[test]

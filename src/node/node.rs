@@ -288,6 +288,11 @@ impl Node {
         }
     }
 
+    /// Ends the current leadership, if any. This node goes on leading, and claims a new one.
+    pub fn expire_leadership(&self) {
+        self.parts.view.consensus.iter().for_each(|consensus| consensus.expire_leadership());
+    }
+
     /// The token of the leadership that this node holds right now.
     pub fn held_leadership(&self) -> Option<u64> {
         self.parts.view.consensus.as_ref()?.held_leadership()

@@ -267,6 +267,13 @@ impl Node {
         self.running.get().filter(|_| self.generation == generation())?.node.held_leadership()
     }
 
+    /// Ends the current leadership, if any. The node goes on leading, and claims a new one.
+    fn expire_leadership(&self) {
+        if let Some(running) = self.running.get().filter(|_| self.generation == generation()) {
+            running.node.expire_leadership();
+        }
+    }
+
     /// Has the node claim leaderships, and blocks until `leadership` differs from `known`, or for `timeout` seconds.
     fn watch_leadership(&self, py: Python<'_>, known: Option<u64>, timeout: f64) -> PyResult<()> {
         let timeout = parse_seconds(py, "timeout", timeout)?;

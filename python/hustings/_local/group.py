@@ -7,6 +7,7 @@ import itertools
 import threading
 import time
 import uuid
+import warnings
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property, partial
@@ -18,14 +19,14 @@ from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.members import Leader, Member, Snapshot, html_table, score_text
 from .._durations import Duration
-from ..errors import ConfigError, StoppedError, WaitTimeoutError
+from ..errors import ConfigError, HustingsWarning, StoppedError, WaitTimeoutError
 from ..future import Deadline, Results
 from ..history.tasks import TaskEvent
 from ..tasks import Task, task
 from .controller import FaultController, FaultMethods
-from .faults import LinkFaults
+from .faults import AnyNode, LinkFaults
 from .group_access import GroupAccess
-from .single import NAMES
+from .single import NAMES, SEAT_TIMEOUT_S
 
 if TYPE_CHECKING:
     from ..cluster import Cluster
@@ -33,6 +34,10 @@ if TYPE_CHECKING:
     from ..node import Node
 
 _POLL_S = 0.01
+_NO_MAJORITY = (
+    ". Most voters are down or have come back empty; if they have no data_dir, stop() the group "
+    "and start it anew by hs.Node.start_all(nodes)"
+)
 
 _started: list[weakref.ref[NodeGroup]] = []
 """The groups of ``Node.start_all``, oldest first."""
@@ -51,6 +56,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         self._access = GroupAccess(self._nodes)
         self._connection: Cluster | None = None
         self._connecting = threading.Lock()
+        self._is_superseded = False
         self._last_status: dict[str, Any] | None = None
         """The leader's view before :meth:`stop` took the nodes away one by one."""
 
@@ -87,7 +93,8 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         deadline = Deadline(timeout)
         while (leader := self.leader) is None:
             if deadline.passed():
-                raise WaitTimeoutError(f"no leader is known after {timeout} s: {self!r}")
+                advice = "" if self._access.has_majority() else _NO_MAJORITY
+                raise WaitTimeoutError(f"no leader is known after {timeout} s: {self!r}{advice}")
             time.sleep(_POLL_S)
         return leader
 
@@ -184,6 +191,14 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             _keep_faults(faults.links, node)
         return faults
 
+    def restart(self, node: AnyNode | None) -> Node:
+        """Start a killed or stopped node again. Without a data directory it starts empty, under a
+        new id; a voter then returns when it votes again, unless faults prevent that."""
+        fresh = super().restart(node)
+        if fresh._votes and not self._faults.links:
+            fresh._single.wait_seat(SEAT_TIMEOUT_S, self._access.has_majority)
+        return fresh
+
     def add_node(
         self,
         name: str | None = None,
@@ -229,7 +244,15 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     # --- the end
 
     def stop(self, grace: float = 30.0) -> None:
-        """Stop all nodes, the leader last. Each may take ``grace`` seconds to finish its tasks."""
+        """Wait up to ``grace`` seconds for the tasks, and stop all nodes, the leader last."""
+        try:
+            connection = self._connection
+            if connection is not None and connection._open and connection._owns_nodes:
+                connection._finish(grace)
+        finally:
+            self._stop_nodes(grace)
+
+    def _stop_nodes(self, grace: float) -> None:
         if "_faults" in vars(self):
             self._faults.stop()
         if self._access.running():
@@ -243,6 +266,19 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
                 node.stop(grace)
 
     def _make_current(self) -> None:
+        """Tasks go here from now on, and never again to an earlier group of the same names."""
+        names = {node.name for node in self._nodes}
+        for group in _groups():
+            if names <= {node.name for node in group}:
+                group._is_superseded = True
+                running = (x for x in group._access.running() if x not in self._nodes)
+                if jobs := ", ".join(x.name for x in running if x._callbacks.has_jobs):
+                    warnings.warn(
+                        f"the earlier nodes {jobs} still run as a cluster of their own, so their "
+                        "on_elected runs too; stop() a group before you start it anew",
+                        HustingsWarning,
+                        stacklevel=3,
+                    )
         _started[:] = [*(group for group in _started if group() is not None), weakref.ref(self)]
 
     def __getitem__(self, index: Any) -> Any:
@@ -298,7 +334,8 @@ def _groups() -> list[NodeGroup]:
 
 
 def _find_cluster() -> Cluster | None:
-    return next((x.cluster for x in reversed(_groups()) if x._access.running()), None)
+    groups = (x for x in reversed(_groups()) if not x._is_superseded)
+    return next((x.cluster for x in groups if x._access.running()), None)
 
 
 current.find_group_cluster = _find_cluster

@@ -77,6 +77,6 @@ class GroupAccess:
         return node
 
     def has_majority(self) -> bool:
-        """Return True if most of the voters run."""
+        """Return True if most of the voters run, and have not come back empty."""
         voters = sum(node._votes for node in self.nodes)
-        return 2 * sum(node._votes for node in self.running()) > voters
+        return 2 * sum(node._votes and node.founded for node in self.running()) > voters

@@ -22,6 +22,8 @@ RELEASE_TIMEOUT_S = 5.0
 """How long a node of this process may take to release its port and its data directory."""
 SETTLE_S = 0.7
 """Founders that are replaced within this time of each other found a new cluster together."""
+SEAT_TIMEOUT_S = 10.0
+"""How long the start of a voter that came back empty waits until it votes again."""
 _RETRY_S = 0.01
 _SLICE_S = 0.2
 DOWN = ("killed", "frozen")
@@ -174,6 +176,21 @@ class SingleNode:
                 if time.monotonic() >= end:
                     what = str(error).partition(" waiting ")[2]
                     raise WaitTimeoutError(f"timed out after {timeout:g}s waiting {what}") from None
+
+    @property
+    def has_seat(self) -> bool:
+        """Whether it is a voter by its own log, and the voter of its earlier life is none."""
+        voters = [x for x in self.status().get("members", ()) if x["voter"]]
+        return [x["id"] for x in voters if x["name"] == self.core.name] == [self.core.id]
+
+    def wait_seat(self, timeout: float, is_possible: Callable[[], bool] = lambda: True) -> None:
+        """Wait until a voter that came back empty votes again, since the next one that stops
+        before that may end the majority. Return after ``timeout`` in any case."""
+        end = time.monotonic() + timeout
+        while self.state == "running" and time.monotonic() < end and is_possible():
+            if self.core.failure is not None or self.has_seat:
+                return
+            time.sleep(_RETRY_S)
 
     def keep(self) -> None:
         """Let it run until it is stopped."""

@@ -68,6 +68,12 @@ impl Consensus {
         }
     }
 
+    /// Ends the current leadership, if any. This node goes on leading, and claims a new one.
+    pub fn expire_leadership(&self) {
+        lock(&self.leadership.decisions).expire();
+        self.leadership.notify();
+    }
+
     /// This node stops, and holds no leadership again.
     pub(crate) fn end_leadership(&self) {
         lock(&self.leadership.decisions).on_stopped();

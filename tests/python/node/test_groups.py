@@ -153,6 +153,81 @@ def test_the_end_of_the_block_finishes_the_tasks_and_all_can_be_plotted_afterwar
         nodes.submit(abs, 1)
 
 
+@pytest.mark.parametrize("is_crash", [False, True])
+def test_a_rolling_restart_in_memory_keeps_the_accepted_tasks(is_crash):
+    with start() as nodes:
+        nodes.register("negate", "operator:neg")
+        future = nodes.cluster.options(delay=2).submit("negate", 1)
+        nodes.cluster.flush()
+        for node in nodes:
+            nodes.kill(node) if is_crash else node.stop()
+            nodes.restart(node) if is_crash else node.start()
+        assert future.result(60) == -1
+
+
+def test_a_group_whose_majority_came_back_empty_says_so_and_ends(capsys):
+    with start() as nodes:
+        nodes.register("sleep", "time:sleep")
+        nodes.submit("sleep", 600)
+        nodes.cluster.flush()
+        for name in "ab":
+            nodes.kill(name)
+        for name in "ab":
+            nodes.restart(name)
+        nodes.kill("c")
+        with pytest.raises(hs.WaitTimeoutError, match="come back empty"):
+            nodes.wait_leader(0)
+    assert "majority of its voters is gone" in capsys.readouterr().err
+
+
+def test_stop_waits_for_the_tasks_within_its_grace(capsys):
+    nodes = start("a")
+    nodes.register("sleep", "time:sleep")
+    future = nodes.submit("sleep", 0.2)
+    nodes.stop(grace=600)
+    assert future.result(0) is None
+    nodes = hs.Node.start_all(nodes)
+    future = nodes.submit("sleep", 600)
+    nodes.stop(grace=0)
+    assert future.cancelled()
+    assert "1 unfinished tasks are cancelled" in capsys.readouterr().err
+
+
+def test_run_forever_hears_sigterm_while_it_waits_for_the_other_founders():
+    code = """
+        import hustings as hs, logging, os, signal
+        from processes import free_ports
+        class Terminate(logging.Handler):
+            def emit(self, record):
+                os.kill(os.getpid(), signal.SIGTERM)
+        logging.getLogger("hustings").addHandler(Terminate(logging.WARNING))
+        join = [f"127.0.0.1:{port}" for port in free_ports(3)]
+        node = hs.Node("a", listen=join[0], voters=3, join=join, slots=0)
+        node.run_forever()
+        print(node.state)
+    """
+    done = run_script(textwrap.dedent(code))
+    assert (done.stdout, done.returncode) == ("stopped\n", 0)
+
+
+def test_the_history_goes_on_when_all_nodes_restart_empty():
+    nodes, winners = start(), []
+    for life in range(2):
+        with hs.Node.start_all(nodes) if life else nodes as nodes:
+            winners.append(nodes.kill(nodes.wait_leader()).name)
+            winners.append(nodes.wait_leader().name)
+            nodes.register("negate", "operator:neg")
+            assert nodes.submit("negate", 1).result(60) == -1
+    events = nodes.events
+    elections = [x for x in events.elections() if x.cause in ("founding", "failover")]
+    assert [x.leader for x in elections] == winners
+    assert [x.cause for x in elections] == ["founding", "failover"] * 2
+    assert all(reign.until_us is not None for reign in events.reigns())
+    assert max(x.at_us[-1] for x in events.scores().values()) >= elections[2].at_us
+    assert events.replay().text.count("takes over") == 2
+    assert "4 elections" in draw_all(nodes)["elections"].get_title("left")
+
+
 def test_a_group_of_workers_leaves_the_tasks_of_its_cluster_alone():
     with start("a") as voters:
         voters.register("negate", "operator:neg")

@@ -115,6 +115,74 @@ def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monke
         assert eventually(lambda: deposed)[0].token == lead.token
 
 
+def test_two_long_jobs_run_at_once_and_one_may_stop_its_node():
+    (node,) = start("a")
+    both, deposed = threading.Barrier(2), threading.Event()
+    node.on_deposed(lambda _: deposed.set())
+    node.on_elected(lambda lead: (both.wait(), lead.wait_lost()))
+    node.on_elected(lambda _: (both.wait(), node.stop()))
+    assert deposed.wait(30)
+
+
+def test_a_successor_begins_after_the_job_of_a_node_that_stops_has_returned():
+    calls, may_return = [], threading.Event()
+    with start() as nodes:
+        node = nodes[nodes.wait_leader()]
+        node.on_elected(lambda _: (may_return.wait(), calls.append("returned")))
+        for other in set(nodes) - {node}:
+            other.on_elected(lambda _: calls.append("successor"))
+        with node.leadership(30) as lead:
+            eventually(lambda: node._callbacks._jobs)
+            stopper = threading.Thread(target=node.stop)
+            stopper.start()
+            assert lead.wait_lost(30)
+        threading.Timer(0.5, may_return.set).start()  # a successor would have begun by then
+        stopper.join()
+        eventually(lambda: len(calls) == 2)
+        assert calls == ["returned", "successor"]
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+async def test_a_returned_coroutine_runs_until_the_node_stops(is_blocking, caplog):
+    (node,) = start("a")
+    began, deposed = asyncio.Event(), asyncio.Event()
+
+    async def job(lead):
+        began.set()
+        assert await lead.wait_lost_async()
+
+    async def note(_lead):
+        deposed.set()
+
+    node.on_deposed(note)
+    node.on_elected(lambda lead: job(lead))
+    await asyncio.wait_for(began.wait(), 30)
+    node.stop(grace=600) if is_blocking else await node.stop_async(grace=600)
+    await asyncio.wait_for(deposed.wait(), 30)
+    assert ("use stop_async" in caplog.text, "failed" in caplog.text) == (is_blocking, False)
+
+
+def test_a_job_that_a_cell_defines_again_ends_the_earlier_one():
+    calls = []
+    cell = "@node.on_elected\ndef job(lead, v=v): calls.append((v, lead)); lead.wait_lost()"
+    with start("a") as (node,):
+        node.on_deposed(lambda lead: calls.append(("deposed", lead)))
+        for version in ("old", "new"):
+            exec(cell, {"__name__": "__main__", "node": node, "calls": calls, "v": version})
+            eventually(lambda v=version: any(x == v and lead.held for x, lead in calls))
+        assert [what for what, _ in calls] == ["old", "deposed", "new"]
+        assert calls[0][1].token < calls[2][1].token
+
+
+def test_a_group_that_is_started_anew_reports_the_jobs_of_the_earlier_one():
+    with start("a") as earlier:
+        earlier[0].on_elected(lambda _: None)
+        with pytest.warns(hs.HustingsWarning, match="earlier nodes a still run"):
+            start("a").stop()
+        with pytest.raises(hs.NoClusterError):
+            hs.task(abs).submit(-1)
+
+
 def test_who_cannot_lead_is_told_so():
     with start() as nodes:
         follower = next(node for node in nodes if node.name != nodes.wait_leader().name)

@@ -85,12 +85,13 @@ def test_founders_with_one_list_form_one_cluster_and_a_later_node_joins() -> Non
         assert sum(node.role == "leader" for node in nodes) == 1
 
 
-def test_stop_is_final_and_can_be_repeated(alone: hs.Node) -> None:
+def test_stop_can_be_repeated_and_start_only_follows_it(alone: hs.Node) -> None:
+    with pytest.raises(hs.StoppedError):
+        alone.start()
     assert alone.stop(5)
     assert alone.stop(5)
     assert alone.state == "stopped"
-    with pytest.raises(hs.StoppedError):
-        alone.start()
+    assert alone.start().state == "running"
 
 
 @pytest.mark.parametrize(
