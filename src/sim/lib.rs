@@ -303,6 +303,9 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     }
 }
 
+/// Virtual time after which a founding counts as impossible.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// Starts the nodes and their clients, lets the time pass, and repairs everything if that is asked for.
 async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
     let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
@@ -320,7 +323,10 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         let interval = config.election.heartbeat.min(LATEST_START).as_micros() as u64;
         world.clock.sleep(Duration::from_micros(random::random_u64() % interval.max(1))).await;
     }
-    nodes.found(&names).await?;
+    tokio::time::timeout(FOUNDING_TIMEOUT, nodes.found(&names)).await.map_err(|_| {
+        let problem = "the voters cannot found a cluster: their round trips must take less than 1 s, with few losses";
+        Error::config("latency_s", problem.to_owned())
+    })??;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
     workers.iter().for_each(|name| nodes.hire(name));
     let crowd = Arc::new(Crowd::default());

@@ -241,7 +241,9 @@ pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
         posts.retain(|(_, post)| !post.life.is_frozen());
         let views = posts.iter().map(|(_, post)| (post, post.consensus.view()));
         let leaders: Vec<_> = views.filter(|(_, view)| view.role == RaftRole::Leader).collect();
-        if !is_sound(&world, &posts, &leaders) {
+        // Without polls, any voter that misses the leader campaigns.
+        let may_miss = election.plain && !world.table.faults().is_empty();
+        if may_miss || !is_sound(&world, &posts, &leaders) {
             world.note(Fact::Disturbed);
         }
         for (post, view) in leaders {

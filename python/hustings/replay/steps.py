@@ -219,7 +219,7 @@ class Teller:
             return [f"Nobody leads yet.{known if len(self._names) > 1 else ''}"]
         voter = self._begin.of(leader)
         if voter["state"] != "well":
-            search = " The others try again and again, but nobody finds a majority."
+            search = " Nobody has replaced it yet."
             return [*say("{} led until it was lost.", leader), search]
         words = "{} leads in term {}. Its heartbeats tell the others that it is there."
         parts = say(words, leader, int(voter["term"]))

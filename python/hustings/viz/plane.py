@@ -157,7 +157,7 @@ def _work(obj: Any) -> Counter[str]:
     rows = getattr(obj, "task_rows", None)
     if rows:
         return Counter(str(row["node"]) for row in rows if row["kind"] == "ended")
-    tasks = obj.tasks(limit=MAX_TASKS) if hasattr(obj, "tasks") else ()
+    tasks = obj.tasks(limit=MAX_TASKS) if callable(getattr(obj, "tasks", None)) else ()
     done = [task for task in tasks if task["finished_at"] and task["node"]]
     # The state has no name for a node that has left.
     name_of = obj.events.name_of if done else str

@@ -78,6 +78,22 @@ def test_a_heartbeat_of_a_deposed_leader_is_no_false_alarm_while_the_cluster_is_
     assert sweep.violations == []
 
 
+def test_a_voter_of_plain_raft_may_campaign_for_as_long_as_it_is_cut_off():
+    options = {"config": hs.Config.raft(), "writes_per_s": 0}
+    run = hs.Simulation(3, script=[(1, "isolate", "follower")], **options).run(seconds=13)
+    assert run.violations == ()
+
+
+def test_voters_that_are_too_far_apart_to_found_a_cluster_are_an_error():
+    with pytest.raises(hs.ConfigError, match=r"latency_s.*cannot found"):
+        hs.Simulation(3, latency_s=(0.6, 0.6)).run(seconds=5)
+
+
+def test_positions_without_tasks_have_a_map():
+    run = hs.Simulation(3, positions=range(3)).run(seconds=0.5)
+    assert "n3" in texts(hs.viz.map(run))
+
+
 @pytest.mark.parametrize("disk", [True, False])
 def test_nine_voters_elect_and_replace_one_of_them(disk):
     script = [(1, "kill", "leader"), (2, "restart", "leader")]
