@@ -8,7 +8,6 @@ import logging
 import socket
 import subprocess
 import sys
-import threading
 from pathlib import Path
 
 import hustings as hs
@@ -30,7 +29,7 @@ def serve(index: int, addresses: list[str]) -> None:
             lead.wait_lost(timeout=60)
 
     node.start(wait=False)
-    threading.Event().wait()  # the service's own work, such as its web server
+    node.run_forever()  # or the service's own work, such as its web server, and then node.stop()
 
 
 def free_address() -> str:

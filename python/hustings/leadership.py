@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import contextvars
+import functools
 import inspect
 import logging
 import threading
@@ -20,12 +23,14 @@ from .future import Deadline
 from .imports import asyncio
 
 LATE_S = 5.0
-"""A callback that holds up ``on_deposed`` for this long is logged."""
+"""A callback that holds up ``on_deposed`` for this long is logged, and ``stop`` waits no longer."""
 _SLICE_S = 0.2
 """Longest wait in one native node, since another one replaces it at a restart."""
 _DOWN_POLL_S = 0.05
 
 _log = logging.getLogger("hustings.leadership")
+_caller: contextvars.ContextVar[object] = contextvars.ContextVar("hustings_caller", default=None)
+"""The ``Callbacks`` that have called the running code. Coroutines inherit it."""
 
 
 class Leadership:
@@ -85,6 +90,22 @@ def _running_loop() -> Any:
     with contextlib.suppress(RuntimeError):
         return asyncio.get_running_loop()
     return None
+
+
+def _redefines(new: object, old: object) -> bool:
+    """Whether ``new`` comes from a later ``def`` of the same name. The functions that one ``def``
+    makes in a loop or in a factory share their code, and are different jobs."""
+
+    def code_and_name(fn: Any) -> tuple[object, tuple[str, str]]:
+        while isinstance(fn, functools.partial):
+            fn = fn.func
+        fn = inspect.unwrap(getattr(fn, "__func__", fn))
+        if not inspect.isfunction(fn) or fn.__name__ in ("<lambda>", "_"):
+            return None, ("", "")
+        return fn.__code__, (fn.__module__, fn.__qualname__)
+
+    (new_code, new_name), (old_code, old_name) = code_and_name(new), code_and_name(old)
+    return new_name == old_name and new_code is not old_code
 
 
 class _Registered:
@@ -160,37 +181,39 @@ class Callbacks:
     def __init__(self, node: SingleNode) -> None:
         self._name = node.core.name
         self._node = weakref.ref(node)  # a node that nobody refers to ends
-        self._callbacks: dict[str, dict[object, _Registered]] = {"on_elected": {}, "on_deposed": {}}
+        self._callbacks: dict[str, list[_Registered]] = {"on_elected": [], "on_deposed": []}
         self._thread: threading.Thread | None = None
         self._jobs: dict[threading.Thread, _Registered] = {}
         """The calls of ``on_elected`` with the current leadership."""
         self._lock = threading.Lock()
+        self._is_exiting = False
         self._is_idle = threading.Event()
         self._is_idle.set()
 
     def add(self, kind: str, fn: Callback) -> None:
         """Register a callback. One that a notebook's cell defines again replaces its namesake."""
+        if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
+            raise TypeError(f"{kind}: a function with yield would never run; give a plain one")
         try:
             inspect.signature(fn).bind(None)
         except TypeError:
             raise TypeError(f"{kind}: give a function of one argument, the leadership") from None
         except ValueError:  # it has no signature
             pass
-        name = getattr(fn, "__qualname__", "")
-        is_top_level = inspect.isfunction(fn) and name.isidentifier() and name != "_"
-        key = (fn.__module__, name) if is_top_level else id(fn)
         with self._lock:
-            earlier = self._callbacks[kind].get(key)
-            if earlier is not None and earlier.fn is fn:
+            earlier = self._callbacks[kind]
+            if any(x.fn == fn for x in earlier):
                 return
-            self._callbacks[kind][key] = _Registered(fn)
-            if earlier is not None and kind == "on_elected" and (node := self._node()) is not None:
+            kept = [x for x in earlier if not _redefines(fn, x.fn)]
+            self._callbacks[kind] = [*kept, _Registered(fn)]
+            if len(kept) < len(earlier) and kind == "on_elected" and (node := self._node()):
                 node.core.expire_leadership()  # so that the earlier function returns
             if self._thread is None:
                 self._thread = threading.Thread(
                     target=self._run, name="hustings-leadership", daemon=True
                 )
                 self._thread.start()
+                atexit.register(self._finish_at_exit)
 
     @property
     def has_jobs(self) -> bool:
@@ -201,23 +224,32 @@ class Callbacks:
         """End the leadership of a node that stops, and wait until its callbacks have returned. The
         node still leads meanwhile, so no successor begins."""
         core.expire_leadership()
-        if self._is_idle.is_set() or threading.current_thread() in (self._thread, *self._jobs):
+        if self._is_idle.is_set() or _caller.get() is self:
             return
         every, loop = [*self._listed("on_elected"), *self._listed("on_deposed")], _running_loop()
         if loop is not None and any(x.is_async and x.loop is loop for x in every):
             text = "node %r stops without waiting for callbacks on this event loop; use stop_async"
             _log.warning(text, self._name)
-        else:
-            self._is_idle.wait(timeout)
+        elif not self._is_idle.wait(min(timeout, LATE_S)):
+            _log.warning("node %r stops although a callback of its leadership runs", self._name)
+
+    def _finish_at_exit(self) -> None:
+        self._is_exiting = True
+        # A forked child has no such thread.
+        if (node := self._node()) and self._thread is not None and self._thread.is_alive():
+            self.finish(node.core, LATE_S)
 
     def _run(self) -> None:
         with contextlib.suppress(HustingsError, RuntimeError):  # the interpreter exits
             while (node := self._node()) is not None:
                 lead = _wait_once(node, _SLICE_S)
                 del node
+                if self._is_exiting:
+                    return
                 if lead is not None:
                     self._serve(lead)
                 del lead
+        atexit.unregister(self._finish_at_exit)
 
     def _serve(self, lead: Leadership) -> None:
         self._is_idle.clear()
@@ -251,9 +283,10 @@ class Callbacks:
 
     def _listed(self, kind: str) -> list[_Registered]:
         with self._lock:
-            return list(self._callbacks[kind].values())
+            return self._callbacks[kind]
 
     def _call(self, kind: str, callback: _Registered, lead: Leadership) -> None:
+        _caller.set(self)
         try:
             callback.call(lead)
         except BaseException:  # also SystemExit, which would end only this thread

@@ -282,6 +282,8 @@ def _rows(
             values = [cell.strip() for cell in cells]
             if not any(values):
                 continue
+            if any(values[len(header) :]):
+                raise ConfigError(f"{path}: {cells!r} has more cells than the header {header!r}")
             if separator != ",":
                 # Where the comma does not separate cells it is the decimal sign.
                 values = [value.replace(",", ".") for value in values]

@@ -500,7 +500,8 @@ class Node:
             raise InvalidPeersError(
                 f"join: {address} is not among {', '.join(self._founders)}; a founder's own listen "
                 "address must be "
-                "in the list, the same list on every founder"
+                "in the list, the same list on every founder. To be listed under a host name, give "
+                "that as advertise="
             )
         has_replaced, self._has_replaced = self._has_replaced, False
         self._single.enter(
@@ -523,8 +524,8 @@ class Node:
             self._single.wait_seat(min(timeout, SEAT_TIMEOUT_S))
 
     def stop(self, grace: float = 30.0) -> bool:
-        """Waits for the callbacks of its leadership, hands over, finishes running tasks, and ends.
-        Each of the two waits takes up to ``grace`` seconds. True: no task was cut off."""
+        """Waits up to 5 s for the callbacks of its leadership, hands over, finishes running tasks
+        for up to ``grace`` seconds and ends. True: no task was cut off."""
         is_member = self._leave()
         try:
             self._callbacks.finish(self._node, grace)

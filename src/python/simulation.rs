@@ -165,6 +165,7 @@ fn summary_dict<'py>(py: Python<'py>, run: &Run) -> PyResult<Bound<'py, PyDict>>
     dict.set_item("facts", run.facts)?;
     dict.set_item("messages", run.messages)?;
     dict.set_item("dropped", run.dropped)?;
+    dict.set_item("skipped_s", run.skipped.iter().map(|at| at.as_secs_f64()).collect::<Vec<_>>())?;
     dict.set_item("faults", run.faults.clone())?;
     dict.set_item("writes", run.writes)?;
     dict.set_item("duration_s", run.duration.as_secs_f64())?;

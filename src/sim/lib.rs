@@ -172,6 +172,8 @@ pub struct Run {
     pub rows: Vec<Row>,
     /// Number of rows that did not fit.
     pub dropped: u64,
+    /// The times of the script's steps that named no node, or one node in two groups of a partition.
+    pub skipped: Vec<Duration>,
     /// Periods of leadership, in order.
     pub reigns: Vec<LeadershipPeriod>,
     /// If nobody leads at the end: why an election began, and when.
@@ -324,7 +326,7 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         world.clock.sleep(Duration::from_micros(random::random_u64() % interval.max(1))).await;
     }
     tokio::time::timeout(FOUNDING_TIMEOUT, nodes.found(&names)).await.map_err(|_| {
-        let problem = "the voters cannot found a cluster: their round trips must take less than 1 s, with few losses";
+        let problem = "the voters cannot found a cluster; round trips must take less than 1 s";
         Error::config("latency_s", problem.to_owned())
     })??;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
@@ -420,6 +422,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
     Run {
         rows,
         dropped,
+        skipped: hustings_node::platform::lock(&world.skipped).clone(),
         reigns,
         unfinished,
         leaderships: world.leaderships.load(std::sync::atomic::Ordering::SeqCst),

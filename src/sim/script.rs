@@ -9,9 +9,10 @@ use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::record::{Cause, Record};
 use hustings_core::state::command::{Batch, Command};
 use hustings_node::net::faults::LinkFault;
+use hustings_node::platform::lock;
 use hustings_node::platform::random::random_u64;
 use hustings_node::platform::spawn;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,7 +115,47 @@ impl Director {
                 }
                 action => action,
             };
+            if !self.is_possible(&action) {
+                lock(&self.world().skipped).push(step.at);
+            }
             self.perform(action).await;
+        }
+    }
+
+    /// False if the action is about a leader or a best voter that does not exist now, or puts a node in two groups.
+    fn is_possible(&self, action: &Action) -> bool {
+        use Action::*;
+        // A follower is drawn at random, and asking for one twice would change the run.
+        let exists = |who: &Who| *who == Who::Follower || self.name(who).is_some();
+        match action {
+            Kill(who)
+            | Move(who)
+            | Freeze(who)
+            | Isolate(who)
+            | Campaign(who)
+            | Unseat(who)
+            | Seat(who)
+            | Rot(who)
+            | Full(who)
+            | SyncError(who)
+            | ClockRate(who, _)
+            | SlowDisk(who, _)
+            | PowerCut(Some(who)) => exists(who),
+            Lag(who) | Handover(Some(who)) => exists(who) && exists(&Who::Leader),
+            Handover(None) => exists(&Who::Leader),
+            Link(from, to, _) => from.iter().chain(to).all(exists),
+            Partition(groups) => {
+                let mut group_of = BTreeMap::new();
+                let mut members =
+                    (0..).zip(groups).flat_map(|(n, all)| all.iter().map(move |who| (n, who)));
+                members.all(|(group, who)| {
+                    *who == Who::Follower
+                        || self
+                            .name(who)
+                            .is_some_and(|name| *group_of.entry(name).or_insert(group) == group)
+                })
+            }
+            Restart(_) | Resume(_) | Reconnect(_) | PowerCut(None) | Heal => true,
         }
     }
 

@@ -173,6 +173,8 @@ pub struct World {
     pub(crate) leaderships: AtomicU64,
     /// Leaders and the voters that their entries do not reach.
     lags: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// The times of the script's steps that could not be performed.
+    pub(crate) skipped: Mutex<Vec<Duration>>,
     ways: NetworkModel,
     posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
@@ -211,6 +213,7 @@ impl World {
             positions: BTreeMap::new(),
             leaderships: AtomicU64::new(0),
             lags: Mutex::default(),
+            skipped: Mutex::default(),
             ways,
             posts: Mutex::default(),
             places: Mutex::default(),

@@ -24,10 +24,11 @@ fn two_of_three_elect_at_once_although_one_comes_back_with_an_old_log_and_a_high
         let mut script = vec![step(0.7, Action::Handover(Some(Who::Named("n1".into()))))];
         script.push(step(2.0, Action::Isolate(away())));
         script.extend((0..10).map(|n| step(3.0 + f64::from(n) / 20.0, Action::Campaign(away()))));
-        script.extend([step(4.0, Action::Kill(Who::Leader)), step(4.0, Action::Heal)]);
+        // By default a voter pauses for seconds after ten failed elections. That pause is over by then.
+        script.extend([step(8.0, Action::Kill(Who::Leader)), step(8.0, Action::Heal)]);
         let config = Config::profile(profile).unwrap();
         let spec = Spec { nodes: 3, seed, config, script, heal: false, ..Spec::default() };
-        let run = simulate(Spec { duration: secs(5.0), ..spec }).unwrap();
+        let run = simulate(Spec { duration: secs(9.0), ..spec }).unwrap();
         assert!(run.violations.is_empty(), "{profile}, seed {seed}: {:#?}", run.violations);
         assert_eq!(run.unfinished, None, "{profile}, seed {seed}");
         assert_eq!(&*run.reigns.last().unwrap().name, "n2", "{profile}, seed {seed}");

@@ -207,6 +207,7 @@ class Simulation:
         Ctrl-C; a minute of five idle nodes takes well under a second."""
         spec = self._spec_for(seconds)
         result = call_native(_core.run_simulation, spec)
+        _warn_of_skipped([result])
         events = EventLog(result["rows"])
         return Run(
             **self._outcome(self.seed, result),
@@ -252,6 +253,7 @@ class Simulation:
         for simulation, labels in variants:
             spec = simulation._spec_for(seconds)
             results = call_native(_core.run_sweep, spec, chosen, threads)
+            _warn_of_skipped(results)
             outcomes += [
                 SimulationResult(**simulation._outcome(seed, result), **labels)
                 for seed, result in zip(chosen, results, strict=True)
@@ -271,6 +273,17 @@ class Simulation:
 
     def __repr__(self) -> str:
         return f"Simulation({self.nodes} nodes, seed={self.seed})"
+
+
+def _warn_of_skipped(results: Sequence[Mapping[str, Any]]) -> None:
+    if skipped := [result["skipped_s"][0] for result in results if result["skipped_s"]]:
+        share = f" in {len(skipped)} of {len(results)} runs" if len(results) > 1 else ""
+        warnings.warn(
+            f"script: a step could not be performed{share}, first at {min(skipped):g} s: nobody "
+            "led then, or a node was in two groups of a partition",
+            HustingsWarning,
+            stacklevel=3,
+        )
 
 
 def _outcome(seed: int, result: Mapping[str, Any]) -> dict[str, Any]:

@@ -4,13 +4,14 @@ import asyncio
 import itertools
 import os
 import signal
+import textwrap
 import threading
 import time
 
 import pytest
 
 import hustings as hs
-from harness import eventually, whole
+from harness import eventually, run_script, whole
 from hustings import leadership
 from leadership_holders import Holders
 
@@ -124,7 +125,8 @@ def test_two_long_jobs_run_at_once_and_one_may_stop_its_node():
     assert deposed.wait(30)
 
 
-def test_a_successor_begins_after_the_job_of_a_node_that_stops_has_returned():
+def test_a_successor_begins_after_the_job_of_a_node_that_stops_has_returned(monkeypatch):
+    monkeypatch.setattr(leadership, "LATE_S", 600)
     calls, may_return = [], threading.Event()
     with start() as nodes:
         node = nodes[nodes.wait_leader()]
@@ -162,9 +164,31 @@ async def test_a_returned_coroutine_runs_until_the_node_stops(is_blocking, caplo
     assert ("use stop_async" in caplog.text, "failed" in caplog.text) == (is_blocking, False)
 
 
-def test_a_job_that_a_cell_defines_again_ends_the_earlier_one():
+async def test_a_coroutine_that_stops_its_node_does_not_wait_for_itself(monkeypatch):
+    monkeypatch.setattr(leadership, "LATE_S", 600)
+    (node,) = start("a")
+    stopped = asyncio.Event()
+
+    @node.on_elected
+    async def stop(_lead):
+        await node.stop_async(grace=600)
+        stopped.set()
+
+    await asyncio.wait_for(stopped.wait(), 60)
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        "@node.on_elected\n{}",
+        "def serve():\n @node.on_elected\n {}\nserve()",
+        "import functools\n{}\nnode.on_elected(functools.partial(job))",
+    ],
+)
+def test_a_job_that_a_cell_defines_again_ends_the_earlier_one(shape):
     calls = []
-    cell = "@node.on_elected\ndef job(lead, v=v): calls.append((v, lead)); lead.wait_lost()"
+    cell = "def job(lead, v=v): calls.append((v, lead)); lead.wait_lost()"
+    cell = shape.format(cell)
     with start("a") as (node,):
         node.on_deposed(lambda lead: calls.append(("deposed", lead)))
         for version in ("old", "new"):
@@ -172,6 +196,24 @@ def test_a_job_that_a_cell_defines_again_ends_the_earlier_one():
             eventually(lambda v=version: any(x == v and lead.held for x, lead in calls))
         assert [what for what, _ in calls] == ["old", "deposed", "new"]
         assert calls[0][1].token < calls[2][1].token
+
+
+def test_the_jobs_of_one_def_all_run_and_end_in_order_with_the_program():
+    code = """
+        import threading, hustings as hs
+        (node,) = hs.Node.start_all([hs.Node("a", slots=0, config=hs.Config.ci())])
+        all_run, ended = threading.Barrier(3), []
+        for name in "xy":
+            @node.on_elected
+            def job(lead, name=name):
+                all_run.wait()
+                lead.wait_lost()
+                ended.append(name)
+        node.on_deposed(lambda lead: print(sorted(ended)))
+        all_run.wait()
+    """
+    done = run_script(textwrap.dedent(code))
+    assert (done.stdout, done.stderr) == ("['x', 'y']\n", "")
 
 
 def test_a_group_that_is_started_anew_reports_the_jobs_of_the_earlier_one():
@@ -190,6 +232,8 @@ def test_who_cannot_lead_is_told_so():
             pass
         with pytest.raises(TypeError, match="one argument"):
             follower.on_elected(lambda: None)
+        with pytest.raises(TypeError, match="yield"):
+            follower.on_elected(lambda _: (yield))
         with pytest.raises(hs.ConfigError, match="worker and never leads"):
             nodes.add_node("w").leadership()
     with pytest.raises(hs.StoppedError, match="is stopped"), follower.leadership():

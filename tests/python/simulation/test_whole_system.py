@@ -89,6 +89,15 @@ def test_voters_that_are_too_far_apart_to_found_a_cluster_are_an_error():
         hs.Simulation(3, latency_s=(0.6, 0.6)).run(seconds=5)
 
 
+@pytest.mark.parametrize(
+    "step", [(1.001, "kill", "leader"), (2, "partition", ["leader"], ["n2", "n3", "n4", "n5"])]
+)
+def test_a_step_that_cannot_be_performed_warns(step):
+    simulation = hs.Simulation(5, idle=RANKED, script=[(1, "kill", "leader"), step], heal=False)
+    with pytest.warns(hs.HustingsWarning, match=f"in 2 of 2 runs, first at {step[0]} s"):
+        simulation.sweep(range(2), seconds=2.1)
+
+
 def test_positions_without_tasks_have_a_map():
     run = hs.Simulation(3, positions=range(3)).run(seconds=0.5)
     assert "n3" in texts(hs.viz.map(run))
@@ -166,6 +175,9 @@ def test_ctrl_c_ends_a_simulation_that_would_take_hours(call):
 def test_a_load_file_says_which_column_it_lacks(tmp_path, text, words):
     (tmp_path / "load.csv").write_text(text)
     with pytest.raises(hs.ConfigError, match=words):
+        hs.loads.replay(tmp_path / "load.csv")
+    (tmp_path / "load.csv").write_text("time_s,cpu\n0,0,9\n")
+    with pytest.raises(hs.ConfigError, match="more cells than the header"):
         hs.loads.replay(tmp_path / "load.csv")
     with pytest.raises(hs.ConfigError, match=r"row 1: .* lacks cpu"):
         hs.loads.replay([{"time_s": 0}])

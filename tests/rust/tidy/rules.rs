@@ -138,7 +138,8 @@ const WALLS: &[Wall] = &[
 
 /// The modules of the node crate. Each imports only modules of earlier rows, so there is no cycle.
 const NODE_LAYERS: &[&[&str]] = &[
-    &["proto", "clock", "platform", "histogram", "outcome_kinds"],
+    &["platform"],
+    &["proto", "clock", "histogram", "outcome_kinds"],
     &["content", "load", "log", "registry", "tls"],
     &["net", "storage", "runner"],
     &["client", "raft"],
