@@ -526,9 +526,12 @@ class Node:
     def stop(self, grace: float = 30.0) -> bool:
         """Waits up to 5 s for the callbacks of its leadership, hands over, finishes running tasks
         for up to ``grace`` seconds and ends. True: no task was cut off."""
+        return self._stop(grace, callbacks_s=grace)
+
+    def _stop(self, grace: float, callbacks_s: float) -> bool:
         is_member = self._leave()
         try:
-            self._callbacks.finish(self._node, grace)
+            self._callbacks.finish(self._node, callbacks_s)
         except BaseException:  # interrupted: nobody would finish it
             self._node.abort()
             raise

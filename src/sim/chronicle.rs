@@ -96,6 +96,10 @@ impl Chronicle {
         std::mem::take(&mut self.reigns)
     }
 
+    pub(super) fn last_term_led(&self) -> Option<Term> {
+        self.reigns.last().map(|reign| reign.term)
+    }
+
     /// If nobody leads now: why an election began, and when.
     pub(super) fn unfinished(&self, world: &World) -> Option<(Cause, Duration)> {
         match (self.reigns.last(), self.loss) {

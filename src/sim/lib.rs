@@ -176,7 +176,7 @@ pub struct Run {
     pub skipped: Vec<Duration>,
     /// Periods of leadership, in order.
     pub reigns: Vec<LeadershipPeriod>,
-    /// If nobody leads at the end: why an election began, and when.
+    /// If nobody leads at the end, or only because the repairs brought the leader back: why an election began, and when.
     pub unfinished: Option<(Cause, Duration)>,
     /// Number of leaderships that scripts have held.
     pub leaderships: u64,
@@ -368,6 +368,7 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         task.abort();
     }
     let (mut healed, mut drained) = (None, None);
+    let (open, led) = (world.unfinished_election(), world.last_term_led());
     if spec.heal && is_whole && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
         director.repair_all().await;
         healed = ending::serve_again(world, ledger, config.election.suspicion_max).await;
@@ -376,7 +377,16 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
             value_audit::settle(world).await;
         }
     }
-    Ok(Run { healed, drained, values: world.count_values(|all| *all), ..Run::default() })
+    // A repair that brings the lost leader back does not finish the failover.
+    let unfinished =
+        open.filter(|(cause, _)| *cause == Cause::Failover && led == world.last_term_led());
+    Ok(Run {
+        healed,
+        drained,
+        unfinished,
+        values: world.count_values(|all| *all),
+        ..Run::default()
+    })
 }
 
 /// Waits until the virtual time `until`.
@@ -399,7 +409,7 @@ async fn end_nodes(world: &World) {
 }
 
 async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
-    let (duration, unfinished) = (world.elapsed(), world.unfinished_election());
+    let (duration, unfinished) = (world.elapsed(), world.unfinished_election().or(run.unfinished));
     let verdict = world.diary(|diary| diary.judge(run.drained.is_some()));
     for finding in &verdict.findings {
         world.broken("G7", finding.to_string());

@@ -442,6 +442,10 @@ impl World {
         }
     }
 
+    pub(super) fn last_term_led(&self) -> Option<Term> {
+        lock(&self.chronicle).last_term_led()
+    }
+
     /// If nobody leads now: why an election began, and when.
     pub(super) fn unfinished_election(&self) -> Option<(Cause, Duration)> {
         lock(&self.chronicle).unfinished(self)

@@ -133,6 +133,8 @@ class FaultController(Generic[N]):
             )
         if node is None:
             raise ConfigError("node is None: nobody leads at the moment; wait_leader() first")
+        if not isinstance(node, str) and not hasattr(node, "name"):
+            raise ConfigError(f"node={node!r}: give a node or its name")
         if (found := self.find(node)) is None:
             wanted = node if isinstance(node, str) else node.name
             raise unknown_node(wanted, [x.name for x in self.own.nodes])
@@ -194,8 +196,9 @@ class FaultMethods(Generic[N]):
         """
         self._open_faults().links.partition(*groups)
 
-    def cut(self, source: AnyNode, target: AnyNode) -> None:
-        """Drop all messages from ``source`` to ``target``. The other direction stays open."""
+    def cut(self, source: AnyNode | None, target: AnyNode | None) -> None:
+        """Drop all messages from ``source`` to ``target``; ``None`` means all nodes. The other
+        direction stays open."""
         self._open_faults().links.cut(source, target)
 
     def delay(

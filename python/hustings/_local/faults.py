@@ -123,9 +123,9 @@ class LinkFaults:
         note = "partitioned: " + " | ".join(" ".join(group) for group in names)
         self._change(pairs, note, cut=True)
 
-    def cut(self, source: AnyNode, target: AnyNode) -> None:
-        """Cuts one direction of a link."""
-        self._change([self._pair(source, target)], cut=True)
+    def cut(self, source: AnyNode | None, target: AnyNode | None) -> None:
+        """Cut one direction of a link; ``None`` means all nodes."""
+        self._change(self._pairs(source, target), cut=True)
 
     def delay(
         self,

@@ -245,25 +245,28 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
 
     def stop(self, grace: float = 30.0) -> None:
         """Wait up to ``grace`` seconds for the tasks, and stop all nodes, the leader last."""
+        # What the group's own connection has not finished is cancelled, and no node waits for it.
+        connection = self._connection
+        is_own = connection is not None and connection._owns_nodes
         try:
-            connection = self._connection
-            if connection is not None and connection._open and connection._owns_nodes:
+            if connection is not None and is_own and connection._open:
                 connection._finish(grace)
         finally:
-            self._stop_nodes(grace)
+            self._stop_nodes(0.0 if is_own else grace, callbacks_s=grace)
 
-    def _stop_nodes(self, grace: float) -> None:
+    def _stop_nodes(self, grace: float, callbacks_s: float) -> None:
         if "_faults" in vars(self):
             self._faults.stop()
         if self._access.running():
             self._last_status = self._access.status(None)
         leader = self.leader
         try:
-            if self._connection is not None:
-                self._connection._end("its nodes are stopped")
+            connection, self._connection = self._connection, None
+            if connection is not None:
+                connection._end("its nodes are stopped")
         finally:
             for node in sorted(self._nodes, key=lambda x: leader is not None and x.id == leader.id):
-                node.stop(grace)
+                node._stop(grace, callbacks_s)
 
     def _make_current(self) -> None:
         """Tasks go here from now on, and never again to an earlier group of the same names."""

@@ -32,6 +32,9 @@ BEFORE_US = 62_000
 """How much is shown before the leader is lost: some heartbeats."""
 LONGEST_US = 1_500_000
 """Of a longer search for a leader only its end is shown."""
+LONGEST_WAIT_US = 120_000_000
+"""The same for a search of at most ``FEW_TERMS`` without polls, as that of slow timers is."""
+FEW_TERMS = 5
 AFTER_US = 6_000
 RETURN_US = 3_000
 """How much is shown before the lost leader comes back."""
@@ -128,7 +131,8 @@ def _span_of(log: EventLog, election: Election, next_us: int) -> Span:
         elif row["node_name"] == election.previous:
             back = _return_of(log, election, until + AFTER_US, at)
             break
-    since = max(lost, won - LONGEST_US) - BEFORE_US
+    is_busy = election.terms > FEW_TERMS or log.filter("polled", since_us=lost, until_us=won)
+    since = max(lost, won - (LONGEST_US if is_busy else LONGEST_WAIT_US)) - BEFORE_US
     if election.cause == "founding":
         since = max(int(log[0]["at_us"]), won - LONGEST_US)
     return Span(since, until + AFTER_US, lost, back)

@@ -193,6 +193,17 @@ def test_stop_waits_for_the_tasks_within_its_grace(capsys):
     assert "1 unfinished tasks are cancelled" in capsys.readouterr().err
 
 
+def test_an_error_in_the_block_does_not_wait_for_running_tasks(monkeypatch):
+    graces, stop = [], hs.Node._stop
+    monkeypatch.setattr(hs.Node, "_stop", lambda *args: (graces.append(args[1]), stop(*args)))
+    with pytest.raises(ZeroDivisionError), start("a") as nodes:  # noqa: PT012
+        nodes.register("sleep", "time:sleep")
+        future = nodes.submit("sleep", 600)
+        eventually(lambda: nodes.tasks("assigned"))
+        raise ZeroDivisionError
+    assert (future.cancelled(), graces) == (True, [0])
+
+
 def test_run_forever_hears_sigterm_while_it_waits_for_the_other_founders():
     code = """
         import hustings as hs, logging, os, signal

@@ -98,6 +98,18 @@ def test_a_step_that_cannot_be_performed_warns(step):
         simulation.sweep(range(2), seconds=2.1)
 
 
+def test_a_failover_that_the_final_repair_cuts_short_is_unfinished():
+    run = hs.Simulation(3, script=[(1, "freeze", "leader")]).run(seconds=1.01)
+    assert (len(run.changes), run.unfinished.cause, run.unfinished.since_s) == (1, "failover", 1)
+
+
+def test_the_replay_of_slow_timers_begins_with_the_crash():
+    timers = hs.ElectionConfig(heartbeat_s=0.5, suspicion_min_s=2, suspicion_max_s=4)
+    options = {"config": hs.Config.raft(election=timers), "writes_per_s": 0}
+    run = hs.Simulation(3, script=[(2, "kill", "leader")], **options).run(seconds=8)
+    assert "the leader, is killed" in run.replay().text
+
+
 def test_positions_without_tasks_have_a_map():
     run = hs.Simulation(3, positions=range(3)).run(seconds=0.5)
     assert "n3" in texts(hs.viz.map(run))
