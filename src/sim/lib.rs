@@ -176,7 +176,7 @@ pub struct Run {
     pub skipped: Vec<Duration>,
     /// Periods of leadership, in order.
     pub reigns: Vec<LeadershipPeriod>,
-    /// If nobody leads at the end, or only because the repairs brought the leader back: why an election began, and when.
+    /// If nobody leads at the end, or only the leader that the repairs brought back: why an election began, and when.
     pub unfinished: Option<(Cause, Duration)>,
     /// Number of leaderships that scripts have held.
     pub leaderships: u64,
