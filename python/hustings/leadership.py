@@ -99,6 +99,7 @@ def _redefines(new: object, old: object) -> bool:
     def code_and_name(fn: Any) -> tuple[object, tuple[str, str]]:
         while isinstance(fn, functools.partial):
             fn = fn.func
+        fn = fn if inspect.isroutine(fn) else type(fn).__call__
         fn = inspect.unwrap(getattr(fn, "__func__", fn))
         if not inspect.isfunction(fn) or fn.__name__ in ("<lambda>", "_"):
             return None, ("", "")

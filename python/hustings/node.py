@@ -276,7 +276,7 @@ class Node:
         )
         self._single = SingleNode(options, score_fn, config.faults, self._join)
         weakref.finalize(self, self._single.release)
-        self._has_replaced = False
+        self._has_replaced = self._is_started_alone = False
         self._members: list[Member] = []
         self._callbacks = Callbacks(self._single)
         self._registrations: dict[str, Registration] = {}
@@ -343,7 +343,13 @@ class Node:
         """
         self._require_vote("on_elected")
         self._callbacks.add("on_elected", fn)
+        self._keep_for_jobs()
         return fn
+
+    def _keep_for_jobs(self) -> None:
+        """A node that was started by itself runs its jobs on when nothing refers to it any more."""
+        if self._is_started_alone and self._state == "running" and self._callbacks.has_jobs:
+            self._single.keep()
 
     def on_deposed(self, fn: C) -> C:
         """``@node.on_deposed``: call ``fn(lead)`` once after each leadership of this node has
@@ -472,6 +478,8 @@ class Node:
                 stacklevel=3,
             )
         self.enter()
+        self._is_started_alone = True
+        self._keep_for_jobs()
 
     def bind(self) -> str:
         """Listens and reads the data directory without entering a cluster; returns the address.
@@ -528,13 +536,16 @@ class Node:
         for up to ``grace`` seconds and ends. True: no task was cut off."""
         return self._stop(grace, callbacks_s=grace)
 
-    def _stop(self, grace: float, callbacks_s: float) -> bool:
+    def _stop(self, grace: float, callbacks_s: float, is_last: bool = False) -> bool:
         is_member = self._leave()
         try:
             self._callbacks.finish(self._node, callbacks_s)
         except BaseException:  # interrupted: nobody would finish it
             self._node.abort()
             raise
+        if is_member and is_last:
+            self._single.end_last()
+            return True
         return self._node.stop(grace) if is_member else True
 
     async def stop_async(self, grace: float = 30.0) -> bool:

@@ -265,8 +265,17 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             if connection is not None:
                 connection._end("its nodes are stopped")
         finally:
-            for node in sorted(self._nodes, key=lambda x: leader is not None and x.id == leader.id):
+            *others, last = sorted(self._nodes, key=lambda x: bool(leader and x.id == leader.id))
+            for node in others:
                 node._stop(grace, callbacks_s)
+            last._stop(grace, callbacks_s, self._may_end_at_once(grace))
+
+    def _may_end_at_once(self, grace: float) -> bool:
+        """Whether the last node has neither a voter to hand over to nor a task to wait for."""
+        status = self._last_status or {}
+        voters = {member["name"] for member in status.get("members", ()) if member["voter"]}
+        is_busy = grace > 0 and status.get("counters", {}).get("assigned", 0) > 0
+        return len(voters) > 1 and voters <= {node.name for node in self._nodes} and not is_busy
 
     def _make_current(self) -> None:
         """Tasks go here from now on, and never again to an earlier group of the same names."""

@@ -223,6 +223,13 @@ class SingleNode:
             if before in ("bound", "running", "frozen"):
                 self.core.abort()
 
+    def end_last(self) -> None:
+        """End the last node of its cluster after :meth:`leave`. Nobody is left to hand over to."""
+        self.core.close_runners()
+        row = fault_row(self.core.id, self.core.name, "stopped", ())
+        self._rows.append({**row, "kind": "node_stopped", "cause": "", "detail": ""})
+        self.core.abort()
+
     def freeze(self) -> None:
         """Suspend it, but not its runners."""
         with _lock:
@@ -293,6 +300,7 @@ class SingleNode:
             except (BindError, DataDirLockedError) as error:
                 if time.monotonic() >= end:
                     error.args = (f"{error}{self._holder()}",)
+                    self.core = self._create()  # so that the start can be tried again
                     raise
                 time.sleep(_RETRY_S)
                 self.core = self._create()

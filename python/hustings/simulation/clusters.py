@@ -279,8 +279,8 @@ def _warn_of_skipped(results: Sequence[Mapping[str, Any]]) -> None:
     if skipped := [result["skipped_s"][0] for result in results if result["skipped_s"]]:
         share = f" in {len(skipped)} of {len(results)} runs" if len(results) > 1 else ""
         warnings.warn(
-            f"script: a step could not be performed{share}, first at {min(skipped):g} s: nobody "
-            "led then, or a node was in two groups of a partition",
+            f"script: a step could not be performed as written{share}, first at "
+            f"{min(skipped):g} s: nobody led then, or a node was in two groups of a partition",
             HustingsWarning,
             stacklevel=3,
         )

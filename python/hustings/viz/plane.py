@@ -94,7 +94,12 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
 def _places(obj: Any) -> dict[str, Place]:
     found = getattr(obj, "positions", None)
     if not isinstance(found, Mapping) and callable(getattr(obj, "members", None)):
-        found = {member.name: member.position for member in obj.members()}
+        # The cluster forgets where a lost member stood.
+        own = _own_positions(obj)
+        found = {
+            member.name: member.position if member.alive else own.get(member.name, member.position)
+            for member in obj.members()
+        }
     if not isinstance(found, Mapping):
         raise TypeError(f"{type(obj).__name__}: give a simulated run, a cluster, or nodes")
     if not found:
@@ -103,6 +108,13 @@ def _places(obj: Any) -> dict[str, Place]:
         raise ValueError(f"{len(found)} nodes: at most {MAX_NODES} can be drawn")
     places = {name: found[name] for name in sorted(found, key=natural_order)}
     return places if len(set(places.values())) > 1 else _in_a_ring(places)
+
+
+def _own_positions(obj: Any) -> dict[str, Place]:
+    """The positions with which this script has started the nodes of a group or a local cluster."""
+    own = getattr(getattr(obj, "_faults", None), "own", None)
+    nodes = () if own is None else own.nodes
+    return {x.name: tuple(getattr(x, "_single", x).options["position"]) for x in nodes}
 
 
 def _in_a_ring(places: Iterable[str]) -> dict[str, Place]:

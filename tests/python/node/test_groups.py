@@ -1,6 +1,7 @@
 """A group of nodes does what a local cluster does, and both can be looked at after their end."""
 
 import gc
+import socket
 import textwrap
 import time
 import weakref
@@ -11,6 +12,7 @@ import pytest
 import hustings as hs
 from harness import eventually, run_script, whole
 from hustings import cluster as cluster_module
+from hustings.viz import plane
 
 matplotlib.use("Agg")
 CI = hs.Config.ci()
@@ -202,6 +204,32 @@ def test_an_error_in_the_block_does_not_wait_for_running_tasks(monkeypatch):
         eventually(lambda: nodes.tasks("assigned"))
         raise ZeroDivisionError
     assert (future.cancelled(), graces) == (True, [0])
+
+
+def test_an_orderly_end_is_no_fault_and_no_handover_in_the_history():
+    with start(slots=0) as nodes:
+        pass
+    events = nodes.events
+    assert (list(events.handovers()), list(events.faults())) == ([], [])
+    assert [reign for reign in events.reigns() if reign.until_us is None] == []
+
+
+def test_the_map_shows_a_lost_node_where_it_stood():
+    places = {"a": (1.0, 5.0), "b": (2.0, 5.0), "c": (3.0, 5.0)}
+    with start(slots=0, position=places) as nodes:
+        nodes.kill("a")
+        eventually(lambda: not any(x.alive for x in nodes.members() if x.name == "a"))
+        assert plane._places(nodes) == places
+
+
+def test_a_start_is_tried_again_when_its_port_is_free():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        node = hs.Node("late", listen=address, voters=1, join=[address], slots=0, config=CI)
+        with pytest.raises(hs.BindError):
+            node.start()
+    with node:
+        assert node.role == "leader"
 
 
 def test_run_forever_hears_sigterm_while_it_waits_for_the_other_founders():

@@ -1,12 +1,14 @@
 """Leadership for scripts: at most one holder, growing tokens, and callbacks in turn."""
 
 import asyncio
+import gc
 import itertools
 import os
 import signal
 import textwrap
 import threading
 import time
+import weakref
 
 import pytest
 
@@ -100,13 +102,13 @@ async def test_a_coroutine_waits_for_it_and_is_called_back_on_its_loop():
 
 def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monkeypatch):
     monkeypatch.setattr(leadership, "LATE_S", 0.1)
-    released, deposed = threading.Event(), []
+    began, released, deposed = threading.Event(), threading.Event(), []
     with start() as nodes:
         node = nodes[nodes.wait_leader()]
         node.on_elected(lambda _: 1 / 0)
-        node.on_elected(lambda _: released.wait())
+        node.on_elected(lambda _: (began.set(), released.wait()))
         node.on_deposed(deposed.append)
-        eventually(lambda: "ZeroDivisionError" in caplog.text)
+        eventually(lambda: began.is_set() and "ZeroDivisionError" in caplog.text)
         with node.leadership(30) as lead:
             nodes.cluster.handover(timeout=30)
         eventually(lambda: "on_deposed waits for" in caplog.text)
@@ -182,6 +184,7 @@ async def test_a_coroutine_that_stops_its_node_does_not_wait_for_itself(monkeypa
     [
         "@node.on_elected\n{}",
         "def serve():\n @node.on_elected\n {}\nserve()",
+        "class Job:\n {}\n __call__ = staticmethod(job)\nnode.on_elected(Job())",
         "import functools\n{}\nnode.on_elected(functools.partial(job))",
     ],
 )
@@ -214,6 +217,18 @@ def test_the_jobs_of_one_def_all_run_and_end_in_order_with_the_program():
     """
     done = run_script(textwrap.dedent(code))
     assert (done.stdout, done.stderr) == ("['x', 'y']\n", "")
+
+
+def test_a_started_node_runs_its_job_although_nothing_refers_to_it():
+    leads = []
+    node = hs.Node("kept", slots=0, config=CONFIG)
+    node.on_elected(leads.append)
+    with pytest.warns(hs.HustingsWarning, match="cluster of its own"):
+        single = weakref.ref(node.start()._single)
+    del node
+    gc.collect()
+    eventually(lambda: any(lead.held for lead in leads))
+    single().abort()
 
 
 def test_a_group_that_is_started_anew_reports_the_jobs_of_the_earlier_one():

@@ -94,7 +94,7 @@ def test_voters_that_are_too_far_apart_to_found_a_cluster_are_an_error():
 )
 def test_a_step_that_cannot_be_performed_warns(step):
     simulation = hs.Simulation(5, idle=RANKED, script=[(1, "kill", "leader"), step], heal=False)
-    with pytest.warns(hs.HustingsWarning, match=f"in 2 of 2 runs, first at {step[0]} s"):
+    with pytest.warns(hs.HustingsWarning, match=f"as written in 2 of 2 runs, first at {step[0]} s"):
         simulation.sweep(range(2), seconds=2.1)
 
 
