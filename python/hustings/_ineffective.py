@@ -45,6 +45,7 @@ _NOT_SIMULATED = (
     "limits.blob_bytes limits.blobs_bytes limits.lifetime_s"
 )
 SIMULATION = Rule("a simulation has no runners, streams, steps or large values", _NOT_SIMULATED)
+NO_SCRIPTS = Rule("no simulated node holds a leadership", "election.leadership_lease_s")
 TASK_SIMULATION = Rule(
     "a TaskSimulation has no elections, log, runners or large values, and fails by churn=",
     f"election.* score.* faults limits.log_* limits.message_bytes {_NOT_SIMULATED}",

@@ -165,6 +165,7 @@ class Simulation:
         failures = failures or config.faults
         unused = [_ineffective.SIMULATION] if tasks_per_s or workers else [_ineffective.NO_TASKS]
         unused += [] if config.distances or positions is not None else [_ineffective.ONE_PLACE]
+        unused.append(_ineffective.NO_SCRIPTS)
         if config.faults is not None and failures != config.faults:
             unused.append(_ineffective.Rule("failures= replaces it", "faults"))
         config._warn_unused(*unused, has_score_fn=check_score_fn(score_fn) is not None)
