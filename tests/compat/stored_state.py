@@ -204,6 +204,7 @@ def finish(fixture):
 
 if __name__ == "__main__":
     path = os.path.abspath(sys.argv[2])
-    with tempfile.TemporaryDirectory() as folder:
+    # The runners of killed nodes may still write bytecode while the folder is removed.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         os.chdir(folder)
         sys.exit(write(path, "--snapshot" in sys.argv) if sys.argv[1] == "write" else finish(path))

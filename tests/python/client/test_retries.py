@@ -46,8 +46,8 @@ def test_only_the_named_classes_and_their_children_are_retried(
 @pytest.mark.parametrize("run_in", ["process", "thread"])
 def test_a_task_asks_for_its_next_attempt(cluster: hs.Cluster, run_in: str) -> None:
     again = retry_tasks.ask_again.options(run_in=run_in)
-    future = cluster.submit(again, 0.3, 3)
     began = time.monotonic()
+    future = cluster.submit(again, 0.3, 3)
     assert future.result(60) == 3
     assert time.monotonic() - began >= 0.6
     with pytest.raises(hs.Retry, match=r"not yet after 3: .* give it more") as caught:
