@@ -23,7 +23,7 @@ from .future import Deadline
 from .imports import asyncio
 
 LATE_S = 5.0
-"""A callback that holds up ``on_deposed`` for this long is logged, and ``stop`` waits no longer."""
+"""The longest wait of ``stop`` for callbacks, and the delay of ``on_deposed`` that is logged."""
 _SLICE_S = 0.2
 """Longest wait in one native node, since another one replaces it at a restart."""
 _DOWN_POLL_S = 0.05
@@ -128,7 +128,7 @@ class _Registered:
 
 
 class LeadershipRequest:
-    """What ``node.leadership()`` returns: its ``with`` or ``async with`` waits for the node."""
+    """The context manager of ``node.leadership()``, for ``with`` and ``async with``."""
 
     def __init__(self, node: SingleNode, timeout: Duration | None) -> None:
         Deadline(timeout)

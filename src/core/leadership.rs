@@ -53,7 +53,7 @@ impl LeaseRecord {
     }
 }
 
-/// What a leader knows when it ticks.
+/// The inputs of a leader's tick.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
     pub term: Term,
@@ -67,7 +67,7 @@ pub struct Situation<'a> {
     pub wall_ms: u64,
 }
 
-/// What the driver does after a tick.
+/// The driver's actions after a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
     pub propose: Option<LeaseRecord>,

@@ -391,7 +391,7 @@ impl RaftTransport for Wire {
 }
 
 impl Wire {
-    /// What `to` reads from this node's stream. `sent_in` receives the term of the stream.
+    /// The requests that `to` reads from this node's stream. `sent_in` receives the term of the stream.
     fn inbound(
         &self,
         to: &Target,

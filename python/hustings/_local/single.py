@@ -89,7 +89,7 @@ class SingleNode:
 
     @property
     def functions(self) -> dict[str, Callable[[_core.Node], object]]:
-        """What registers each of its functions, by name."""
+        """The action that registers each function of this node, by name."""
         return {key: action for key, action in self._setup.items() if isinstance(key, str)}
 
     def abort_namesake(self) -> bool:

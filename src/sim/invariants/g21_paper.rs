@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Time that a voter may take to act on a message, with a write to its disk.
 const REACTION: Duration = Duration::from_millis(20);
 
-/// What the links and the history show of an election.
+/// An event of an election, as seen on the links or in the history.
 #[derive(Clone, Copy, Debug)]
 pub enum PaperFact {
     /// The timer of `node` has expired.
@@ -76,7 +76,7 @@ impl PaperFact {
     }
 }
 
-/// What the paper says that a voter knows.
+/// The state of a voter by the rules of the paper.
 #[derive(Default)]
 struct Voter {
     /// The highest term that it has seen, and since when.

@@ -1,4 +1,4 @@
-"""What a course needs of a simulation: positions, scripted elections, and honest counts."""
+"""Simulations with positions, scripted elections, and counts of unfinished elections."""
 
 import signal
 import subprocess
