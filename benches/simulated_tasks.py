@@ -33,15 +33,16 @@ FLAWS = ("lost", "double", "invented", "contradicting")
 
 
 def world(options: argparse.Namespace, spare_majority: bool, seed: int = 0) -> hs.Simulation:
+    kinds = [kind for kind in EVERYTHING if not (options.memory and kind in DISK_KINDS)]
     return hs.Simulation(
         options.nodes,
         workers=options.workers,
         tasks_per_s=options.tasks,
         writes_per_s=0,
         config=hs.Config(election=SLOW),
-        disk="imagined",
+        disk=False if options.memory else "simulated",
         failures=hs.RandomFailures(
-            options.mtbf, options.mttr, kinds=EVERYTHING, spare_majority=spare_majority, seed=seed
+            options.mtbf, options.mttr, kinds=kinds, spare_majority=spare_majority, seed=seed
         ),
         seed=seed,
     )
@@ -142,6 +143,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1_200.0, help="virtual, per run")
     parser.add_argument("--batch", type=int, default=8, help="storm: runs at a time")
     parser.add_argument("--seed", type=int, default=0, help="storm: the first")
+    parser.add_argument("--memory", action="store_true", help="storm: voters without disks")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--tasks", type=float, default=0.2, help="a second")

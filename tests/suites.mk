@@ -10,7 +10,7 @@ SDIST_PYTHON ?= $(PYTHON)
 FUZZ ?= 1800
 SOAK ?=
 
-ALL := exhaustive values exits leadership cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
+ALL := exhaustive values exits leadership restarts cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
 .PHONY: all $(ALL) advisories versions sdist soak sim-hours sim-values fuzz
 
 all: $(ALL)
@@ -27,6 +27,9 @@ exits: $(VENV)/.installed  ## 200 scripts that end in every state: no abort, no 
 
 leadership: $(VENV)/.installed  ## 200 kills, freezes and partitions of the holder: leaderships never overlap
 	LEADERSHIP_FAULTS=200 $(PYTEST) tests/python/node/test_leadership.py -k never_overlap
+
+restarts: $(VENV)/.installed  ## all 90 orders of stopping and starting three voters, in memory and on disk
+	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where || exit; done
 
 cloudpickle: $(VENV)/.installed  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples
 	for wanted in cloudpickle==3.0.0 cloudpickle; do folder=$(abspath target)/$${wanted/==/-}; \

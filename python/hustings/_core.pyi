@@ -146,6 +146,9 @@ def certs_enrol(address: str, token: str, out: str | os.PathLike[str], name: str
     """Gets a certificate for a token, which must be for the node ``name`` unless that is empty.
     Raises ``AuthError``, ``ConfigError``, ``NoQuorumError``."""
 
+def restore(file: str | os.PathLike[str], data_dir: str | os.PathLike[str]) -> dict[str, Any]:
+    """Makes an empty folder the data directory of a cluster that continues a backup."""
+
 def force_new_cluster(
     data_dir: str | os.PathLike[str], cluster: str | None = None
 ) -> tuple[str, str, int, int, list[tuple[str, str]]]:
@@ -697,6 +700,12 @@ class Client:
         """Runs failed tasks again. Of each its id, that of the new task, and why there is none."""
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
     def undrain(self, address: str, timeout: float) -> None: ...
+    def survey(
+        self, lost: Sequence[str] = ..., *, force: bool = False, timeout: float = 10.0
+    ) -> dict[str, Any]:
+        """Asks all voters why there is no leader. With ``force``, continues the cluster from its
+        latest log if the ``diagnosis`` is ``"force"``."""
+    def backup(self, file: str | os.PathLike[str], timeout: float) -> dict[str, Any]: ...
     def pause(self, function: str, paused: bool, timeout: float) -> None: ...
     def restart_runners(self, address: str, timeout: float = 5.0) -> int: ...
     def handover(self, to: str | None = None, timeout: float = 5.0) -> str: ...

@@ -32,7 +32,7 @@ PLAIN_OWN_SCORE = Rule("plain Raft elects without scores", "score_fn")
 NO_TASKS = Rule(
     "this simulation has no tasks; give tasks_per_s=",
     "steal.* placement assign_reach out_of_reach speculate distances limits.*",
-    "limits.log_entries limits.log_bytes",
+    "limits.log_entries limits.log_bytes limits.disk_timeout_s",
 )
 ONE_PLACE = Rule(
     "all nodes of this simulation are at one place; give positions or distances",
@@ -48,7 +48,8 @@ SIMULATION = Rule("a simulation has no runners, streams, steps or large values",
 NO_SCRIPTS = Rule("no simulated node holds a leadership", "election.leadership_lease_s")
 TASK_SIMULATION = Rule(
     "a TaskSimulation has no elections, log, runners or large values, and fails by churn=",
-    f"election.* score.* faults limits.log_* limits.message_bytes {_NOT_SIMULATED}",
+    "election.* score.* faults limits.log_* limits.message_bytes limits.disk_timeout_s "
+    + _NOT_SIMULATED,
 )
 
 

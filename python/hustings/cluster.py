@@ -59,6 +59,7 @@ from ._local.nodes import (
     wait_admitted,
 )
 from ._local.runners import pack_initializer, runner_env, runner_settings
+from ._local.single import SEAT_TIMEOUT_S
 from ._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from ._portable import refuse_import
 from ._runner.limits import DOOR
@@ -172,6 +173,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         self._streamed: list[_core.Future[Any]] = []
         self._rows_lock = threading.Lock()
+        if local is not None:
+            local.on_new_id = self._faults.links.reapply
         if is_listed:
             _close_with_process()
             with current.lock:
@@ -271,8 +274,11 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         local = LocalNodes(nodes, voting)
         local.start()
         try:
-            client = _core.Client(local.addresses(), allow_pickle=True)
-            wait_admitted(client, set(names))
+            with contextlib.ExitStack() as on_failure:
+                client = _core.Client(local.addresses(), allow_pickle=True)
+                on_failure.callback(client.close)
+                wait_admitted(client, set(names))
+                on_failure.pop_all()
         except BaseException:
             local.close()
             raise
@@ -953,13 +959,38 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 stacklevel=3,
             )
 
+    def restart(self, node: AnyNode | None) -> LocalNode:
+        """Start a killed or stopped node again. Without a data directory it starts empty, under a
+        new id; a voter then returns when it votes again, unless faults prevent that."""
+        fresh = super().restart(node)
+        end = time.monotonic() + SEAT_TIMEOUT_S
+        # If the next voter were killed before that, the cluster would lose its majority.
+        while self._may_get_seat(fresh) and time.monotonic() < end:
+            with contextlib.suppress(HustingsError):
+                if self._is_seated(fresh):
+                    break
+            time.sleep(_POLL_S)
+        return fresh
+
+    def _is_seated(self, node: LocalNode) -> bool:
+        """Return True if the node votes and has the large values, so that another voter may die."""
+        status = self._client.status(node.address, _STATUS_TIMEOUT_S)
+        return bool(status["seated"] and status["leader_node"])
+
+    def _may_get_seat(self, node: LocalNode) -> bool:
+        is_empty_voter = node.voter and node.answers() and self._data_dir is None
+        has_majority = self._local is not None and self._local.has_majority()
+        return is_empty_voter and has_majority and not self._faults.links
+
     def _wait_member(self, node: LocalNode, timeout: float) -> None:
         end = time.monotonic() + timeout
         while True:
             members = {m.id: m for m in self.members()}
             found = members.get(node.id)
-            if found is not None and found.alive and (found.voter or not node.voter):
-                return
+            is_member = found is not None and found.alive and (found.voter or not node.voter)
+            with contextlib.suppress(HustingsError):  # it is asked again
+                if is_member and (not node.voter or self._is_seated(node)):
+                    return
             if node.state != "running":
                 raise StoppedError(f"node {node.name} is {node.state} before it was a member")
             problem = self._problem(node)
@@ -1084,6 +1115,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         row = fault_row(node.id, node.name, what)
         self._keep(row)
         self._fault_rows.append(row)
+        if what == "restarted" and self._local is not None:
+            # A client follows a cluster that was founded anew only at given addresses.
+            self._client.set_addresses([x.address for x in self._local.nodes])
 
     # --- flushing and closing
 
@@ -1255,17 +1289,16 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         majority of the voters lives; returns why not all is, if it is not."""
         self._faults.repair()
         began, patience = time.monotonic(), _PATIENCE_S
-        led_at = began
         untouched: dict[Stream[Any], tuple[int, float]] = {}
         while self._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
             now = time.monotonic()
-            led_at = led_at if left is None else now
             if self._faults.own is not None and not self._faults.own.has_majority():
                 return "a majority of its voters is gone"
             if now - began >= limit_s:
                 return f"after {limit_s:g} s"
-            if self._launched is not None and (why := self._launched.why_hopeless(now - led_at)):
-                return why
+            # Silence is no reason to give up: this machine may be the one that is offline.
+            if self._launched is not None and self._launched.ended:
+                return self._launched.ended
             self._close_unread(untouched, now)
             if now - began > patience:
                 _say(f"cluster {self.name!r} ends when its tasks have: {self._describe(left)}")
@@ -1302,6 +1335,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 most = ", ".join(f"{count} of {name}" for name, count in kinds)
                 first = self.why(rows[0]["task_id"])
                 return f"{left} are left, {most}; the first one: {first}. Ctrl-C cancels them"
+        if left is None:
+            return "no node answers now. Ctrl-C cancels the tasks"
         return f"{left or 'some'} are left. Ctrl-C cancels them"
 
     def _close_unread(self, untouched: dict[Stream[Any], tuple[int, float]], now: float) -> None:

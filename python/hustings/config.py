@@ -165,6 +165,8 @@ class Limits(_Section):
     log_entries: int | None = None
     log_bytes: int | None = None
     copies_ratio: float | None = None
+    worker_patience_s: float | None = None
+    disk_timeout_s: float | None = None
 
 
 _SECTIONS: dict[str, type[_Section]] = {

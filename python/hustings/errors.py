@@ -9,6 +9,7 @@
     │   ├── TlsConfigError             a certificate, key or authority that cannot be used
     │   ├── PlatformError              this operating system cannot do it
     │   └── InvalidPeersError          founders disagree, or a peer list is malformed
+    │       └── DivergedError          a node has accepted work that its cluster lacks: it stops
     ├── AuthError                      no certificate, one that is not taken, or the wrong role
     ├── BindError (OSError)            the port is taken, or the address is not ours
     ├── LaunchError                    hosts or a batch system cannot be used; each reason
@@ -50,6 +51,7 @@
         │   └── StreamUnreadError      nobody read what it yields
         ├── TaskLostError              its nodes or runners died too often: it is quarantined;
         │   │                          ``attempts``
+        │   ├── TaskForgottenError (TaskNotFoundError)  its cluster lost the log that had it
         │   └── TaskMemoryError (MemoryError)  its process took more than ``memory`` allows
         ├── TaskTimeoutError (TimeoutError)  its ``timeout``, ``queue_timeout`` or ``deadline``
         │                              passed
@@ -108,6 +110,10 @@ class AuthError(HustingsError):
 
 class InvalidPeersError(ConfigError):
     """The founders disagree, or a peer list is malformed."""
+
+
+class DivergedError(InvalidPeersError):
+    """A node has accepted work that its cluster lacks. It stops and keeps its data directory."""
 
 
 class BindError(HustingsError, OSError):
@@ -309,6 +315,11 @@ class TaskLostError(TaskError):
         self.attempts = attempts
 
 
+class TaskForgottenError(TaskLostError, TaskNotFoundError):
+    """The task was accepted, and the cluster has since been continued from a log without it, or
+    founded anew. The task may have run."""
+
+
 class TaskMemoryError(TaskLostError, MemoryError):
     """The task's process took more memory than it may, and was killed, with no retry left. The text
     says how much it had."""
@@ -405,6 +416,7 @@ __all__ = [
     "ConsensusError",
     "CorruptLogError",
     "DataDirLockedError",
+    "DivergedError",
     "DuplicateTaskError",
     "FaultInjectionDisabledError",
     "ForkedProcessError",
@@ -438,6 +450,7 @@ __all__ = [
     "StreamError",
     "StreamUnreadError",
     "TaskError",
+    "TaskForgottenError",
     "TaskIdConflictError",
     "TaskIdExpiredError",
     "TaskLostError",

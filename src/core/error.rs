@@ -89,6 +89,14 @@ pub enum Error {
     /// No task has this id.
     #[error("no task {task}: never accepted, or older than the retention window")]
     TaskNotFound { task: String },
+    /// The cluster accepted this client's task, and does not know it any more.
+    #[error(
+        "task {task} was accepted, but the cluster does not know it any more: it was lost with the logs of a \
+         majority of the voters, or its outcome expired before this client could read it \
+         (limits.outcome_ttl_s); it may have run"
+    )]
+    TaskForgotten { task: String },
+
     /// No voter has the large result of a task any more.
     #[error(
         "a result of task {task} was lost together with all voters that had it; submit the task again"
@@ -153,6 +161,13 @@ pub enum Error {
     /// The founders' lists differ, or an address list is malformed.
     #[error("join: {problem}")]
     InvalidPeers { problem: String },
+    /// This node has entries that its cluster lacks. It stops, and keeps them.
+    #[error("{problem}")]
+    Diverged {
+        /// What was found, and the remedy.
+        problem: String,
+    },
+
     /// The change of members would leave no majority or no voter.
     #[error("unsafe change of members: {problem}")]
     UnsafeMembershipChange {

@@ -68,8 +68,9 @@ impl TaskId {
     }
 }
 
-/// Fencing token of an attempt: `(log index of its assignment << 16) + position in the entry`. A later attempt has a
-/// greater token, so that reports of replaced attempts are recognised.
+/// Fencing token of an attempt. A later attempt has a greater token, so that reports of replaced attempts are
+/// recognised. From feature level 8 it is about the time of the assignment by the clock of the log, in microseconds, so
+/// that tokens also grow after entries were lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(pub u64);
 
@@ -77,7 +78,10 @@ impl FencingToken {
     /// Commands in one log entry. Their positions must fit into 16 bits.
     pub const MAX_PER_ENTRY: usize = 1 << 16;
 
-    /// The token of the command at `position` in the entry at `index`.
+    /// The feature level from which tokens follow the clock of the log.
+    pub const CLOCK_LEVEL: u32 = 8;
+
+    /// The least token of the command at `position` in the entry at `index`; below [`Self::CLOCK_LEVEL`], its token.
     pub fn new(index: LogIndex, position: usize) -> Self {
         debug_assert!(position < Self::MAX_PER_ENTRY);
         FencingToken((index << 16) | position as u64)

@@ -12,6 +12,7 @@
 //! All times are of a clock that runs through pauses of the process and of the machine.
 
 use crate::MonotonicTime;
+use crate::election::answers::majority_time;
 use crate::ids::{NodeId, Term};
 use crate::proto as pb;
 use std::collections::BTreeMap;
@@ -246,15 +247,10 @@ impl Tenure {
         now: MonotonicTime,
         voters: &[Vec<NodeId>],
     ) -> Option<MonotonicTime> {
-        let answered = |voter: &NodeId| {
-            if *voter == me { Some(now) } else { self.answered.get(voter).copied() }
-        };
-        let of_set = |set: &Vec<NodeId>| {
-            let mut times: Vec<_> = set.iter().map(answered).collect();
-            times.sort_unstable_by(|a, b| b.cmp(a));
-            times.get(set.len() / 2).copied().flatten()
-        };
-        voters.iter().map(of_set).min().flatten()
+        majority_time(voters, |voter| match voter == me {
+            true => Some(now),
+            false => self.answered.get(&voter).copied(),
+        })
     }
 }
 

@@ -123,6 +123,10 @@ pub enum Event {
     DrainStarted,
     /// Take work again.
     DrainEnded,
+    /// While its disk hangs, a node takes no work, as in a drain.
+    DiskChanged {
+        is_hung: bool,
+    },
 }
 
 /// An output of the engine. Effects are performed in order.
@@ -192,6 +196,8 @@ pub enum ToWorker {
     Revoke(Vec<TaskId>),
     /// Kill these tasks if they run.
     Kill(Vec<TaskId>),
+    /// Kill these attempts if they run: the leader has given them up. Later attempts of their tasks go on.
+    Abandon(Vec<(TaskId, FencingToken)>),
     /// The reports about these tasks are committed, so the worker can forget them.
     Settle(Vec<TaskId>),
     /// All voters and some other members.

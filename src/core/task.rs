@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// The highest feature level that this version knows. Give the next level to a new option that older releases would
 /// ignore; see [`TaskSpec::level`].
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 /// The feature level that introduced [`TaskSpec::bundle`].
 pub(crate) const BUNDLE_LEVEL: u32 = 6;
 

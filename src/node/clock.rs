@@ -12,6 +12,8 @@ pub const START: MonotonicTime = MonotonicTime(1_000_000);
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
 /// Start of the wall clock in a simulation: 1 January 2026.
 const IMAGINED_EPOCH_US: u64 = 1_767_225_600_000_000;
+/// A smaller difference between the machine's clocks is not taken for a suspend.
+const SHORTEST_SUSPEND: Duration = Duration::from_millis(100);
 /// Bounds for the rate of a clock.
 pub(crate) const RATES: (f64, f64) = (0.01, 100.0);
 
@@ -32,6 +34,8 @@ struct Pace {
     moment: MonotonicTime,
     rate: f64,
     frozen: bool,
+    /// The machine's time in suspend so far, as far as this clock includes it.
+    counted: Duration,
 }
 
 impl Clock {
@@ -59,7 +63,8 @@ impl Clock {
 
     #[allow(clippy::disallowed_methods, reason = "the one home of time")]
     fn starting(stretch: u32, epoch: Option<Instant>) -> Self {
-        let pace = Pace { at: Instant::now(), moment: START, rate: 1.0, frozen: false };
+        let counted = if epoch.is_some() { Duration::ZERO } else { boot_time::suspended() };
+        let pace = Pace { at: Instant::now(), moment: START, rate: 1.0, frozen: false, counted };
         Clock { pace: Arc::new(Mutex::new(pace)), stretch: stretch.max(1), epoch }
     }
 
@@ -109,12 +114,6 @@ impl Clock {
         self.pace().rate
     }
 
-    /// Converts a duration of tokio's time to this clock's time.
-    pub fn measure(&self, d: Duration) -> Duration {
-        let (d, rate) = (d / self.stretch, self.rate());
-        if rate == 1.0 { d } else { d.mul_f64(rate) }
-    }
-
     /// True if the rate is not 1.
     pub fn is_wrong(&self) -> bool {
         self.pace().rate != 1.0
@@ -132,6 +131,24 @@ impl Clock {
     /// Continues after [`Clock::freeze`] and includes the time in between.
     pub fn resume(&self) {
         self.pace().frozen = false;
+    }
+
+    /// Continues after [`Clock::freeze`] without the time in between. Only for simulations that test for this bug.
+    pub fn resume_unaware(&self) {
+        let mut pace = self.pace();
+        (pace.frozen, pace.at) = (false, self.read());
+    }
+
+    /// Adds the time for which the machine was suspended since the last call. Tokio's clock stands still then.
+    pub(crate) fn notice_suspend(&self) {
+        if self.epoch.is_some() {
+            return;
+        }
+        let (suspended, mut pace) = (boot_time::suspended(), self.pace());
+        let more = suspended.saturating_sub(pace.counted);
+        if more > SHORTEST_SUSPEND {
+            (pace.moment, pace.counted) = (pace.moment.after(more), suspended);
+        }
     }
 
     /// Wall-clock time in microseconds since 1970; simulated in a simulation.

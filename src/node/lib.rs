@@ -17,6 +17,7 @@ pub mod client;
 pub mod clock;
 pub mod content;
 pub mod dashboard;
+pub mod disk_watch;
 pub mod driver;
 pub(crate) mod histogram;
 mod listeners;

@@ -46,6 +46,22 @@ impl Listeners {
         Ok(Listeners { tls, listener, address, clients, authority, enrolment, http })
     }
 
+    /// Puts the bound ports into `options`, so that a restart listens at the same ones.
+    pub(crate) fn pin(&self, options: &mut NodeOptions) {
+        let pin = |listen: &mut String, bound: Option<String>| {
+            bound.into_iter().for_each(|bound| *listen = bound);
+        };
+        let bound = |listener: &TcpListener| Some(listener.local_addr().ok()?.to_string());
+        pin(&mut options.listen, bound(&self.listener));
+        if let (Some(own), Some((listener, _))) = (&mut options.clients, &self.clients) {
+            pin(&mut own.listen, bound(listener));
+        }
+        let (Served { metrics, page }, endpoints) = (self.served(), &mut options.endpoints);
+        for (endpoint, bound) in [(&mut endpoints.metrics, metrics), (&mut endpoints.page, page)] {
+            endpoint.iter_mut().for_each(|endpoint| pin(&mut endpoint.listen, bound.clone()));
+        }
+    }
+
     /// True if the certificate allows no seat among the voters.
     pub(crate) fn is_worker(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.current().me.role == Role::Worker)

@@ -1,17 +1,19 @@
 //! A running node: its start, its requests from the owning process, and its stop.
 
+mod restart;
+
 use crate::dashboard;
 use crate::driver::views::TaskQuery;
 use crate::driver::{Input, Request};
 use crate::log::history;
-use crate::membership::{ClusterView, Entry, Lifecycle};
+use crate::membership::Entry;
 use crate::net::{address, wire};
 use crate::options::NodeOptions;
 use crate::platform::freeze::Freeze;
 use crate::platform::{lock, spawn_on};
 use crate::services::status;
 use crate::shutdown::Shutdown;
-use crate::startup::{self, Parts};
+use crate::startup::{self, Inherited, Parts};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
@@ -22,13 +24,17 @@ use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
 use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 const MAX_THREADS: usize = 2;
+/// Time between checks whether the node is ready, or has restarted.
+const CHECK_EVERY: Duration = Duration::from_millis(5);
 
 /// Number of runtime threads of one node. With few cores, a second thread only adds wake-ups.
 fn threads() -> usize {
@@ -38,17 +44,76 @@ fn threads() -> usize {
 // The body of an `async fn` is compiled in each crate that awaits it, with all that it awaits. These two functions are
 // not async, so that the node is compiled once, here.
 
-fn start_on(runtime: &Runtime, options: NodeOptions) -> JoinHandle<Result<Parts>> {
-    spawn_on(runtime.handle(), startup::start(options))
+fn start_on(
+    runtime: &Runtime,
+    options: NodeOptions,
+    inherited: Option<Inherited>,
+) -> JoinHandle<Result<Parts>> {
+    spawn_on(runtime.handle(), startup::start(options, inherited))
 }
 
 fn drain_on(runtime: &Handle, shutdown: Arc<Shutdown>, grace: Duration) -> JoinHandle<bool> {
     spawn_on(runtime, async move { shutdown.drain(grace).await })
 }
 
-pub struct Node {
-    parts: Parts,
+/// The parts of a node from a start to its end, or to a restart within the process.
+struct Life {
+    parts: Arc<Parts>,
     runtime: Mutex<Option<Runtime>>,
+}
+
+impl Life {
+    async fn start(options: NodeOptions, inherited: Option<Inherited>) -> Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads())
+            .thread_name(format!("hustings-{}", options.name))
+            .enable_all()
+            .build()
+            .map_err(|e| Error::Runner { problem: format!("no threads: {e}") })?;
+        let started = start_on(&runtime, options, inherited).await;
+        match started.unwrap_or_else(|join| Err(Error::Consensus { problem: join.to_string() })) {
+            Ok(parts) => Ok(Life { parts: Arc::new(parts), runtime: Mutex::new(Some(runtime)) }),
+            Err(error) => {
+                runtime.shutdown_background();
+                Err(error)
+            }
+        }
+    }
+
+    fn handle(&self) -> Option<Handle> {
+        lock(&self.runtime).as_ref().map(|runtime| runtime.handle().clone())
+    }
+
+    /// Stops like a crash and kills the runners. With `wait`, returns only once the threads have ended, or after it.
+    fn halt(&self, wait: Option<Duration>) {
+        self.parts.view.consensus.iter().for_each(|consensus| consensus.end_leadership());
+        self.parts.pool.abort();
+        let runtime = lock(&self.runtime).take();
+        match (runtime, wait) {
+            (Some(runtime), Some(wait)) => runtime.shutdown_timeout(wait),
+            (Some(runtime), None) => runtime.shutdown_background(),
+            (None, _) => {}
+        }
+        if let Some(storage) = &self.parts.view.storage {
+            storage.halt();
+        }
+    }
+}
+
+pub struct Node {
+    life: Mutex<Arc<Life>>,
+    /// What no restart changes.
+    options: NodeOptions,
+    address: String,
+    client_address: String,
+    served: dashboard::Served,
+    entry: Mutex<Option<Entry>>,
+    wants_leadership: AtomicBool,
+    /// Held while the parts are replaced.
+    transition: Mutex<()>,
+    is_restarting: AtomicBool,
+    is_stopping: AtomicBool,
+    has_ended: AtomicBool,
     failure: OnceLock<Error>,
     on_failure: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     still: Mutex<Option<Freeze>>,
@@ -62,43 +127,72 @@ impl Node {
             .map_err(|problem| Error::config("name", problem))?;
         check_offer(&options)?;
         crate::platform::limits::allow_open_files();
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(threads())
-            .thread_name(format!("hustings-{}", options.name))
-            .enable_all()
-            .build()
-            .map_err(|e| Error::Runner { problem: format!("no threads: {e}") })?;
-        let started = start_on(&runtime, options).await;
-        match started {
-            Ok(Ok(parts)) => {
-                let handle = runtime.handle().clone();
-                let node = Arc::new(Node {
-                    parts,
-                    runtime: Mutex::new(Some(runtime)),
-                    still: Mutex::default(),
-                    failure: OnceLock::new(),
-                    on_failure: Mutex::default(),
-                });
-                let (view, lifecycle) = (node.parts.view.clone(), node.parts.lifecycle.clone());
-                spawn_on(&handle, end_when_broken(Arc::downgrade(&node), view, lifecycle));
-                Ok(node)
-            }
-            Ok(Err(error)) => {
-                runtime.shutdown_background();
-                Err(error)
-            }
-            Err(join) => {
-                runtime.shutdown_background();
-                Err(Error::Consensus { problem: join.to_string() })
+        let life = Life::start(options, None).await?;
+        let parts = life.parts.clone();
+        let node = Arc::new(Node {
+            life: Mutex::new(Arc::new(life)),
+            options: parts.options.clone(),
+            address: parts.view.me.address.clone(),
+            client_address: parts.view.me.address_for_clients().to_owned(),
+            served: parts.served.clone(),
+            entry: Mutex::default(),
+            wants_leadership: false.into(),
+            transition: Mutex::default(),
+            is_restarting: false.into(),
+            is_stopping: false.into(),
+            has_ended: false.into(),
+            still: Mutex::default(),
+            failure: OnceLock::new(),
+            on_failure: Mutex::default(),
+        });
+        node.watch();
+        Ok(node)
+    }
+
+    fn life(&self) -> Arc<Life> {
+        lock(&self.life).clone()
+    }
+
+    fn parts(&self) -> Arc<Parts> {
+        self.life().parts.clone()
+    }
+
+    /// The parts, once no restart is in progress.
+    async fn settled(&self) -> Arc<Parts> {
+        while self.is_restarting.load(SeqCst) {
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+        self.parts()
+    }
+
+    /// Calls the parts; if they are replaced meanwhile, calls the new ones.
+    async fn call<T, F>(&self, call: impl Fn(Arc<Parts>) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        loop {
+            let parts = self.settled().await;
+            match call(parts.clone()).await {
+                Err(_) if !Arc::ptr_eq(&parts, &self.settled().await) => {}
+                Err(_) if self.failure.get().is_some() => return Err(self.stopped()),
+                answer => return answer,
             }
         }
+    }
+
+    async fn ask<T>(&self, request: impl Fn(oneshot::Sender<T>) -> Request) -> Result<T> {
+        self.call(|parts| {
+            let request = &request;
+            async move { parts.driver.ask(request).await }
+        })
+        .await
     }
 
     /// Founds or joins a cluster in the background. [`Node::wait_ready`] reports the outcome.
     pub fn enter(&self, mut entry: Entry) -> Result<()> {
         entry.founders.sort();
         entry.founders.dedup();
-        let me = &self.parts.view.me.address;
+        let me = &self.address;
         // A node that has its log founds nothing, and may have moved since the list was written.
         if !self.is_founded() && !entry.founders.is_empty() && !entry.founders.contains(me) {
             let problem =
@@ -109,36 +203,40 @@ impl Node {
             address::check(address)?;
         }
         let votes = !entry.founders.is_empty() || entry.join.is_empty() || entry.voter;
-        if self.parts.view.consensus.is_none() && votes {
+        if self.parts().view.consensus.is_none() && votes {
             let problem = "this node was made a worker (may_vote=False, or the certificate of a \
                            worker), it cannot vote";
             return Err(Error::InvalidPeers { problem: problem.to_owned() });
         }
-        self.parts.view.set_voting(votes);
-        self.spawn(self.parts.joiner.clone().enter(entry))
+        self.parts().view.set_voting(votes);
+        *lock(&self.entry) = Some(entry.clone());
+        self.spawn(self.parts().joiner.clone().enter(entry))
     }
 
     /// Waits until the leader has admitted this node.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<()> {
         let ready = async {
             loop {
-                if self.parts.leader.is_connected() {
+                let parts = self.settled().await;
+                if let Some(error) = self.failure.get() {
+                    return Err(error.clone());
+                }
+                if parts.leader.is_connected() {
                     return Ok(());
                 }
-                let fatal = self.parts.view.refusal();
-                if let Some(error) = self.failure.get().cloned().or(fatal) {
+                if let Some(error) = parts.view.refusal() {
                     return Err(error);
                 }
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                tokio::time::sleep(CHECK_EVERY).await;
             }
         };
         match tokio::time::timeout(timeout, ready).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let trouble = self.parts.view.trouble();
+                let trouble = self.parts().view.trouble();
                 let last = if trouble.is_empty() { trouble } else { format!("; last: {trouble}") };
                 let what =
-                    format!("node {} to be admitted by a leader{last}", self.parts.view.me.name);
+                    format!("node {} to be admitted by a leader{last}", self.parts().view.me.name);
                 Err(Error::WaitTimeout { what, waited: timeout })
             }
         }
@@ -147,15 +245,15 @@ impl Node {
     /// Registers a function under a name and tells the leader at once.
     pub fn register(&self, name: String, source: FunctionSource) -> Result<()> {
         wire::check_name("name", &name).map_err(|p| Error::config("name", p))?;
-        self.parts.functions.register(name, source, &self.parts.config.limits)?;
-        self.parts.driver.handle(Event::RegistryChanged);
+        self.parts().functions.register(name, source, &self.parts().config.limits)?;
+        self.parts().driver.handle(Event::RegistryChanged);
         Ok(())
     }
 
     /// Declares a schedule in this node's code.
     pub fn declare(&self, schedule: Schedule) -> Result<()> {
-        self.parts.functions.declare(schedule)?;
-        self.parts.driver.handle(Event::RegistryChanged);
+        self.parts().functions.declare(schedule)?;
+        self.parts().driver.handle(Event::RegistryChanged);
         Ok(())
     }
 
@@ -166,18 +264,20 @@ impl Node {
         source: FunctionSource,
         options: OwnOptions,
     ) -> Result<()> {
-        self.parts.functions.set_options(name.clone(), options);
+        self.parts().functions.set_options(name.clone(), options);
         self.register(name, source)
     }
 
     /// Stops the node: refuses new work, hands leadership and queued tasks over, and waits up to `grace` for running
     /// tasks. Returns true if no task was interrupted.
     pub async fn stop(&self, grace: Duration) -> bool {
-        if self.runtime.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+        self.is_stopping.store(true, SeqCst);
+        let parts = self.settled().await;
+        if self.is_stopped() {
             return true;
         }
-        self.parts.lifecycle.stopping.store(true, Ordering::Release);
-        let shutdown = self.parts.shutdown.clone();
+        parts.lifecycle.stopping.store(true, SeqCst);
+        let shutdown = self.parts().shutdown.clone();
         let drained = match self.handle() {
             Some(handle) => {
                 let draining = drain_on(&handle, shutdown, grace);
@@ -185,11 +285,11 @@ impl Node {
             }
             None => true,
         };
-        self.parts.history.push(Record::new(RecordKind::NodeStopped));
-        if let Some(consensus) = &self.parts.view.consensus {
+        self.parts().history.push(Record::new(RecordKind::NodeStopped));
+        if let Some(consensus) = &parts.view.consensus {
             consensus.shutdown().await;
         }
-        if let Some(storage) = &self.parts.view.storage {
+        if let Some(storage) = &parts.view.storage {
             storage.close().await;
         }
         self.close_runners().await;
@@ -199,26 +299,23 @@ impl Node {
 
     /// Lets idle runners exit in order and kills the others. The node runs no task afterwards.
     pub async fn close_runners(&self) {
-        self.parts.pool.stop(Duration::ZERO).await;
+        self.parts().pool.stop(Duration::ZERO).await;
     }
 
     /// Ends the grace period of the current or the next stop: running tasks are handed back at once.
     pub fn hurry(&self) {
-        self.parts.lifecycle.hurry.notify_one();
+        self.parts().lifecycle.hurry.notify_one();
     }
 
     /// Stops at once like a crash and kills the runners. With a data directory, waits for the sync in progress.
     pub fn abort(&self) {
-        self.parts.view.consensus.iter().for_each(|consensus| consensus.end_leadership());
-        self.parts.pool.abort();
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(runtime) = runtime {
-            runtime.shutdown_background();
-        }
-        if let Some(storage) = &self.parts.view.storage {
-            storage.halt();
-        }
-        self.parts.values.clear();
+        self.has_ended.store(true, SeqCst);
+        let life = {
+            let _transition = lock(&self.transition);
+            self.life()
+        };
+        life.halt(None);
+        life.parts.values.clear();
         // A frozen node must not send anything when it is aborted, so it resumes only after its runtime is shut down.
         self.resume();
     }
@@ -254,6 +351,7 @@ impl Node {
     /// Stops all threads of the node, but not its runners, as SIGSTOP stops a process. Blocks briefly. A second call
     /// has no effect.
     pub fn freeze(&self) -> Result<()> {
+        let _transition = lock(&self.transition);
         let handle = self.handle().ok_or_else(|| self.stopped())?;
         let mut still = self.still.lock().unwrap_or_else(PoisonError::into_inner);
         if still.is_none() {
@@ -270,19 +368,22 @@ impl Node {
 
     /// Cuts this node's links to `others` in both directions, and repairs all other links.
     pub fn isolate(&self, others: Vec<NodeId>) -> Result<()> {
-        let links = self.parts.status.faults.injector.table();
+        let parts = self.parts();
+        let links = parts.status.faults.injector.table();
         links.heal();
         links.partition(&[vec![self.id()], others])
     }
 
     /// Sets or removes faults. Unlike a client, the node's own process needs no `allow_faults` for that.
     pub fn inject_faults(&self, request: proto::InjectFaultsRequest) -> Result<()> {
-        self.parts.status.faults.apply(request)
+        self.parts().status.faults.apply(request)
     }
 
     /// From now on, this node claims a leadership whenever it leads.
     pub fn want_leadership(&self) {
-        if let (Some(consensus), Some(handle)) = (&self.parts.view.consensus, self.handle()) {
+        self.wants_leadership.store(true, SeqCst);
+        let life = self.life();
+        if let (Some(consensus), Some(handle)) = (&life.parts.view.consensus, life.handle()) {
             let _in_runtime = handle.enter();
             consensus.want_leadership();
         }
@@ -290,27 +391,30 @@ impl Node {
 
     /// Ends the current leadership, if any. This node goes on leading, and claims a new one.
     pub fn expire_leadership(&self) {
-        self.parts.view.consensus.iter().for_each(|consensus| consensus.expire_leadership());
+        self.parts().view.consensus.iter().for_each(|consensus| consensus.expire_leadership());
     }
 
     /// The token of the leadership that this node holds right now.
     pub fn held_leadership(&self) -> Option<u64> {
-        self.parts.view.consensus.as_ref()?.held_leadership()
+        self.parts().view.consensus.as_ref()?.held_leadership()
     }
 
     /// Waits until [`Node::held_leadership`] differs from `known`, for at most `timeout`.
     pub async fn leadership_change(&self, known: Option<u64>, timeout: Duration) {
-        match &self.parts.view.consensus {
-            Some(consensus) => {
-                let _ = tokio::time::timeout(timeout, consensus.leadership_change(known)).await;
+        let changed = async {
+            while self.held_leadership() == known {
+                match self.parts().view.consensus.clone() {
+                    Some(consensus) => consensus.leadership_change(known).await,
+                    None => std::future::pending().await,
+                }
             }
-            None => tokio::time::sleep(timeout).await,
-        }
+        };
+        let _ = tokio::time::timeout(timeout, changed).await;
     }
 
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
-        let shutdown = self.parts.shutdown.clone();
+        let shutdown = self.settled().await.shutdown.clone();
         let Some(handle) = self.handle() else { return Err(self.stopped()) };
         let drained = drain_on(&handle, shutdown, timeout);
         drained.await.map_err(|_| self.stopped())
@@ -318,10 +422,11 @@ impl Node {
 
     /// The cluster as this node sees it.
     pub async fn status(&self) -> Result<proto::StatusResponse> {
-        if self.handle().is_none() {
+        if self.is_stopped() {
             return Err(self.stopped());
         }
-        self.parts.status.current().await.map_err(|_| self.stopped())
+        self.call(|parts| async move { parts.status.current().await.map_err(|_| self.stopped()) })
+            .await
     }
 
     /// At most `limit` tasks that this node knows, in one state or in all.
@@ -331,81 +436,85 @@ impl Node {
         limit: usize,
     ) -> Result<proto::ListTasksResponse> {
         let filter = state.unwrap_or(proto::TaskState::Unspecified);
-        let query =
-            TaskQuery { filter, wanted: Vec::new(), after: None, limit, only: Default::default() };
-        self.parts.driver.ask(|answer| Request::Tasks(query, answer)).await
+        let query = || TaskQuery {
+            filter,
+            wanted: Vec::new(),
+            after: None,
+            limit,
+            only: Default::default(),
+        };
+        self.ask(|answer| Request::Tasks(query(), answer)).await
     }
 
     /// The `limit` tasks that were accepted last, with their histories, as this node knows them.
     pub async fn latest_tasks(&self, limit: usize) -> Result<proto::ListTasksResponse> {
-        self.parts.driver.ask(|answer| Request::LatestTasks(limit, answer)).await
+        self.ask(|answer| Request::LatestTasks(limit, answer)).await
     }
 
     /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads.
     pub async fn node_requests(&self) -> Result<Option<(NodeRequests, usize)>> {
-        self.parts.driver.ask(Request::NodeRequests).await
+        self.ask(Request::NodeRequests).await
     }
 
     /// Proposes the next revision of the requests for nodes. [`Node::node_requests`] shows whether it counts.
     pub fn request_nodes(&self, next: NodeRequests) {
-        self.parts.driver.tell(Input::Request(Request::RequestNodes(next)));
+        self.parts().driver.tell(Input::Request(Request::RequestNodes(next)));
     }
 
     /// Sets further addresses at which this node asks to join whenever no leader reaches it.
     pub fn set_contacts(&self, addresses: &[String]) -> Result<()> {
-        *lock(&self.parts.joiner.contacts) = address::check_all(addresses)?;
+        *lock(&self.parts().joiner.contacts) = address::check_all(addresses)?;
         Ok(())
     }
 
     /// History records after `seq`, oldest first, at most [`history::MAX_READ`].
     pub fn records_after(&self, seq: u64) -> Vec<proto::Record> {
-        let (rows, _) = self.parts.history.after(seq, history::MAX_READ);
+        let (rows, _) = self.parts().history.after(seq, history::MAX_READ);
         rows.iter().map(|row| status::record_out(row)).collect()
     }
 
     /// True if the log contains the voters. After `bind`, true means that the node restarted with its data.
     pub fn is_founded(&self) -> bool {
-        self.parts.view.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
+        self.parts().view.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
     }
 
     /// The address for other nodes.
     pub fn address(&self) -> &str {
-        &self.parts.view.me.address
+        &self.address
     }
 
     /// The address for clients.
     pub fn client_address(&self) -> &str {
-        self.parts.view.me.address_for_clients()
+        &self.client_address
     }
 
     /// The HTTP endpoints of this node.
     pub fn served(&self) -> &dashboard::Served {
-        &self.parts.served
+        &self.served
     }
 
     pub fn id(&self) -> NodeId {
-        self.parts.view.me.id
+        self.parts().view.me.id
     }
 
     pub fn name(&self) -> &str {
-        &self.parts.view.me.name
+        &self.options.name
     }
 
     /// True after a stop or an abort.
     pub fn is_stopped(&self) -> bool {
-        self.handle().is_none()
+        self.has_ended.load(SeqCst)
     }
 
     fn stopped(&self) -> Error {
         if let Some(error) = self.failure.get() {
             return error.clone();
         }
-        Error::Stopped { what: format!("node {}", self.parts.view.me.name) }
+        Error::Stopped { what: format!("node {}", self.parts().view.me.name) }
     }
 
     fn handle(&self) -> Option<Handle> {
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
-        runtime.as_ref().map(|runtime| runtime.handle().clone())
+        self.life().handle()
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<()> {
@@ -432,39 +541,6 @@ fn check_offer(options: &NodeOptions) -> Result<()> {
         })?;
     }
     Ok(())
-}
-
-/// Stops the node when its storage or Raft fails: it must not vote or confirm anything afterwards.
-async fn end_when_broken(node: Weak<Node>, view: Arc<ClusterView>, lifecycle: Arc<Lifecycle>) {
-    let storage = async {
-        match &view.storage {
-            Some(storage) => storage.health().wait().await,
-            None => std::future::pending().await,
-        }
-    };
-    let raft = async {
-        match &view.consensus {
-            Some(consensus) => consensus.ended().await,
-            None => std::future::pending().await,
-        }
-    };
-    let error = tokio::select! {
-        biased;
-        error = storage => error,
-        error = raft => {
-            // Raft also ends if its stores fail. The storage error is then the more precise one.
-            view.storage.as_ref().and_then(|s| s.health().failure().cloned()).unwrap_or(error)
-        }
-        error = lifecycle.fatal.wait() => error,
-    };
-    if lifecycle.stopping.load(Ordering::Acquire) || lifecycle.removed.load(Ordering::Acquire) {
-        return;
-    }
-    let Some(node) = node.upgrade() else { return };
-    if view.storage.as_ref().is_some_and(|storage| storage.health().failure().is_some()) {
-        node.parts.history.push(Record::new(RecordKind::StorageFailed).detail(error.to_string()));
-    }
-    node.fail(error);
 }
 
 impl Drop for Node {

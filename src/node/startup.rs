@@ -5,6 +5,7 @@ use crate::blobs::local::{LocalCopies, Medium};
 use crate::blobs::{Values, ValuesOptions};
 use crate::clock::Clock;
 use crate::dashboard::{Scrape, Served};
+use crate::disk_watch::DiskWatch;
 use crate::driver::committer::{Commit, Committer};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::own_worker::{OwnLeader, OwnWorker};
@@ -16,6 +17,7 @@ use crate::membership::admission::AdmissionCalls;
 use crate::membership::envelope::EnvelopeCheck;
 use crate::membership::founding::FoundingState;
 use crate::membership::renewal::Renewal;
+use crate::membership::seats::Seats;
 use crate::membership::{ClusterView, Joiner, Lifecycle};
 use crate::metrics::tasks::SharedTally;
 use crate::metrics::{Metrics, Sources};
@@ -57,11 +59,11 @@ use crate::tls::authority::Authority;
 use crate::upkeep::{Scoring, warm_up};
 use hustings_core::config::{Config, Limits};
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::messages::{Ended, Event};
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
-use hustings_core::values::capacity::Capacity;
+use hustings_core::values::capacity::{Capacity, fit_log};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -91,21 +93,70 @@ pub(crate) struct Parts {
     pub status: Arc<StatusService>,
     pub shutdown: Arc<Shutdown>,
     pub served: Served,
+    pub stores: Stores,
+    pub medium: Medium,
+    /// The options for a restart at the same addresses.
+    pub options: NodeOptions,
+}
+
+/// What a node keeps when it restarts within its process.
+#[derive(Clone)]
+pub(crate) struct Inherited {
+    functions: Arc<OwnFunctions>,
+    history: Arc<History>,
+    ends_ms: u64,
+    pub log: Option<KeptLog>,
+}
+
+/// The data of a node without a data directory that goes on with its log.
+#[derive(Clone)]
+pub(crate) struct KeptLog {
+    pub node: NodeId,
+    pub cluster: ClusterId,
+    pub stores: Stores,
+    pub medium: Medium,
+}
+
+impl Inherited {
+    pub(crate) fn of(parts: &Parts) -> Self {
+        let (functions, history) = (parts.functions.clone(), parts.history.clone());
+        Inherited { functions, history, ends_ms: parts.view.me.ends_ms, log: None }
+    }
 }
 
 /// Starts all parts of the node. Each gets the handles that it uses.
-pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
+pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>) -> Result<Parts> {
     let clock = Clock::start();
     let listeners = Listeners::open(&options).await?;
     if listeners.is_worker() {
         options.may_vote = false;
     }
+    listeners.pin(&mut options);
+    let pinned = options.clone();
     let spans = spans::open(options.otlp.as_deref(), &options.name)?;
     let (storage, stores) = open_storage(options.disk.clone()).await?;
-    let capacity = Capacity::new(usable_memory(), storage.as_ref().and_then(|s| s.capacity()));
-    let me = member_of(&options, &listeners, storage.as_ref().map(|s| s.identity()), capacity);
+    let space = storage.as_ref().and_then(|storage| storage.space());
+    let capacity = Capacity::new(usable_memory(), space.map(|space| space.capacity));
+    space.iter().for_each(|space| fit_log(&mut options.config.limits, space.capacity));
+    let mut me = member_of(&options, &listeners, storage.as_ref().map(|s| s.identity()), capacity);
+    let medium = storage.clone().map_or_else(Medium::default, Medium::Disk);
+    let (stores, medium, cluster) = match inherited.as_ref().and_then(|it| it.log.clone()) {
+        Some(KeptLog { node, cluster, stores, medium }) => {
+            me.id = node;
+            (stores, medium, Some(cluster))
+        }
+        None => (stores, medium, None),
+    };
     let (config, allow_pickle) = (Arc::new(options.config), options.allow_pickle);
     let history = Arc::new(History::new(me.id, &me.name, config.limits.events));
+    let functions = match inherited {
+        Some(inherited) => {
+            history.inherit(&inherited.history);
+            me.ends_ms = inherited.ends_ms;
+            inherited.functions
+        }
+        None => Arc::new(OwnFunctions::new(allow_pickle, Clock::wall_us() / 1_000)),
+    };
     let (driver, inputs) = DriverHandle::new(&me.name);
 
     let message_bytes = peer_message_bytes(&config.limits);
@@ -115,6 +166,7 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
     let behind = Arc::new(FaultyRaftTransport::new(peers.clone(), injector.clone()));
     let consensus = match options.may_vote {
         true => {
+            let stores = stores.clone();
             Some(start_consensus(&me, &config, &clock, &history, &driver, behind, stores).await?)
         }
         false => None,
@@ -123,15 +175,14 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
         history.learn_name(id, &voter.name);
     }
     let state = consensus.as_ref().map_or_else(Replica::default, |c| c.state());
-    let medium = storage.clone().map_or_else(Medium::default, Medium::Disk);
     let view = ClusterView::new(me.clone(), consensus.clone(), peers, storage);
+    cluster.into_iter().for_each(|cluster| view.belong(cluster));
     let leader = LeaderTracker::new(&me, consensus.clone());
     let lifecycle = Arc::new(Lifecycle::default());
 
     let python = (options.runner_argv, options.runner_env, options.threads);
     let socket = RunnerSocket::open()?;
     let (pool, ends) = start_pool(&config, &me, allow_pickle, python, &driver, socket.name());
-    let functions = Arc::new(OwnFunctions::new(allow_pickle, Clock::wall_us() / 1_000));
     let values = Values::start(ValuesOptions {
         me: me.id,
         config: config.clone(),
@@ -143,7 +194,7 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
             injector: injector.clone(),
             cluster: view.cluster_id.clone(),
         }),
-        local: LocalCopies::open(&me.name, clock.clone(), state.clone(), medium)?,
+        local: LocalCopies::open(&me.name, clock.clone(), state.clone(), medium.clone())?,
         cache_bytes: capacity.memory / CACHE_SHARE,
     });
 
@@ -185,6 +236,7 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
         founding: FoundingState::default(),
         dialler: dialler.clone(),
         message_bytes,
+        lifecycle: lifecycle.clone(),
     });
     let faults = Arc::new(FaultService {
         me: me.clone(),
@@ -214,6 +266,7 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
             leader: leader.clone(),
             lifecycle: lifecycle.clone(),
             functions: functions.clone(),
+            values: values.clone(),
             faults,
             refusals: Arc::default(),
         }),
@@ -228,6 +281,9 @@ pub(crate) async fn start(mut options: NodeOptions) -> Result<Parts> {
             spans: spans.clone(),
         }),
         served: listeners.served(),
+        stores,
+        medium,
+        options: pinned,
         config,
         view,
         driver,
@@ -303,7 +359,19 @@ fn services(
         envelopes: envelopes.clone(),
         inlet: parts.joiner.listening.inlet.clone(),
     };
+    let seats = Arc::new(Seats {
+        admission: admission.clone(),
+        leader: leader.clone(),
+        history: parts.history.clone(),
+        clock: parts.joiner.clock.clone(),
+        began_empty: parts.stores.last_log().is_none().then(|| parts.joiner.clock.now()),
+        reported: Default::default(),
+    });
+    if let Some(consensus) = view.consensus.clone() {
+        spawn(seats.clone().call_replacements(consensus));
+    }
     let peer = Peer {
+        seats,
         config: config.clone(),
         view: view.clone(),
         envelopes,
@@ -361,6 +429,20 @@ fn spawn_upkeep(
 ) {
     let Parts { config, driver, leader, pool, .. } = parts;
     spawn(leader.clone().follow(driver.clone()));
+    if let Some(storage) = parts.view.storage.clone() {
+        let history = parts.history.clone();
+        let watch = DiskWatch {
+            storage,
+            consensus: parts.view.consensus.clone(),
+            driver: Some(driver.clone()),
+            clock: clock.clone(),
+            timeout: config.limits.disk_timeout,
+            records: Box::new(move |record| {
+                history.push(record);
+            }),
+        };
+        spawn(watch.run());
+    }
     let scoring = Scoring {
         config: config.clone(),
         clock,

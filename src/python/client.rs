@@ -518,6 +518,38 @@ impl Client {
         self.ask(py, |home| async move { home.client.drain(&address, grace).await })
     }
 
+    /// Asks all voters why there is no leader. With `force`, continues the cluster from its latest log if the answers
+    /// allow that. `lost` are names of voters that will not return.
+    #[pyo3(signature = (lost=vec![], *, force=false, timeout=10.0))]
+    fn survey<'py>(
+        &self,
+        py: Python<'py>,
+        lost: Vec<String>,
+        force: bool,
+        timeout: f64,
+    ) -> PyResult<Bound<'py, PyDict>> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        let survey = self.ask(py, |home| async move {
+            match force {
+                true => home.client.force_new_cluster(&lost, timeout).await,
+                false => home.client.survey(&lost).await,
+            }
+        });
+        super::recovery::survey_dict(py, survey?)
+    }
+
+    /// Writes a backup. `timeout` is the longest time without progress.
+    fn backup<'py>(
+        &self,
+        py: Python<'py>,
+        file: std::path::PathBuf,
+        timeout: f64,
+    ) -> PyResult<Bound<'py, PyDict>> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        let summary = self.ask(py, |home| async move { home.client.backup(&file, timeout).await });
+        super::recovery::summary_dict(py, summary?)
+    }
+
     fn undrain(&self, py: Python<'_>, address: String, timeout: f64) -> PyResult<()> {
         let timeout = parse_seconds(py, "timeout", timeout)?;
         self.ask(py, |home| async move { home.client.undrain(&address, timeout).await })

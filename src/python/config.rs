@@ -55,9 +55,16 @@ pub(super) fn config_from(overrides: Option<&Bound<'_, PyAny>>) -> PyResult<Conf
 
 fn apply(config: &mut Config, overrides: &Bound<'_, PyAny>) -> PyResult<()> {
     let py = overrides.py();
+    let mut names = Vec::new();
     for pair in overrides.call_method0("items")?.try_iter()? {
         let (name, value): (String, Bound<'_, PyAny>) = pair?.extract()?;
         set(config, &name, &value)?.map_err(|error| errors::raise(py, error))?;
+        names.push(name);
+    }
+    let is_given = |wanted: &str| names.iter().any(|name| name == wanted);
+    // A user who sets the lease has decided how long a silent node is waited for.
+    if is_given("limits.worker_lease_s") && !is_given("limits.worker_patience_s") {
+        config.limits.worker_patience = config.limits.worker_lease;
     }
     config.validate().map_err(|error| errors::raise(py, error))
 }

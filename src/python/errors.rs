@@ -48,6 +48,8 @@ fn class_name(error: &Error) -> &'static str {
         Error::TaskNotRegistered { .. } => "TaskNotRegisteredError",
         Error::TaskNotFound { .. } => "TaskNotFoundError",
         Error::ValueLost { .. } => "TaskLostError",
+        Error::TaskForgotten { .. } => "TaskForgottenError",
+        Error::Diverged { .. } => "DivergedError",
         Error::PayloadTooLarge { .. } => "PayloadTooLargeError",
         Error::Stream { .. } => "StreamError",
         Error::CodecRefused { .. } => "CodecRefusedError",
@@ -86,6 +88,7 @@ fn attributes<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyDict
         }
         Error::TaskIdConflict { task }
         | Error::TaskIdExpired { task, .. }
+        | Error::TaskForgotten { task }
         | Error::TaskNotFound { task } => dict.set_item("task_id", task)?,
         Error::Unaccepted { tasks, .. } => dict.set_item("task_ids", tasks)?,
         Error::DuplicateTask { existing, .. } => dict.set_item("task_id", existing)?,

@@ -72,7 +72,7 @@ mod _core {
     #[pymodule_export]
     use super::records::event_fields;
     #[pymodule_export]
-    use super::recovery::force_new_cluster;
+    use super::recovery::{force_new_cluster, restore};
     #[pymodule_export]
     use super::resolver::_drain;
     #[pymodule_export]

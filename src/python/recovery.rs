@@ -1,12 +1,17 @@
-//! Recovers a cluster for the command line after a majority of its voters was lost permanently.
+//! Recoveries and backups for the command line and for local clusters.
 
 use super::errors;
+use hustings_core::election::recovery::Diagnosis;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
+use hustings_node::client::Survey;
+use hustings_node::clock::Clock;
 use hustings_node::storage::alone::{self, Survivor};
+use hustings_node::storage::backup::{self, Summary};
 use hustings_node::storage::disk::Disk;
 use hustings_node::storage::folder::Folder;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -28,6 +33,67 @@ pub(super) fn force_new_cluster(
         None => alone::examine(&disk),
     });
     done.map(told).map_err(|error| errors::raise(py, error))
+}
+
+/// Makes the empty folder `data_dir` the data directory of the only voter of a cluster that continues a backup.
+#[pyfunction]
+pub(super) fn restore(
+    py: Python<'_>,
+    file: PathBuf,
+    data_dir: PathBuf,
+) -> PyResult<Bound<'_, PyDict>> {
+    let now_ms = Clock::wall_us() / 1_000;
+    let restored = py.detach(|| backup::restore(&file, &Folder::new(&data_dir), now_ms));
+    summary_dict(py, restored.map_err(|error| errors::raise(py, error))?)
+}
+
+pub(super) fn summary_dict(py: Python<'_>, summary: Summary) -> PyResult<Bound<'_, PyDict>> {
+    let (dict, Summary { head, counts }) = (PyDict::new(py), summary);
+    dict.set_item("cluster_id", head.former.to_string())?;
+    dict.set_item("last_index", head.last_log.1)?;
+    dict.set_item("taken_at", head.wall_ms as f64 / 1_000.0)?;
+    dict.set_item("unfinished_tasks", counts.unfinished_tasks)?;
+    dict.set_item("outcomes", counts.outcomes)?;
+    dict.set_item("schedules", counts.schedules)?;
+    dict.set_item("values", counts.values)?;
+    Ok(dict)
+}
+
+pub(super) fn survey_dict(py: Python<'_>, survey: Survey) -> PyResult<Bound<'_, PyDict>> {
+    let dict = PyDict::new(py);
+    let (mut silent, mut chosen) = (Vec::new(), None);
+    let word = match survey.diagnosis {
+        Diagnosis::Led => "led",
+        Diagnosis::Electing => "electing",
+        Diagnosis::Empty => "empty",
+        Diagnosis::Unrelated { .. } => "unrelated",
+        Diagnosis::Waiting { silent: voters } => {
+            silent.extend(voters.into_iter().map(|voter| (voter.name, voter.address)));
+            "waiting"
+        }
+        Diagnosis::Force { survivor } => {
+            chosen = Some(survivor);
+            "force"
+        }
+    };
+    let seats = survey.standings.values().flat_map(|standing| &standing.voters).flatten();
+    let seats: Vec<&str> = seats.map(|(_, voter)| voter.name.as_str()).collect();
+    let nodes = survey.standings.iter().map(|(address, standing)| {
+        let node = PyDict::new(py);
+        node.set_item("id", standing.node.to_string())?;
+        node.set_item("name", &standing.info.name)?;
+        node.set_item("address", address)?;
+        node.set_item("cluster_id", standing.cluster.map(|id| id.to_string()))?;
+        node.set_item("has_seat", seats.contains(&standing.info.name.as_str()))?;
+        node.set_item("has_leader", standing.has_leader)?;
+        node.set_item("last_log", (!standing.voters.is_empty()).then_some(standing.last_log))?;
+        node.set_item("is_survivor", Some(standing.node) == chosen)?;
+        Ok(node)
+    });
+    dict.set_item("diagnosis", word)?;
+    dict.set_item("silent", silent)?;
+    dict.set_item("nodes", nodes.collect::<PyResult<Vec<_>>>()?)?;
+    Ok(dict)
 }
 
 fn parse(text: &str) -> Result<ClusterId> {

@@ -372,6 +372,9 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         "full" => Action::Full(one()?),
         "sync_error" => Action::SyncError(one()?),
         "slow_disk" => Action::SlowDisk(one()?, duration(py, "slow_disk", number(1)?)?),
+        "hung_disk" => Action::HungDisk(one()?),
+        "rollback" => Action::Rollback(one()?, duration(py, "rollback", number(1)?)?),
+        "suspend" => Action::Suspend(duration(py, "suspend", number(0)?)?),
         "heal" => Action::Heal,
         other => {
             let error = Error::config("script", format!("{other:?} is no action"));

@@ -49,6 +49,14 @@ pub enum Bug {
     SilenceRenews,
     /// A leadership is measured by a clock that stops while its node is frozen.
     LeaseClockStops,
+    /// A cluster is continued from its oldest log.
+    OlderLogContinued,
+    /// A voter that has lost confirmed entries stays under its id.
+    RollbackIgnored,
+    /// Nothing watches the disks, so a leader whose disk hangs stays.
+    HungDiskIgnored,
+    /// Clocks do not count the time of a suspend.
+    SuspendNotCounted,
     /// A disk reports a sync that did not happen.
     SyncForgets,
     /// The last record of a log is accepted although it was only partly written.
@@ -129,6 +137,14 @@ pub const TASK_BUGS: &[(&str, Bug)] = &[
     ("failed_input_ignored", Bug::FailedInputIgnored),
 ];
 
+/// Bugs of recoveries and of sick machines, for simulations with these faults.
+pub const RECOVERY_BUGS: &[(&str, Bug)] = &[
+    ("older_log_continued", Bug::OlderLogContinued),
+    ("rollback_ignored", Bug::RollbackIgnored),
+    ("hung_disk_ignored", Bug::HungDiskIgnored),
+    ("suspend_not_counted", Bug::SuspendNotCounted),
+];
+
 /// Bugs of large values, for simulations that have some.
 pub const VALUE_BUGS: &[(&str, Bug)] = &[
     ("copy_not_awaited", Bug::CopyNotAwaited),
@@ -154,7 +170,7 @@ const MISSED_MS: u64 = 300;
 
 impl Bug {
     pub fn parse(name: &str) -> Result<Self> {
-        let all = || BUGS.iter().chain(TASK_BUGS).chain(VALUE_BUGS).chain(HOURS_BUGS);
+        let all = || [BUGS, TASK_BUGS, VALUE_BUGS, HOURS_BUGS, RECOVERY_BUGS].into_iter().flatten();
         let found = all().find(|(known, _)| *known == name);
         found.map(|(_, bug)| *bug).ok_or_else(|| {
             let names: Vec<&str> = all().map(|(name, _)| *name).collect();

@@ -66,6 +66,8 @@ pub(crate) struct Chronicle {
     reigns: Vec<LeadershipPeriod>,
     loss: Option<Loss>,
     stepped_down: Option<Duration>,
+    /// The next leader is the first of a new cluster, whose terms may be lower.
+    is_new_cluster: bool,
 }
 
 impl Chronicle {
@@ -92,6 +94,10 @@ impl Chronicle {
         }
     }
 
+    pub(super) fn on_new_cluster(&mut self) {
+        self.is_new_cluster = true;
+    }
+
     pub(super) fn take_reigns(&mut self) -> Vec<LeadershipPeriod> {
         std::mem::take(&mut self.reigns)
     }
@@ -112,7 +118,8 @@ impl Chronicle {
     }
 
     fn on_leader(&mut self, world: &World, leader: NodeId, term: Term) {
-        let before = self.reigns.last();
+        let is_first = std::mem::take(&mut self.is_new_cluster);
+        let before = self.reigns.last().filter(|_| !is_first);
         if before.is_some_and(|reign| reign.term >= term) {
             return;
         }

@@ -471,6 +471,7 @@ impl Client {
                 let accepted = |entry: &Entry| entry.stage == Stage::Accepted;
                 if self.table.get(&task).is_some_and(accepted) {
                     self.remove(task);
+                    self.world.diary(|diary| diary.client_lost(task));
                     self.world.note(Fact::Task(TaskFact::Denied { task }));
                 }
             }

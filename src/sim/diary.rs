@@ -22,6 +22,8 @@ pub struct Diary {
     told: BTreeSet<TaskId>,
     /// The last entry that each node has reported. A node that restarts reports its entries again.
     committed: BTreeMap<Arc<str>, LogIndex>,
+    /// Tasks of which a recovery took something from the log. The checker does not judge them.
+    excused: BTreeSet<TaskId>,
     specs: BTreeMap<TaskId, Arc<TaskSpec>>,
 }
 
@@ -86,6 +88,19 @@ impl Diary {
         news
     }
 
+    /// A recovery took the entries after `common` from the log, which concerned `tasks`.
+    pub(crate) fn rewind(&mut self, common: LogIndex, mut tasks: BTreeSet<TaskId>) {
+        self.committed.values_mut().for_each(|last| *last = common.min(*last));
+        self.excused.append(&mut tasks);
+    }
+
+    /// A client was told that the cluster does not know its accepted task. That settles it if a recovery lost it.
+    pub(crate) fn client_lost(&mut self, task: TaskId) {
+        if self.excused.contains(&task) {
+            self.open.remove(&task);
+        }
+    }
+
     /// The task that was first submitted under this id. Used by a planted bug.
     pub fn first(&mut self, spec: &Arc<TaskSpec>) -> Arc<TaskSpec> {
         self.specs.entry(spec.id).or_insert_with(|| spec.clone()).clone()
@@ -98,7 +113,12 @@ impl Diary {
 
     /// Runs the checker. `drained`: every accepted task had time to finish.
     pub fn judge(&self, drained: bool) -> Verdict {
-        judge(&self.rows, drained && self.dropped == 0)
+        let is_whole = drained && self.dropped == 0;
+        if self.excused.is_empty() {
+            return judge(&self.rows, is_whole);
+        }
+        let rows = self.rows.iter().filter(|row| !self.excused.contains(&row.task));
+        judge(&Vec::from_iter(rows.cloned()), is_whole)
     }
 
     pub(crate) fn take_rows(&mut self) -> Vec<TaskRow> {

@@ -59,6 +59,12 @@ pub enum FailureKind {
     SlowDisk,
     /// The process dies and is restarted at another address, which another node may have had.
     Move,
+    /// All nodes are paused at the same time, as on one machine that is suspended.
+    Suspend,
+    /// No durable write to the node's disk returns.
+    HungDisk,
+    /// A follower restarts with a copy of its disk from a while ago.
+    Rollback,
 }
 
 impl FailureKind {
@@ -66,6 +72,7 @@ impl FailureKind {
     pub fn needs_disk(self) -> bool {
         use FailureKind as K;
         matches!(self, K::PowerCut | K::Torn | K::Rot | K::Full | K::SyncError | K::SlowDisk)
+            || matches!(self, K::HungDisk | K::Rollback)
     }
 }
 
@@ -86,9 +93,12 @@ pub const FAILURE_KINDS: &[(&str, FailureKind)] = &[
     ("sync_error", FailureKind::SyncError),
     ("slow_disk", FailureKind::SlowDisk),
     ("move", FailureKind::Move),
+    ("suspend", FailureKind::Suspend),
+    ("hung_disk", FailureKind::HungDisk),
+    ("rollback", FailureKind::Rollback),
 ];
 
-/// Only one in this many power cuts happens, because each stops all voters.
+/// Only one in this many power cuts and suspends happens, because each stops all voters.
 const POWER_CUT_ONE_IN: usize = 4;
 
 impl FailureKind {
@@ -122,7 +132,7 @@ impl Director {
             if !harmless && spared && !self.majority_stays_without(&name) {
                 continue;
             }
-            if *kind == FailureKind::PowerCut
+            if matches!(kind, FailureKind::PowerCut | FailureKind::Suspend)
                 && (failures.spare_majority || chance.below(POWER_CUT_ONE_IN) > 0)
             {
                 continue;
@@ -131,8 +141,15 @@ impl Director {
                 continue;
             }
             self.fail(&name, *kind, &mut chance).await;
-            let repair = exponential(&mut chance, failures.mttr);
-            world.clock.sleep(repair.min(failures.mttr * 10)).await;
+            let length = exponential(&mut chance, failures.mttr).min(failures.mttr * 10);
+            match kind {
+                FailureKind::Suspend => self.perform(Action::Suspend(length)).await,
+                FailureKind::Rollback => {
+                    self.perform(Action::Rollback(Who::Named(name.clone()), length)).await;
+                }
+                _ => {}
+            }
+            world.clock.sleep(length).await;
             self.repair(&name, *kind).await;
         }
     }
@@ -192,6 +209,9 @@ impl Director {
             FailureKind::Rot => Action::Rot(who),
             FailureKind::Full => Action::Full(who),
             FailureKind::SyncError => Action::SyncError(who),
+            FailureKind::HungDisk => Action::HungDisk(who),
+            // These need their length, and end by themselves.
+            FailureKind::Suspend | FailureKind::Rollback => return,
             FailureKind::SlowDisk => Action::SlowDisk(who, ms(50) + ms(450).mul_f64(unit(chance))),
         };
         self.perform(action).await;
@@ -203,11 +223,12 @@ impl Director {
             FailureKind::Kill | FailureKind::Move => self.perform(Action::Restart(who)).await,
             FailureKind::Freeze => self.perform(Action::Resume(who)).await,
             FailureKind::Clock => self.perform(Action::ClockRate(who, 1.0)).await,
-            FailureKind::Handover => {}
+            FailureKind::Handover | FailureKind::Suspend | FailureKind::Rollback => {}
             FailureKind::Torn
             | FailureKind::Rot
             | FailureKind::Full
             | FailureKind::SyncError
+            | FailureKind::HungDisk
             | FailureKind::SlowDisk => {
                 self.repair_disk(name);
                 self.perform(Action::Restart(who)).await;

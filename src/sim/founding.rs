@@ -36,7 +36,7 @@ pub(super) async fn found(
         config: &config,
         transport: FounderWire { world: &world, me: &me, post: &post },
     };
-    founder.found().await
+    founder.found().await.map(drop)
 }
 
 impl FounderTransport for FounderWire<'_> {
@@ -56,6 +56,10 @@ impl FounderTransport for FounderWire<'_> {
         };
         let answered = tokio::time::timeout(self.post.clock.stretch(CALL), asking).await;
         answered.ok().and_then(Result::ok).ok_or_else(silent)
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        None
     }
 
     fn belong(&self, _cluster: ClusterId) {}

@@ -351,6 +351,7 @@ impl InlineCluster {
             }
             // The caller asks `is_wanted` instead, and reports are not kept.
             ToWorker::Kill(_)
+            | ToWorker::Abandon(_)
             | ToWorker::Settle(_)
             | ToWorker::Members(_)
             | ToWorker::Heartbeat => {}

@@ -31,9 +31,11 @@ mod moves;
 pub(crate) mod network;
 mod nodes;
 pub mod places;
+mod recovery;
 mod runners;
 pub mod scheduler;
 pub mod script;
+mod sickness;
 mod tampering;
 mod timetable;
 pub mod total_queue;
@@ -217,6 +219,11 @@ pub struct Run {
 }
 
 impl Spec {
+    /// True if a voter loses its log with its process.
+    fn is_in_memory(&self) -> bool {
+        !self.disk && !self.storage
+    }
+
     fn check(&self) -> Result<()> {
         self.config.validate()?;
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
@@ -290,7 +297,10 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     spec.config.score.seed = spec.seed;
     spec.config.election.max_voters = MAX_VOTERS;
     let voters: BTreeSet<NodeId> = (1..=spec.nodes as u64).map(NodeId).collect();
-    let observer = Observer::new(&spec.config, &spec.ways, longest_fault(&spec), voters);
+    let mut observer = Observer::new(&spec.config, &spec.ways, longest_fault(&spec), voters);
+    if spec.is_in_memory() {
+        observer.expect_recoveries(has_true_clocks(&spec));
+    }
     let recorder = Recorder::new(std::mem::take(&mut spec.recorded));
     let mut world = World::new(spec.ways.clone(), spec.bug, observer, recorder);
     (world.is_plain, world.positions) = (spec.config.election.plain, spec.positions.clone());
@@ -311,6 +321,7 @@ const FOUNDING_TIMEOUT: Duration = Duration::from_secs(300);
 /// Starts the nodes and their clients, lets the time pass, and repairs everything if that is asked for.
 async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
     let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
+    let is_in_memory = spec.is_in_memory();
     let config = Arc::new(spec.config);
     let loads: BTreeMap<Arc<str>, Loads> = names.iter().cloned().zip(spec.loads).collect();
     let nodes = Nodes::new(
@@ -346,6 +357,9 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
     }
     if spec.leaderships {
         spawn(leaderships::watch(world.clone()));
+    }
+    if is_in_memory {
+        spawn(recovery::operate(nodes.clone(), ledger.clone()));
     }
     let director = Director { nodes };
     spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
@@ -403,6 +417,7 @@ async fn end_nodes(world: &World) {
     world.places().iter().for_each(|place| place.life.end());
     for (_, post) in world.posts() {
         post.life.end();
+        post.disk.iter().for_each(|(disk, _)| disk.set_hung(false));
         post.consensus.shutdown().await;
     }
     world.clear();
@@ -453,6 +468,13 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
         logs,
         ..run
     }
+}
+
+/// True if no clock runs at a wrong rate.
+fn has_true_clocks(spec: &Spec) -> bool {
+    let mut kinds = spec.failures.iter().flat_map(|failures| &failures.kinds);
+    !kinds.any(|kind| *kind == FailureKind::Clock)
+        && !spec.script.iter().any(|step| matches!(step.action, Action::ClockRate(..)))
 }
 
 /// The longest time that faults add to a message, one way.

@@ -5,22 +5,24 @@ use crate::disk::{Down, SimulatedDisk};
 use crate::invariants::{Fact, TaskFact};
 use crate::loads::{Loads, ScoreFn, measure};
 use crate::network::Wire;
-use crate::places::{Place, Tenant};
+use crate::places::{Place, Tenant, live};
 use crate::work::{Work, content, word};
 use crate::world::{Incarnation, SimVoter, World};
 use crate::{founding, moves, timetable};
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::{LogIndex, NodeId, SessionId};
+use hustings_core::ids::{ClusterId, LogIndex, NodeId, SessionId};
 use hustings_core::messages::{Change, Event};
 use hustings_core::record::RecordKind;
 use hustings_core::record::{Cause, Record};
 use hustings_core::state::command::{AssignCause, Member};
 use hustings_node::blobs::local::Medium;
+use hustings_node::disk_watch::DiskWatch;
 use hustings_node::platform::random::random_u64;
-use hustings_node::platform::spawn;
-use hustings_node::raft::{Consensus, ConsensusOptions};
-use hustings_node::storage::raft_types::EncodedBatch;
+use hustings_node::platform::{lock, spawn};
+use hustings_node::raft::{Consensus, ConsensusOptions, Inconsistency};
+use hustings_node::storage::alone::force_in_memory;
+use hustings_node::storage::raft_types::{EncodedBatch, Voter};
 use hustings_node::storage::{Storage, Stores};
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +47,7 @@ enum Home {
 #[derive(Clone)]
 pub(crate) struct Nodes {
     pub(super) world: Arc<World>,
-    config: Arc<Config>,
+    pub(super) config: Arc<Config>,
     /// True if restarted nodes keep their log. Otherwise they return under a new id and take their old seat.
     disk: bool,
     /// True if log, vote and snapshots are on simulated disks, through the product's storage.
@@ -74,16 +76,48 @@ impl Nodes {
 
     /// Starts `names` as the first voters of one cluster, with the ids 1, 2, 3 and so on.
     pub(crate) async fn found(&self, names: &[Arc<str>]) -> Result<()> {
-        let members: BTreeMap<NodeId, Member> = (1..)
-            .map(NodeId)
-            .zip(names)
-            .map(|(id, name)| (id, member(&self.world, id, name)))
-            .collect();
-        for (id, name) in members.keys().zip(names) {
+        let founders: Vec<_> = (1..).map(NodeId).zip(names.iter().cloned()).collect();
+        self.start_founders(&founders).await?;
+        self.let_found(&founders).await
+    }
+
+    /// New ids for all voters.
+    pub(crate) fn new_founders(&self) -> Vec<(NodeId, Arc<str>)> {
+        let names = self.world.posts().into_iter().map(|(name, _)| name);
+        names.map(|name| (NodeId(NEWCOMERS + self.next_life()), name)).collect()
+    }
+
+    /// Starts the dead voters empty, and lets them found a new cluster in the background.
+    pub(crate) async fn found_again(&self, founders: Vec<(NodeId, Arc<str>)>) {
+        // A founding that fails is detected later, because nobody leads.
+        if self.start_founders(&founders).await.is_ok() {
+            let this = self.clone();
+            spawn(async move { this.let_found(&founders).await });
+        }
+    }
+
+    /// Starts the dead voter `post` as the only voter of a cluster that continues its log.
+    pub(crate) async fn continue_alone(&self, name: &Arc<str>, post: &SimVoter) -> Result<()> {
+        let voter = Voter { address: self.world.address_of(name), name: name.to_string() };
+        let (former, wall_ms) =
+            (ClusterId(self.next_life().into()), self.world.clock.today_us() / 1_000);
+        force_in_memory(&post.stores, former, (post.id, voter), wall_ms)?;
+        self.start(name, post.id, Home::Memory(post.stores.clone(), post.medium.clone())).await
+    }
+
+    async fn start_founders(&self, founders: &[(NodeId, Arc<str>)]) -> Result<()> {
+        for (id, name) in founders {
             self.start(name, *id, self.new_home()).await?;
         }
-        let addresses: Vec<String> = members.values().map(|m| m.address.clone()).collect();
-        let founding = members.into_values().filter_map(|me| {
+        Ok(())
+    }
+
+    async fn let_found(&self, founders: &[(NodeId, Arc<str>)]) -> Result<()> {
+        let members = founders.iter().map(|(id, name)| member(&self.world, *id, name));
+        let members: Vec<Member> = members.collect();
+        let mut addresses: Vec<String> = members.iter().map(|m| m.address.clone()).collect();
+        addresses.sort();
+        let founding = members.into_iter().filter_map(|me| {
             let (world, config, post) =
                 (self.world.clone(), self.config.clone(), self.world.post(&me.name)?);
             Some(founding::found(world, config, me, post, addresses.clone()))
@@ -142,6 +176,7 @@ impl Nodes {
             started,
         };
         spawn(self.clone().end_with_disk(name.clone(), post.clone()));
+        self.watch_log(name.clone(), post.clone());
         world.take_post(name, post.clone());
         world.note(Fact::Started { node: id });
         world.record(id, name, Record::new(RecordKind::NodeStarted));
@@ -156,9 +191,59 @@ impl Nodes {
             self.kill(name).await;
             return Ok(());
         };
+        self.watch_disk(name, &post, place.as_ref());
         spawn(watch_applied(world, name.clone(), post.clone(), place, number, changes));
         self.measure(name, post);
         Ok(())
+    }
+
+    fn watch_disk(&self, name: &Arc<str>, post: &SimVoter, place: Option<&Place>) {
+        let is_watched = self.world.bug != Some(Bug::HungDiskIgnored);
+        let Some((_, storage)) = post.disk.clone().filter(|_| is_watched) else { return };
+        let (world, id, name) = (self.world.clone(), post.id, name.clone());
+        let watch = DiskWatch {
+            storage,
+            consensus: Some(post.consensus.clone()),
+            driver: place.map(|place| place.driver.clone()),
+            clock: post.clock.clone(),
+            timeout: self.config.limits.disk_timeout,
+            records: Box::new(move |record| world.record(id, &name, record)),
+        };
+        spawn(live(post.life.clone(), watch.run()));
+    }
+
+    /// Lets a voter that has lost confirmed entries rejoin under a new id, as a real node does. Without a rollback of
+    /// its disk, no voter may find that, or that a leader contradicts it.
+    fn watch_log(&self, name: Arc<str>, post: SimVoter) {
+        let this = self.clone();
+        let watch = async move {
+            let found = tokio::select! {
+                biased;
+                () = post.life.over() => return,
+                found = post.consensus.inconsistency() => found,
+            };
+            let is_explained = matches!(found, Inconsistency::RolledBack { .. })
+                && lock(&this.world.rolled_back).contains(&post.id);
+            if !is_explained {
+                this.world.broken("G5", format!("{name} has lost what it confirmed: {found:?}"));
+            }
+            if this.world.bug != Some(Bug::RollbackIgnored) && this.kill(&name).await {
+                let id = NodeId(NEWCOMERS + this.next_life());
+                this.world.record(id, &name, Record::new(RecordKind::Rejoined));
+                if this.start(&name, id, this.new_home()).await.is_ok() {
+                    spawn(take_seat(this.world.clone(), name, id));
+                }
+            }
+        };
+        spawn(watch);
+    }
+
+    /// Gives the dead voter `name` an earlier copy of its disk.
+    pub(crate) fn replace_disk(&self, name: &Arc<str>, disk: SimulatedDisk) {
+        let Some(mut post) = self.world.post(name) else { return };
+        post.disk = post.disk.map(|(_, storage)| (disk, storage));
+        lock(&self.world.rolled_back).insert(post.id);
+        self.world.take_post(name, post);
     }
 
     /// Starts a node that does not vote, with an id of its own.
@@ -201,7 +286,8 @@ impl Nodes {
         life.end();
         self.world.record_fault(id, id, Record::fault(Cause::KILLED), 0.0);
         if let Some(post) = self.world.post(name) {
-            if let Some((_, storage)) = &post.disk {
+            if let Some((disk, storage)) = &post.disk {
+                disk.set_hung(false);
                 storage.halt();
             }
             post.consensus.shutdown().await;

@@ -190,7 +190,7 @@ impl Place {
 }
 
 /// Runs `work` until the process dies.
-async fn live(life: Arc<Incarnation>, work: impl Future<Output = ()>) {
+pub(crate) async fn live(life: Arc<Incarnation>, work: impl Future<Output = ()>) {
     tokio::select! {
         biased;
         () = life.over() => {}

@@ -14,6 +14,7 @@ use hustings_node::platform::random::random_u64;
 use hustings_node::platform::spawn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// The node that an action affects.
@@ -71,6 +72,12 @@ pub enum Action {
     SyncError(Who),
     /// Sets the time of durable writes on a node's disk; zero: the normal time.
     SlowDisk(Who, Duration),
+    /// No durable write to a node's disk returns, until the node is killed.
+    HungDisk(Who),
+    /// Copies the disk of a follower, and after this time restarts the node with that copy.
+    Rollback(Who, Duration),
+    /// Pauses all nodes for this time.
+    Suspend(Duration),
     /// Ends all faults of links.
     Heal,
 }
@@ -140,6 +147,8 @@ impl Director {
             | SyncError(who)
             | ClockRate(who, _)
             | SlowDisk(who, _)
+            | HungDisk(who)
+            | Rollback(who, _)
             | PowerCut(Some(who)) => exists(who),
             Lag(who) | Handover(Some(who)) => exists(who) && exists(&Who::Leader),
             Handover(None) => exists(&Who::Leader),
@@ -155,7 +164,7 @@ impl Director {
                             .is_some_and(|name| *group_of.entry(name).or_insert(group) == group)
                 })
             }
-            Restart(_) | Resume(_) | Reconnect(_) | PowerCut(None) | Heal => true,
+            Restart(_) | Resume(_) | Reconnect(_) | PowerCut(None) | Suspend(_) | Heal => true,
         }
     }
 
@@ -250,6 +259,9 @@ impl Director {
                     disk.set_slow((!slow.is_zero()).then_some(slow));
                 });
             }
+            Action::HungDisk(who) => self.name(&who).iter().for_each(|name| self.hang_disk(name)),
+            Action::Rollback(who, age) => self.roll_back_later(&who, age),
+            Action::Suspend(length) => drop(spawn(self.clone().suspend(length))),
             Action::Heal => {
                 world.table.heal();
                 world.lags().clear();
@@ -340,6 +352,16 @@ impl Director {
         }
     }
 
+    fn roll_back_later(&self, who: &Who, age: Duration) {
+        let Some(name) = self.name(who) else { return };
+        let Some(image) = self.take_image(&name) else { return };
+        let this = self.clone();
+        spawn(async move {
+            this.world().clock.sleep(age).await;
+            this.roll_back(&name, image).await;
+        });
+    }
+
     fn with_disk(&self, who: &Who, what: Cause, value: f64, act: impl FnOnce(&SimulatedDisk)) {
         let found = self.name(who).and_then(|name| self.nodes.disk(&name));
         if let Some((id, disk)) = found {
@@ -374,6 +396,7 @@ impl Director {
 
     /// Ends all faults.
     pub(super) async fn repair_all(&self) {
+        self.world().is_repaired.store(true, SeqCst);
         self.perform(Action::Heal).await;
         for name in self.world().names() {
             self.nodes.resume(&name);

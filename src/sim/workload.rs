@@ -60,6 +60,12 @@ impl Ledger {
         self.known.load(SeqCst)
     }
 
+    /// A recovery took the entries after `common` from the log.
+    pub(crate) fn rewind(&self, common: LogIndex) {
+        self.known.fetch_min(common, SeqCst);
+        self.last_term.store(0, SeqCst);
+    }
+
     /// Time and index of the acknowledged writes.
     pub(super) fn take_told(&self) -> Vec<(Duration, LogIndex)> {
         std::mem::take(&mut *self.told())
@@ -235,6 +241,7 @@ pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
     // With slow heartbeats, leaders change too slowly for the shortest interval to see more.
     let (every, lease) = (DISPATCH_EVERY.max(election.heartbeat / 4), election.dispatch_lease());
     let mut wall_leases: BTreeMap<NodeId, WallLease> = BTreeMap::new();
+    let mut groups = BTreeMap::new();
     loop {
         world.clock.sleep(every).await;
         let mut posts = world.living();
@@ -257,6 +264,10 @@ pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
             };
             // The lease is measured by the node's own clock, so it is only valid if that clock is right.
             if may && !post.clock.is_wrong() {
+                let known = groups.insert(post.id, view.voters.clone());
+                if known.is_none_or(|known| !Arc::ptr_eq(&known, &view.voters)) {
+                    world.note_group(post);
+                }
                 world.note(Fact::Dispatched { node: post.id, term: view.term });
             }
         }

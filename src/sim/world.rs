@@ -9,6 +9,7 @@ use crate::messages::Recorder;
 use crate::moves::Moves;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
 use crate::places::Place;
+use crate::recovery::Cut;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
 use hustings_core::ids::{FencingToken, NodeId, TaskId, Term};
@@ -149,6 +150,7 @@ pub struct Row {
 struct Seen {
     rows: Vec<Row>,
     dropped: u64,
+    faults: u64,
     trace: u64,
     messages: u64,
     task_bytes: u64,
@@ -171,6 +173,10 @@ pub struct World {
     pub(crate) positions: BTreeMap<String, Position>,
     /// Number of leaderships that scripts have held.
     pub(crate) leaderships: AtomicU64,
+    /// True once all faults have ended for good.
+    pub(crate) is_repaired: AtomicBool,
+    /// Voters whose disks were rolled back.
+    pub(crate) rolled_back: Mutex<BTreeSet<NodeId>>,
     /// Leaders and the voters that their entries do not reach.
     lags: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// The times of the script's steps that could not be performed.
@@ -212,6 +218,8 @@ impl World {
             is_plain: false,
             positions: BTreeMap::new(),
             leaderships: AtomicU64::new(0),
+            is_repaired: AtomicBool::new(false),
+            rolled_back: Mutex::default(),
             lags: Mutex::default(),
             skipped: Mutex::default(),
             ways,
@@ -373,6 +381,7 @@ impl World {
     pub fn record(&self, node: NodeId, name: &Arc<str>, record: Record) {
         let at_us = self.elapsed().as_micros() as u64;
         if record.kind == RecordKind::BecameLeader {
+            self.holder(node).iter().for_each(|post| self.note_group(post));
             self.note(Fact::Led { node, term: record.term });
         }
         if matches!(record.kind, RecordKind::HandoverStarted | RecordKind::Fault) {
@@ -387,6 +396,7 @@ impl World {
             self.waits(node);
         }
         let mut seen = lock(&self.seen);
+        seen.faults += u64::from(record.kind == RecordKind::Fault);
         if seen.rows.len() < MAX_ROWS {
             seen.rows.push(Row { at_us, node, name: name.clone(), record });
         } else {
@@ -398,6 +408,25 @@ impl World {
     pub(crate) fn record_fault(&self, writer: NodeId, subject: NodeId, fault: Record, value: f64) {
         let record = fault.subject(subject).value(value);
         self.record(writer, &self.name_of(writer), record);
+    }
+
+    /// Number of faults that began or ended so far.
+    pub(crate) fn faults(&self) -> u64 {
+        lock(&self.seen).faults
+    }
+
+    /// Tells the invariants the voters in the log of `post`. Raft uses them before they are committed.
+    pub(crate) fn note_group(&self, post: &SimVoter) {
+        let sets = post.consensus.voter_sets();
+        self.note(Fact::Appended(sets.iter().map(|set| set.iter().copied().collect()).collect()));
+    }
+
+    /// A recovery has cut the history off.
+    pub(crate) fn rewind(&self, cut: &Cut) {
+        self.read.store(cut.common, SeqCst);
+        lock(&self.chronicle).on_new_cluster();
+        let touched = lock(&self.observer).rewind(self.elapsed(), cut);
+        self.diary(|diary| diary.rewind(cut.common, touched));
     }
 
     /// Adds a message to the trace. Two runs with the same seed have the same trace.
@@ -462,7 +491,7 @@ impl World {
     }
 
     /// Reports a violation that is found only at the end.
-    pub(super) fn broken(&self, promise: &'static str, problem: String) {
+    pub(crate) fn broken(&self, promise: &'static str, problem: String) {
         let at = self.elapsed();
         lock(&self.observer).broken(promise, at, problem);
     }

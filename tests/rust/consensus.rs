@@ -1,6 +1,8 @@
 //! Tests real elections over loopback TCP. Every node has its own runtime: dropping it kills the node, and blocking it
 //! freezes the node.
 
+mod guards;
+
 use hustings_core::config::Config;
 use hustings_core::election::RaftRole;
 use hustings_core::election::handover::HandoverReason;
@@ -21,6 +23,7 @@ use hustings_node::proto::peer_service_server::{PeerService, PeerServiceServer};
 use hustings_node::raft::{Consensus, ConsensusOptions};
 use hustings_node::storage::Stores;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,7 +39,21 @@ const MESSAGE_BYTES: usize = 8 << 20;
 
 type Stream<T> = futures::stream::BoxStream<'static, Result<T, Status>>;
 
-struct Service(Arc<Consensus>);
+/// How many more answers to entries a node may send. Answers to heartbeats wait until it is `OPEN`.
+type Answers = Arc<AtomicU64>;
+const OPEN: u64 = u64::MAX;
+
+struct Service(Arc<Consensus>, Answers);
+
+async fn await_turn(allowed: Answers, lane: Lane) {
+    let take = |count: u64| match count {
+        OPEN => Some(OPEN),
+        _ => count.checked_sub(1).filter(|_| lane == Lane::Replication),
+    };
+    while allowed.fetch_update(SeqCst, SeqCst, take).is_err() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
 
 fn status(error: Error) -> Status {
     Status::internal(error.to_string())
@@ -77,6 +94,11 @@ impl PeerService for Service {
                 Err(status) => Err(Error::Consensus { problem: status.to_string() }),
             });
         let answers = self.0.on_append(lane, Box::pin(requests));
+        let allowed = self.1.clone();
+        let answers = answers.then(move |result| {
+            let turn = await_turn(allowed.clone(), lane);
+            async move { (turn.await, result).1 }
+        });
         let answers = answers.map(|result| match result {
             Ok(result) => Ok(proto::AppendResponse { result: Some(result) }),
             Err(error) => Err(status(error)),
@@ -168,6 +190,7 @@ struct TestNode {
     score: f64,
     consensus: Arc<Consensus>,
     runtime: Option<Runtime>,
+    answers: Answers,
     applied: Mutex<UnboundedReceiver<(LogIndex, Vec<Change>)>>,
 }
 
@@ -205,6 +228,8 @@ fn start_node(
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let (sender, applied) = unbounded_channel();
     let (leaders, records) = (leaders.clone(), records.clone());
+    let answers = Arc::new(AtomicU64::new(OPEN));
+    let allowed = answers.clone();
     let (consensus, address) = runtime.block_on(async move {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -225,7 +250,7 @@ fn start_node(
         })
         .await
         .unwrap();
-        let service = PeerServiceServer::new(Service(consensus.clone()))
+        let service = PeerServiceServer::new(Service(consensus.clone(), allowed))
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);
         let incoming =
@@ -237,7 +262,14 @@ fn start_node(
     consensus.set_score(score, Load::default());
     let member =
         Member { id: me, name: format!("n{id}"), address, voter: true, ..Member::default() };
-    TestNode { member, score, consensus, runtime: Some(runtime), applied: Mutex::new(applied) }
+    TestNode {
+        member,
+        score,
+        consensus,
+        runtime: Some(runtime),
+        answers,
+        applied: Mutex::new(applied),
+    }
 }
 
 /// The rows of history with their writer and wall time in microseconds.

@@ -17,6 +17,7 @@ mod security;
 mod simulated_faults;
 mod simulated_leadership;
 mod simulated_paper;
+mod simulated_recovery;
 mod simulated_tasks;
 mod simulated_values;
 mod simulation;

@@ -82,3 +82,29 @@ def third_time_lucky() -> list[float | None]:
     if context.attempt < 3:
         raise ValueError("not yet")
     return [context.attempt, context.timeout]
+
+
+@hs.task
+def token():
+    """The fencing token of its attempt."""
+    return hs.get_context().fencing_token
+
+
+@hs.task
+def refuse(text):
+    """Prints the text, and fails with it."""
+    print(text)
+    raise ValueError(text)
+
+
+@hs.task
+def step_then_signal(path):
+    """Marks the file in a step, and returns the value of the signal "go"."""
+
+    def mark():
+        with open(path, "a") as file:
+            file.write("x")
+
+    context = hs.get_context()
+    context.step(mark)
+    return context.wait_for("go")

@@ -180,3 +180,10 @@ def give_back(value: object) -> object:
 @hs.task(name="odd")
 def give_odd() -> object:
     return {"id": object()}
+
+
+@hs.task
+def enter_and_pass_gate(path, value):
+    """Marks that it runs, by the process id of its node, and runs until the gate is open."""
+    Path(f"{path}.{os.getppid()}").touch()
+    return pass_gate(path, value)

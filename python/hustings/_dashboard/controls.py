@@ -62,7 +62,6 @@ class Controls:
         if not node.alive:
             raise ConfigError(f"{node.name} is {node.state}; heal it first")
         if action == "kill":
-            self._check_memory(node)
             self._cluster.kill(node)
             return f"{node.name} was killed"
         if node.state == "frozen":
@@ -113,17 +112,3 @@ class Controls:
         if problems:
             raise HustingsError("; ".join(problems))
         return f"healed: {', '.join(healed)}" if healed else "nothing is broken"
-
-    def _check_memory(self, node: LocalNode) -> None:
-        """Refuses to kill the last majority of a cluster that keeps its state in memory only."""
-        if self._cluster._data_dir is not None:
-            return
-        members = self._cluster.snapshot()
-        living = {other.id for other in self._nodes() if other.alive}
-        left = {member.id for member in members.members if member.voter} & living - {node.id}
-        if node.id in {m.id for m in members.members if m.voter} and 2 * len(left) <= members.seats:
-            raise ConfigError(
-                f"without {node.name} no majority would be left, and nothing could bring it back, "
-                "since this cluster keeps its state in memory; heal another node first, or start "
-                "the cluster with data_dir=FOLDER"
-            )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 import sys
 import threading
@@ -109,11 +108,6 @@ class Attachment:
             except (HustingsError, OSError):
                 continue  # a file system or the network may be back at the next look
 
-    def why_hopeless(self, leaderless_s: float) -> str:
-        """Return why it is useless to wait for the cluster's tasks; empty if it is not."""
-        is_late = leaderless_s > self.launcher.leaderless_s
-        return self.ended or (f"it had no leader for {leaderless_s:.0f} s" if is_late else "")
-
     def stop_following(self) -> None:
         """Look for the nodes no more."""
         self._closed.set()
@@ -168,7 +162,7 @@ def launch(
             return Attachment(launcher, timeout, is_owner=is_owner, is_start=True)
         except BaseException as error:
             launcher.detach()
-            is_queued = isinstance(error, WaitTimeoutError) and launcher.leaderless_s == math.inf
+            is_queued = isinstance(error, WaitTimeoutError) and launcher.has_queue
             if is_owner or (is_new and not is_queued):
                 warn_of_left(left_of(stop(launcher, 0.0)))
             raise

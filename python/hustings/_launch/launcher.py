@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import abc
-import math
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -18,8 +17,8 @@ class Launcher(abc.ABC):
     """Starts, finds and stops the nodes of one cluster."""
 
     kind: ClassVar[str]
-    leaderless_s: ClassVar[float] = math.inf
-    """How long the end of a script waits for a cluster that has no leader."""
+    has_queue: ClassVar[bool] = True
+    """Whether nodes that are late may still be waiting for their turn."""
 
     def __init__(self, record: Record, known: dict[str, Any]) -> None:
         """``known`` has the cluster's ``id``, the user's ``plan``, and what a launcher adds."""

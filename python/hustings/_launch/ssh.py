@@ -92,7 +92,7 @@ class SshLauncher(Launcher):
     """The first hosts vote. The authority stays in this machine's record."""
 
     kind = "ssh"
-    leaderless_s = 60.0
+    has_queue = False
 
     def __init__(self, record: Record, known: dict[str, Any]) -> None:
         super().__init__(record, known)

@@ -10,13 +10,22 @@ from ..errors import ConfigError, did_you_mean
 
 KINDS = ("kill", "freeze", "partition")
 """Failure kinds of both live and simulated clusters."""
-SIMULATED_KINDS = ("one_way", "loss", "delay", "clock", "handover", "move")
+SIMULATED_KINDS = ("one_way", "loss", "delay", "clock", "handover", "move", "suspend")
 """Failure kinds that exist only in simulation: one-way links, message loss, delay, a clock at half
-or double speed, forced handovers, and a restart at another address."""
-DISK_KINDS = ("power_cut", "torn", "rot", "full", "sync_error", "slow_disk")
+or double speed, forced handovers, a restart at another address, and a suspend of all machines."""
+DISK_KINDS = (
+    "power_cut",
+    "torn",
+    "rot",
+    "full",
+    "sync_error",
+    "slow_disk",
+    "hung_disk",
+    "rollback",
+)
 """Failure kinds of simulated disks (``disk="simulated"``): power loss on all voters or on one, a
-bit flip while the node is down, a full disk, a failed sync, and 50 to 500 ms of latency for each
-durable write."""
+bit flip while the node is down, a full disk, a failed sync, 50 to 500 ms of latency for each
+durable write, writes that do not return, and a restart from an older copy of the disk."""
 MIN_S, MAX_S = 0.01, 1e9
 """Bounds of both times, in seconds: from a hundredth to some thirty years."""
 MAX_SEED = 2**64 - 1
@@ -32,9 +41,9 @@ class RandomFailures:
         kinds: What may happen, each equally likely: ``"kill"`` (and a restart; a node without a
             disk returns empty, under a new id), ``"freeze"`` (and a resume), ``"partition"`` (the
             node alone on one side, and a healing). A simulation also knows ``"one_way"``,
-            ``"loss"``, ``"delay"``, ``"clock"``, ``"handover"`` and ``"move"``, and with simulated
-            disks ``"power_cut"``, ``"torn"``, ``"rot"``, ``"full"``, ``"sync_error"`` and
-            ``"slow_disk"``.
+            ``"loss"``, ``"delay"``, ``"clock"``, ``"handover"``, ``"move"`` and ``"suspend"``, and
+            with simulated disks ``"power_cut"``, ``"torn"``, ``"rot"``, ``"full"``,
+            ``"sync_error"``, ``"slow_disk"``, ``"hung_disk"`` and ``"rollback"``.
         seed: Of the generator, from 0 to 2**64 - 1. In a simulation the same seed gives the same
             failures; on a live cluster the same plan, but the machine's clock decides the moments.
         spare_majority: Never have so many voters down at once that the rest is no majority; such a

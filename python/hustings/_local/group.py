@@ -34,10 +34,7 @@ if TYPE_CHECKING:
     from ..node import Node
 
 _POLL_S = 0.01
-_NO_MAJORITY = (
-    ". Most voters are down or have come back empty; if they have no data_dir, stop() the group "
-    "and start it anew by hs.Node.start_all(nodes)"
-)
+_NO_MAJORITY = ". Too many voters are down; restart() them"
 
 _started: list[weakref.ref[NodeGroup]] = []
 """The groups of ``Node.start_all``, oldest first."""
@@ -230,7 +227,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             fresh._single.set_up(function, first._single.functions[function])
         try:
             fresh.start(timeout)
-            while voter and not any(m.id == fresh.id and m.voter for m in self.members()):
+            while voter and not (fresh._single.has_seat and self._lists_as_voter(fresh)):
                 if deadline.passed():
                     raise WaitTimeoutError(f"node {name} is not a voter after {timeout} s")
                 time.sleep(_POLL_S)
@@ -238,8 +235,12 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             fresh.abort()
             raise
         self._nodes.append(fresh)
+        self._access.recover_with(fresh)
         _keep_faults(self._faults.links, fresh)
         return fresh
+
+    def _lists_as_voter(self, node: Node) -> bool:
+        return any(member.id == node.id and member.voter for member in self.members())
 
     # --- the end
 
@@ -257,6 +258,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     def _stop_nodes(self, grace: float, callbacks_s: float) -> None:
         if "_faults" in vars(self):
             self._faults.stop()
+        self._access.recovery.stop()
         if self._access.running():
             self._last_status = self._access.status(None)
         leader = self.leader
@@ -280,6 +282,8 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     def _make_current(self) -> None:
         """Tasks go here from now on, and never again to an earlier group of the same names."""
         names = {node.name for node in self._nodes}
+        for node in self._nodes:
+            self._access.recover_with(node)
         for group in _groups():
             if names <= {node.name for node in group}:
                 group._is_superseded = True
@@ -358,3 +362,4 @@ def _end_with_script() -> None:
     for group in _groups():
         if group._connection is not None:
             group._connection._end_with_script()
+        group._access.recovery.stop()

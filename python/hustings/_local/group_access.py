@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from ..errors import NoQuorumError
+from .recovery import KnownNode, Recovery
+from .single import NAMES
 
 if TYPE_CHECKING:
     from ..node import Node
@@ -16,6 +18,7 @@ class GroupAccess:
 
     def __init__(self, nodes: list[Node]) -> None:
         self.nodes = nodes
+        self.recovery = Recovery(self)
 
     def running(self) -> list[Node]:
         """Return the nodes that can be asked."""
@@ -77,6 +80,40 @@ class GroupAccess:
         return node
 
     def has_majority(self) -> bool:
-        """Return True if most of the voters run, and have not come back empty."""
+        """Return True if most of the voters run, and can have a leader."""
         voters = sum(node._votes for node in self.nodes)
-        return 2 * sum(node._votes and node.founded for node in self.running()) > voters
+        able = sum(x._votes and (x.founded or self._may_recover) for x in self.running())
+        return 2 * able > voters and not self.recovery.is_stuck
+
+    @property
+    def _may_recover(self) -> bool:
+        """Inside TLS that needs the certificate of an admin, which no node has."""
+        return all(node._single.options["tls"] is None for node in self.nodes)
+
+    def recover_with(self, node: Node) -> None:
+        """Have the cluster recovered, if it needs that, whenever this node starts again."""
+        if self._may_recover:
+            node._single.on_entered = self.recovery.watch
+
+    # --- RecoverableNodes
+
+    def known_nodes(self) -> list[KnownNode]:
+        """Return the nodes that have run."""
+        return [
+            KnownNode(
+                node.name,
+                str(node.client_address),
+                node.state if node.failure is None else "stopped",
+                node._votes,
+                node._single.options["data_dir"] is not None,
+            )
+            for node in self.nodes
+            if node.state != "new"
+        ]
+
+    def note_ids(self, _ids: Mapping[str, str]) -> None:
+        """Set the faults of the nodes that have a new id again."""
+        for node in self.running():
+            if node.id not in NAMES:
+                NAMES[node.id] = node.name
+                node._single.on_links_reset()

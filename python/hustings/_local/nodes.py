@@ -20,6 +20,7 @@ from .._platform import processes
 from ..errors import (
     BindError,
     ConfigError,
+    DataDirLockedError,
     HustingsError,
     StoppedError,
     StorageError,
@@ -30,12 +31,17 @@ from ..registry import declare_schedules, import_tasks, own_options
 from ..scoring import ScoreFn, keep_scoring
 from .arguments import MAX_VOTERS, Position, check_position, check_voters, per_node
 from .arguments import PerNode as PerNode
+from .recovery import KnownNode, Recovery
 from .runners import name_gpus, node_argv, package_env, python_path, runner_argv
 
 MAX_NODES = 256
 """Maximum number of nodes in a local cluster."""
 START_TIMEOUT_S = 60.0
 """How long a node's process may take until it listens, and a cluster until it is complete."""
+RELEASE_TIMEOUT_S = 2.0
+"""How long a killed node may take to release its port and its data directory."""
+_FIRST_LOOK_S = 5.0
+"""After this time without a leader, a starting cluster is asked whether it can have one."""
 POLL_S = 0.005
 """Polling interval while a cluster starts."""
 
@@ -85,6 +91,11 @@ def node_dir(folder: str | None, name: str) -> str | None:
     """The data directory of one node of a local cluster that keeps its state below ``folder``."""
     if folder is None:
         return None
+    if os.path.exists(os.path.join(folder, "identity")):
+        raise ConfigError(
+            f"data_dir={folder}: that is the data directory of one node, and each of these nodes "
+            f"has a folder of its own below it; move its files into {os.path.join(folder, 'n1')}"
+        )
     try:
         os.makedirs(folder, mode=0o700, exist_ok=True)
     except OSError as error:
@@ -97,6 +108,10 @@ def node_dir(folder: str | None, name: str) -> str | None:
 def wait_admitted(client: _core.Client, names: set[str]) -> None:
     """Blocks until a leader has admitted all ``names``. Raises ``WaitTimeoutError``."""
     end = time.monotonic() + START_TIMEOUT_S
+    try:
+        client.wait_leader(_FIRST_LOOK_S)
+    except errors.NoQuorumError:
+        _refuse_incomplete(client, names)
     while True:
         status = client.wait_leader(max(0.0, end - time.monotonic()))
         admitted = {m["name"] for m in status["members"] if m["alive"]}
@@ -108,6 +123,20 @@ def wait_admitted(client: _core.Client, names: set[str]) -> None:
                 f"after {START_TIMEOUT_S:.0f} s the leader had not admitted {missing}"
             )
         time.sleep(POLL_S)
+
+
+def _refuse_incomplete(client: _core.Client, names: set[str]) -> None:
+    """Raise ``ConfigError`` if the data directories of these nodes can never elect a leader."""
+    survey = client.survey()
+    absent = sorted(name for name, _ in survey["silent"] if name not in names)
+    logs = [(node["last_log"], node["name"]) for node in survey["nodes"] if node["last_log"]]
+    if absent or survey["diagnosis"] == "force":
+        why = f"also has the voters {', '.join(absent)}" if absent else "has lost most of its logs"
+        raise ConfigError(
+            f"data_dir: the cluster that is stored there {why}, so {', '.join(sorted(names))} are "
+            "no majority. Start it with all its voters (n= and voters=), or continue from one "
+            f"folder, the latest of these being {max(logs)[1]}: hustings force-new-cluster FOLDER"
+        )
 
 
 class LocalNode:
@@ -349,6 +378,10 @@ class LocalNodes:
     def __init__(self, nodes: list[LocalNode], voters: int) -> None:
         self.nodes = nodes
         self._voters = voters
+        self._founders: list[str] = []
+        self._recovery = Recovery(self)
+        self.on_new_id: Callable[[LocalNode], None] = lambda _node: None
+        """Called with a node that has joined again under a new id."""
 
     def start(self) -> None:
         """Start all nodes concurrently. On failure, stop them all."""
@@ -357,7 +390,7 @@ class LocalNodes:
                 node.launch()
             for node in self.nodes:
                 node.listen()
-            founders = sorted(node.address for node in self.nodes[: self._voters])
+            founders = self._founders = sorted(x.address for x in self.nodes[: self._voters])
             for node in self.nodes:
                 node.enter(founders if node.voter else [], [] if node.voter else founders)
         except BaseException:
@@ -369,9 +402,24 @@ class LocalNodes:
         return [node.address for node in self.nodes if node.alive]
 
     def has_majority(self) -> bool:
-        """Whether most of the voters run."""
+        """Whether most of the voters run, and can have a leader."""
         voters = [node for node in self.nodes if node.voter]
-        return 2 * sum(node.answers() for node in voters) > len(voters)
+        is_enough = 2 * sum(node.answers() for node in voters) > len(voters)
+        return is_enough and not self._recovery.is_stuck
+
+    def known_nodes(self) -> list[KnownNode]:
+        """Return all nodes, for the recovery."""
+        return [
+            KnownNode(x.name, x.address, x.state, x.voter, x.options["data_dir"] is not None)
+            for x in self.nodes
+        ]
+
+    def note_ids(self, ids: Mapping[str, str]) -> None:
+        """Take the present ids of the nodes at these addresses."""
+        for node in self.nodes:
+            if node.state == "running" and ids.get(node.address, node.id) != node.id:
+                node.id = ids[node.address]
+                self.on_new_id(node)
 
     def kill(self, node: LocalNode) -> None:
         """End a node as a crash would."""
@@ -392,18 +440,22 @@ class LocalNodes:
         directory it comes back with its id and its state.
         """
         join = [other.address for other in self.nodes if other.state == "running"]
-        fresh = node.again()
-        try:
-            fresh.launch()
-            fresh.listen()
-        except BindError:
-            fresh = node.anywhere()
-            fresh.launch()
-            fresh.listen()
+        fresh = _listen_again(node)
         self.nodes[self.nodes.index(node)] = fresh
         before_enter(fresh)
-        fresh.enter([], join)
+        fresh.enter(self._founders_for(fresh), join)
+        self._recovery.watch()
         return fresh
+
+    def _founders_for(self, node: LocalNode) -> list[str]:
+        """Return those with whom a restarted node founds a cluster if none of them has a log."""
+        if not node.voter or node.options["data_dir"] is not None:
+            return []
+        voters = [other for other in self.nodes if other.voter]
+        are_all_there = set(self._founders) <= {other.address for other in voters}
+        if are_all_there and len(self._founders) > 1:
+            return self._founders if node.address in self._founders else []
+        return [] if any(x.alive for x in voters if x is not node) else [node.address]
 
     def add(
         self, options: Mapping[str, Any], voter: bool, before_enter: Callable[[LocalNode], None]
@@ -435,6 +487,7 @@ class LocalNodes:
 
         running = [node for node in self.nodes if node.state == "running"]
         try:
+            self._recovery.stop()
             # From Python 3.12 on, no thread can start while the interpreter exits.
             threads = [threading.Thread(target=close_runners, args=(x,)) for x in running]
             for thread, node in zip(threads, running, strict=True):
@@ -448,6 +501,23 @@ class LocalNodes:
             for node in self.nodes:
                 with contextlib.suppress(Exception):
                     node.kill()
+
+
+def _listen_again(node: LocalNode) -> LocalNode:
+    """Return a new node of the same name that listens, at the same address if that gets free."""
+    # A node that was killed within this process closes its socket a moment later.
+    end = time.monotonic() + RELEASE_TIMEOUT_S
+    while True:
+        is_last = time.monotonic() >= end
+        fresh = node.anywhere() if is_last else node.again()
+        try:
+            fresh.launch()
+            fresh.listen()
+            return fresh
+        except (BindError, DataDirLockedError):
+            if is_last:
+                raise
+        time.sleep(POLL_S)
 
 
 def _pack_score_fn(fn: ScoreFn | None) -> str | None:

@@ -71,6 +71,8 @@ class SingleNode:
         self._kept_tasks: KeptTasks | None = None
         self.on_links_reset: Callable[[], None] = lambda: None
         """Called when the node has lost the faults of its links, so that its group sets them."""
+        self.on_entered: Callable[[], None] = lambda: None
+        """Called when the node begins to look for its cluster, so that its group watches that."""
         self.may_defer = False
         """Its starter does not wait, and so may replace more nodes."""
         self.state = "new"
@@ -140,6 +142,7 @@ class SingleNode:
             else:
                 self._enter(has_replaced)
             self.state = "running"
+        self.on_entered()
 
     def _must_defer(self) -> bool:
         """Return True while a loop may be about to replace the other founders too. This node must
@@ -179,9 +182,8 @@ class SingleNode:
 
     @property
     def has_seat(self) -> bool:
-        """Whether it is a voter by its own log, and the voter of its earlier life is none."""
-        voters = [x for x in self.status().get("members", ()) if x["voter"]]
-        return [x["id"] for x in voters if x["name"] == self.core.name] == [self.core.id]
+        """Whether it votes and has the large values, so that another voter may die."""
+        return bool(self.status().get("seated"))
 
     def wait_seat(self, timeout: float, is_possible: Callable[[], bool] = lambda: True) -> None:
         """Wait until a voter that came back empty votes again, since the next one that stops

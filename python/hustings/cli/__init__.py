@@ -22,10 +22,10 @@ from .arguments import (
     add_certs,
     add_completion,
     add_connect,
-    add_force,
     add_launchers,
     add_operator,
     add_places,
+    add_recovery,
     add_sim,
     add_threads,
     add_top,
@@ -120,8 +120,7 @@ def _parser() -> Parser:
     add_operator(lambda name, summary: _command(commands, name, None, summary), _connect)
     _add_sim(commands)
     _add_config(commands)
-    summary = "make a voter the only one, where a majority of them is lost for ever"
-    add_force(_command(commands, "force-new-cluster", None, summary))
+    add_recovery(lambda name, summary: _command(commands, name, None, summary), _connect)
     add_certs(_command(commands, "certs", run_certs, "certificates for several machines"))
     return parser
 
@@ -231,7 +230,8 @@ def _up(arguments: argparse.Namespace) -> int:
         print(json.dumps(state))
     else:
         for node in state["nodes"]:
-            print(f"{node['name']}  {node['address']}  pid {node['pid']}  log {node['log']}")
+            log = terminal.escape(node["log"])
+            print(f"{node['name']}  {node['address']}  pid {node['pid']}  log {log}")
         if arguments.http is not None:
             print(f"page: http://127.0.0.1:{arguments.http}/")
         again = ", ".join(state.get("started_again", ()))
@@ -261,7 +261,7 @@ def _down(arguments: argparse.Namespace) -> int:
         print(json.dumps(ended))
     else:
         told = [f"{name}: {how}" for name, how in ended.items()]
-        print("\n".join(told + notes) or "no node that `hustings up` started is running")
+        terminal.show("\n".join(told + notes) or "no node that `hustings up` started is running")
     return FAILED if "still running" in here.values() or left_of(launched) else OK
 
 
@@ -389,7 +389,7 @@ def _status(arguments: argparse.Namespace) -> int:
     from . import admin
 
     with _connect(arguments) as cluster:
-        return admin.print_status(cluster, as_json=arguments.json)
+        return admin.print_status(cluster, arguments.json, arguments.tls)
 
 
 def _add_terminal(commands: Any) -> None:
@@ -497,7 +497,8 @@ def _why(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print(json.dumps({**asdict(why), "history": [asdict(event) for event in events]}))
     else:
-        print("\n".join([f"{why.kind}: {why}", *(f"  {event}" for event in events)]))
+        lines = [f"{why.kind}: {why}", *(f"  {event}" for event in events)]
+        print("\n".join(map(terminal.escape, lines)))
     return FAILED if why.kind in ("unknown", "no_quorum") else OK
 
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import dataclasses
 import json
@@ -15,7 +14,6 @@ from argparse import Namespace
 from collections.abc import Mapping
 from dataclasses import fields
 from datetime import datetime, timezone
-from pathlib import Path
 from typing import Any
 
 from .. import _core
@@ -28,13 +26,13 @@ from ..cluster import Cluster
 from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
 from ..future import wait
 from ..history.events import KINDS, EventLog
-from ..history.missing import lack_of_voters
 from ..history.ordering import natural_order
 from ..history.tasks import FailedGroup, FailedTask, build_filter, parse_when, show_time
 from ..names import in_one_line
 from ..options import task_id_bytes
-from . import table, terminal
+from . import recovery, table, terminal
 from .certificates import show_date
+from .terminal import escape
 
 Repeated = dict[tuple[Any, ...], dict[str, Any]]
 """Rows that were told, by what makes others their repetitions."""
@@ -217,7 +215,7 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
         more += [str(task["waits_for"])] if task["waits_for"] else []
         more += [str(task["error"])] if task["error"] else []
         if more:
-            print("    " + table.fit(_safe("; ".join(more)), 4))
+            print("    " + table.fit(escape("; ".join(more)), 4))
     return 0
 
 
@@ -265,12 +263,12 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
 
 def _print_group(group: FailedGroup) -> None:
     latest, first = group.tasks[0], group.tasks[-1]
-    nodes = ", ".join(sorted({task.node or "no node" for task in group.tasks}))
+    nodes = escape(", ".join(sorted({task.node or "no node" for task in group.tasks})))
     again = sum(task.retried_as is not None for task in group.tasks)
     when = show_time(latest.failed_at)
     if len(group.tasks) > 1:
         when = f"{show_time(first.failed_at)} to {when}"
-    print(f"{len(group.tasks)} x {_safe(group.function)}  {_safe(group.error)}")
+    print(f"{len(group.tasks)} x {escape(group.function)}  {escape(group.error)}")
     print(f"    {when} on {nodes}{f'; {again} run again' if again else ''}; {latest.task_id}")
 
 
@@ -284,11 +282,11 @@ def _all_about(task: FailedTask, allow_pickle: bool) -> str:
         "run again": task.retried_as,
         "arguments": _arguments(task, allow_pickle),
     }
-    lines = [f"{task.task_id}  {_safe(task.function)}", f"  {_safe(task.error)}"]
-    lines += [f"  {name:<10} {_safe(str(value))}" for name, value in rows.items() if value]
+    lines = [f"{task.task_id}  {escape(task.function)}", f"  {escape(task.error)}"]
+    lines += [f"  {name:<10} {escape(str(value))}" for name, value in rows.items() if value]
     for title, text in (("traceback", task.traceback), ("output", task.output)):
         if text.strip():
-            lines += [f"  {title}", *(f"    {_safe(line)}" for line in text.rstrip().split("\n"))]
+            lines += [f"  {title}", *(f"    {escape(line)}" for line in text.rstrip().split("\n"))]
     return "\n".join(lines)
 
 
@@ -314,11 +312,6 @@ def _failed_row(task: FailedTask, allow_pickle: bool) -> dict[str, Any]:
     return {**row, "arguments": _arguments(task, allow_pickle)}
 
 
-def _safe(text: str) -> str:
-    """What tasks say, without what would move the cursor or end a line."""
-    return "\t".join(map(in_one_line, text.split("\t")))
-
-
 def retry(cluster: Cluster, arguments: Namespace) -> int:
     """Runs failed tasks again and says as what; 1 if one of them cannot be."""
     asked = _failed_filter(arguments)
@@ -328,7 +321,7 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
         print(json.dumps([{"task_id": old, "new": new, "refused": why} for old, new, why in told]))
     else:
         for old, new, why in told:
-            print(f"{old}  {f'runs again as {new}' if new else _safe(why)}")
+            print(f"{old}  {f'runs again as {new}' if new else escape(why)}")
         if not told:
             print("no failed task fits that, or all were run again; see: hustings failed")
     return 1 if any(why for _, _, why in told) else 0
@@ -341,7 +334,7 @@ def signal(cluster: Cluster, arguments: Namespace) -> int:
     if arguments.json:
         print(json.dumps({"task_id": task, "signal": name}))
     else:
-        print(f"{task}  has the signal {_safe(name)}")
+        print(f"{task}  has the signal {escape(name)}")
     return 0
 
 
@@ -383,7 +376,7 @@ def _finished(cluster: Cluster, arguments: Namespace) -> _core.Future[Any] | Non
     (task,) = arguments.task_ids
     future = cluster.future(task)
     if not future.done() and not wait([future], timeout=arguments.wait).done:
-        _warn(f"{task} has not ended (--wait TIME waits): {_safe(str(cluster.why(task)))}")
+        _warn(f"{task} has not ended (--wait TIME waits): {escape(str(cluster.why(task)))}")
         return None
     return future
 
@@ -395,13 +388,13 @@ def print_result(cluster: Cluster, arguments: Namespace) -> int:
         return 3
     if future.cancelled() or (error := future.exception()) is not None:
         told = "it was cancelled" if future.cancelled() else f"{type(error).__name__}: {error}"
-        terminal.report(_safe(told), "red")
+        terminal.report(escape(told), "red")
         return 1
     value = future.result()
     try:
         print(json.dumps(value, allow_nan=False))
     except (TypeError, ValueError):
-        print(json.dumps(repr(value)) if arguments.json else "\n".join(_safe_lines(repr(value))))
+        terminal.show(json.dumps(repr(value)) if arguments.json else repr(value))
     return 0
 
 
@@ -419,12 +412,8 @@ def print_output(cluster: Cluster, arguments: Namespace) -> int:
     if arguments.json:
         print(json.dumps({"task_id": arguments.task_ids[0], "output": output}))
     elif output:
-        print("\n".join(_safe_lines(output)))
+        terminal.show(output.removesuffix("\n"))
     return 0
-
-
-def _safe_lines(text: str) -> list[str]:
-    return [_safe(line) for line in text.removesuffix("\n").split("\n")]
 
 
 def pause(cluster: Cluster, arguments: Namespace) -> int:
@@ -448,7 +437,8 @@ def schedules(cluster: Cluster, arguments: Namespace) -> int:
     if arguments.what == "list":
         rows = [row for row in listed if arguments.name in (None, row.name)]
         told = [{f.name: getattr(row, f.name) for f in fields(row) if f.repr} for row in rows]
-        print(json.dumps(told, default=str) if arguments.json else "\n".join(map(str, rows)))
+        lines = (escape(str(row)) for row in rows)
+        print(json.dumps(told, default=str) if arguments.json else "\n".join(lines))
         return 0
     found = find_schedule(listed, arguments.name)
     if arguments.what == "run":
@@ -490,28 +480,36 @@ def hand_over(cluster: Cluster, arguments: Namespace) -> int:
     cluster.handover(arguments.node, arguments.timeout)
     leader = cluster.wait_leader(arguments.timeout)
     told = {"leader": leader.name, "term": leader.term}
-    print(json.dumps(told) if arguments.json else f"{leader.name} leads in term {leader.term}")
+    text = f"{escape(leader.name)} leads in term {leader.term}"
+    print(json.dumps(told) if arguments.json else text)
     return 0
 
 
 # --- status and members ---------------------------------------------------------------------------
 
 
-def print_status(cluster: Cluster, as_json: bool) -> int:
+def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int:
     """Prints the leader, the quorum, members, faults and tasks. Exit code 1 if nobody leads."""
     status = cluster._client.status()
     now = cluster.snapshot()
     faults = [str(fault) for fault in cluster.faults()]
-    if as_json:
-        print(json.dumps(status))
-        return 0 if now.leader is not None else 1
     leader = now.leader
+    need = recovery.find_need(cluster, status, tls) if leader is None else recovery.Need("")
+    if as_json:
+        print(json.dumps({**status, "needed": need._asdict() if need.text else None}))
+        return 0 if leader is not None else 1
     print(f"leader  {'none' if leader is None else f'{in_one_line(leader.name)}, term {now.term}'}")
     if now.succession:
         print(_wrap("next", ", ".join(now.succession)))
     print(f"quorum  {now.quorum}")
-    if leader is None and (lack := lack_of_voters(status, cluster.events)):
-        print(_wrap("needed", lack))
+    if need.text:
+        print(_wrap("needed", need.text))
+    if need.command:
+        print(" " * 8 + escape(need.command))  # never wrapped, since it is copied
+    if status["recovery"]:
+        print(_wrap("warning", recovery.describe_recovery(status["recovery"])))
+    if full := [member["name"] for member in status["members"] if member["disk_full"]]:
+        print(_wrap("disk", f"full on {', '.join(full)}"))
     print(f"level   {_level(status)}")
     for fault in faults:
         print(f"fault   {in_one_line(fault)}")
@@ -527,7 +525,7 @@ def print_status(cluster: Cluster, as_json: bool) -> int:
         print(_wrap("certs", _first_expiry(dated)))
     if leader is not None and status["feature_level"] > 1 and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
-    if (store := status["store"]) and store["values"]:
+    if (store := status["store"]) and (store["values"] or store["overfull"]):
         print(_wrap("values", _values(store, now)))
     print("\n" + "\n".join(_member_lines(now)))
     if status["limits"]:
@@ -572,6 +570,8 @@ def _values(store: Mapping[str, int], now: Snapshot) -> str:
     limit = f" of {store['limit'] / 2**20:,.1f}" if store["limit"] else ""
     words = [f"{store['values']} stored", f"{store['bytes'] / 2**20:,.1f}{limit} MiB"]
     words += [f"{m.missing_copies} missing on {m.name}" for m in now.members if m.missing_copies]
+    if store["overfull"]:
+        words.append("more than the disks have room for: new work is refused")
     if store["lost"]:
         words.append(f"{store['lost']} lost")
     return ", ".join(words)
@@ -630,41 +630,4 @@ def print_members(cluster: Cluster, as_json: bool) -> int:
         return 0
     print("\n".join(_member_lines(now)))
     print(f"\n{now.quorum}")
-    return 0
-
-
-# --- force-new-cluster ----------------------------------------------------------------------------
-
-
-def force_new_cluster(arguments: argparse.Namespace) -> int:
-    """Tells what the directory holds; with the cluster's id, makes its node the only voter."""
-    given: str | None = arguments.cluster
-    if not Path(arguments.data_dir).is_dir():
-        raise ConfigError(f"{arguments.data_dir}: there is no such folder")
-    cluster, node, term, last, voters = _core.force_new_cluster(arguments.data_dir, given)
-    if arguments.json:
-        names = [{"name": name, "address": address} for name, address in voters]
-        told = {"cluster": cluster, "node": node, "term": term, "last_entry": last}
-        print(json.dumps({"forced": given is not None, **told, "voters": names}))
-        return 0
-    name, address = voters[0]
-    if given is None:
-        others = ", ".join(f"{name} ({address})" for name, address in voters[1:])
-        print(
-            f"{name} ({address}) is a voter of cluster {cluster}"
-            + (f"; the others: {others}\n" if others else ", the only one\n")
-            + f"its log ends with entry {last} of term {term}\n"
-            "Nothing was changed. ONLY IF A MAJORITY OF THESE VOTERS IS LOST FOR EVER, and none of "
-            "them runs:\ntake the directory whose log ends latest (term first, then entry), since "
-            "what it lacks is gone, and\n"
-            f"  hustings force-new-cluster {arguments.data_dir} --cluster {cluster}\n"
-            "It becomes the only voter. All other nodes, workers too, then start with empty "
-            "directories."
-        )
-        return 0
-    print(
-        f"{name} ({address}) IS NOW THE ONLY VOTER, of cluster {cluster}; cluster {given} is no "
-        "more\nStart it as before. Remove the directories of all other nodes, and start those with "
-        "--join."
-    )
     return 0

@@ -166,7 +166,9 @@ def _shown(text: str) -> str:
     return repr(text if len(text) <= 40 else text[:30] + "...")
 
 
-def add_connect(parser: argparse.ArgumentParser) -> None:
+def add_connect(
+    parser: argparse.ArgumentParser, cluster_help: str = "instead: a cluster of SSH or Slurm"
+) -> None:
     """Where the cluster is."""
     parser.add_argument(
         "--connect",
@@ -175,7 +177,7 @@ def add_connect(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT",
         help="any node (default: HUSTINGS_CONNECT, else the nodes of `hustings up`)",
     )
-    parser.add_argument("--cluster", metavar="NAME", help="instead: a cluster of SSH or Slurm")
+    parser.add_argument("--cluster", metavar="NAME", help=cluster_help)
     parser.add_argument(
         "--timeout", type=seconds, default=10.0, metavar="TIME", help="for an answer (default 10s)"
     )
@@ -217,20 +219,45 @@ def add_threads(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def add_force(parser: argparse.ArgumentParser) -> None:
-    """The arguments of ``hustings force-new-cluster``, and what runs it."""
-    parser.set_defaults(run=run_force)
-    parser.add_argument("data_dir", metavar="DIR", help="the data directory of a stopped voter")
-    parser.add_argument(
-        "--cluster", metavar="ID", help="do it to this cluster (default: only tell what is there)"
+def add_recovery(new_command: NewCommand, connect: Connect) -> None:
+    """Add ``force-new-cluster``, ``backup`` and ``restore``."""
+
+    def force(arguments: argparse.Namespace) -> int:
+        from . import recovery
+
+        if arguments.data_dir is not None:
+            return recovery.force_directory(arguments)
+        with connect(arguments, False) as cluster:
+            return recovery.force_running(cluster, arguments)
+
+    def backup(arguments: argparse.Namespace) -> int:
+        from . import recovery
+
+        with connect(arguments, False) as cluster:
+            return recovery.backup(cluster, arguments)
+
+    def restore(arguments: argparse.Namespace) -> int:
+        from . import recovery
+
+        return recovery.restore(arguments)
+
+    p = new_command("force-new-cluster", "continue from the latest log after a majority was lost")
+    p.set_defaults(run=force)
+    p.add_argument(
+        "data_dir", nargs="?", metavar="DIR", help="instead: the data directory of a stopped voter"
     )
-
-
-def run_force(arguments: argparse.Namespace) -> int:
-    """``hustings force-new-cluster``."""
-    from . import admin
-
-    return admin.force_new_cluster(arguments)
+    p.add_argument(
+        "--lost", action="append", default=[], metavar="A,B", help="voters that will not return"
+    )
+    add_connect(p, "instead: a cluster of SSH or Slurm; with DIR: the id of the cluster to end")
+    p = new_command("backup", "write all that a running cluster holds into one file")
+    p.set_defaults(run=backup)
+    p.add_argument("file", metavar="FILE", help="it is replaced once the backup is complete")
+    add_connect(p)
+    p = new_command("restore", "make the data directory of a new cluster from a backup")
+    p.set_defaults(run=restore)
+    p.add_argument("file", metavar="FILE", help="from `hustings backup`")
+    p.add_argument("--data-dir", required=True, metavar="DIR", help="a new or empty folder")
 
 
 def add_places(p: argparse.ArgumentParser) -> None:

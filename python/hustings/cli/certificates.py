@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from .. import certs
+from . import terminal
 
 Told = tuple[Any, str]
 """A command's output: the value for ``--json``, and the plain text."""
@@ -16,7 +17,7 @@ Told = tuple[Any, str]
 def run(arguments: Namespace) -> int:
     """Perform the command that ``arguments.what`` names."""
     told, text = _COMMANDS.get(arguments.what, _issue)(arguments)
-    print(json.dumps(told) if arguments.json else text)
+    terminal.show(json.dumps(told) if arguments.json else text)
     return 0
 
 

@@ -62,7 +62,12 @@ GROUPS: dict[str, dict[str, list[str]]] = {
             "certs revoke 5f0c1e2d3a4b6978 --ca ca",
             "certs show tls/a",
         ],
-        "force-new-cluster": ["force-new-cluster /var/lib/hustings/a/data"],
+        "backup": ["backup monday.backup --connect 10.0.0.1:7400 --tls tls/admin"],
+        "restore": ["restore monday.backup --data-dir state"],
+        "force-new-cluster": [
+            "force-new-cluster --connect 10.0.0.3:7400 --tls tls/admin --lost a,b",
+            "force-new-cluster /var/lib/hustings/a/data",
+        ],
     },
     "Learn and measure": {
         "demo": ["demo", "demo src --out results"],

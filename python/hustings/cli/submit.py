@@ -145,4 +145,4 @@ def _print(
     many = "1 task" if len(futures) == 1 else f"{len(futures)} tasks"
     print(f"{many} in {seconds:.2f} s: {summary}")
     for line in failures:
-        print(f"  {line}", file=sys.stderr)
+        print(f"  {terminal.escape(line)}", file=sys.stderr)

@@ -37,9 +37,22 @@ def paint_state(word: str) -> str:
     return paint(word, _STYLES_OF_STATES.get(word))
 
 
+def escape(text: str) -> str:
+    """Return a user's text without what would move the cursor or end a line. Tabs stay."""
+    from ..names import in_one_line  # `hustings --help` does not need the module
+
+    return "\t".join(map(in_one_line, text.split("\t")))
+
+
+def show(text: str, stream: TextIO | None = None) -> None:
+    """Print lines that have users' text in them, each escaped."""
+    print("\n".join(map(escape, text.split("\n"))), file=stream or sys.stdout, flush=True)
+
+
 def report(text: str, style: Style, prefix: str = "hustings:") -> None:
     """Print an error or a warning on standard error, since standard output may be JSON."""
-    print(f"{paint(prefix, style, sys.stderr)} {text}", file=sys.stderr)
+    print(paint(prefix, style, sys.stderr), end=" ", file=sys.stderr)
+    show(text, sys.stderr)
 
 
 def tolerate_encoding() -> None:

@@ -13,10 +13,9 @@ from typing import Any
 from .._client.members import Member, Snapshot, quorum_text
 from ..cluster import Cluster
 from ..errors import ConfigError, HustingsError
-from ..history.missing import lack_of_voters
 from ..history.ordering import natural_order
 from ..names import in_one_line
-from . import table
+from . import recovery, table
 
 MIN_INTERVAL_S = 0.1
 MAX_INTERVAL_S = 3600.0
@@ -37,6 +36,10 @@ _WORDS = {
     "member_joined": "{detail} joined",
     "member_lost": "{subject} is gone",
     "storage_failed": "{node}: storage failed: {detail}",
+    "disk_changed": "{node}: {detail}",
+    "recovered": "{detail}",
+    "rejoined": "{node}: {detail}",
+    "second_history": "{node}: {detail}",
     "fault": "fault: {detail} {subject}",
     "stolen": "{subject} took tasks from {detail}",
 }
@@ -76,10 +79,7 @@ def run(cluster: Cluster, interval: float, count: int | None, *, as_json: bool) 
                 if failed:
                     text = _no_answer(status)
                 else:
-                    missing = (
-                        "" if status["leader_node"] else lack_of_voters(status, cluster.events)
-                    )
-                    text = draw(status, before, now, latest.lines, missing)
+                    text = draw(status, before, now, latest.lines, _missing(cluster, status))
                 print((_CLEAR if live else "") + text, flush=True)
             if not failed:
                 before = now, status["counters"]
@@ -89,6 +89,13 @@ def run(cluster: Cluster, interval: float, count: int | None, *, as_json: bool) 
             time.sleep(interval)
     except KeyboardInterrupt:
         return int(failed)
+
+
+def _missing(cluster: Cluster, status: Mapping[str, Any]) -> str:
+    if status["leader_node"]:
+        return ""
+    need = recovery.find_need(cluster, status, None)
+    return "too few voters have their logs; see: hustings status" if need.command else need.text
 
 
 class Latest:

@@ -66,6 +66,9 @@ _ACTIONS: dict[str, tuple[int, int]] = {
     "full": (1, 1),
     "sync_error": (1, 1),
     "slow_disk": (2, 2),
+    "hung_disk": (1, 1),
+    "rollback": (2, 2),
+    "suspend": (1, 1),
     "heal": (0, 0),
 }
 """Every action of a script and how many arguments it takes; the words are those of ``Cluster``."""
@@ -107,7 +110,8 @@ class Simulation:
             under the same id, follow, acknowledge, cancel, and submit some ids again.
         task_s: Mean seconds an attempt takes, from 0.001 to 3600.
         disk: ``True``: a node that comes back finds its log again. ``False``: it comes back empty,
-            under a new id, and replaces its old voter. ``"simulated"``: voters
+            under a new id, and replaces its old voter; if a majority has come back empty, the
+            cluster is continued from its latest log. ``"simulated"``: voters
             use the real storage on simulated disks, which may lose what was not synced, tear, rot,
             fill up, fail and be slow.
         heal: Repair everything at the end and require that the cluster serves again.
@@ -382,9 +386,10 @@ def _step(step: object, names: Sequence[str]) -> Step:
         bound = 1.0 if action == "drop" else 60.0
         figures = [number(f"script: {action}", figure, 0.0, bound) for figure in arguments[2:]]
         return at, action, [*ends, *figures, *([0.0] if len(figures) == 1 else [])]
-    if action == "slow_disk":
-        slow = number("script: the seconds of slow_disk", arguments[1], 0.0, 60.0)
-        return at, action, [_who(arguments[0], names), slow]
+    if action in ("slow_disk", "rollback", "suspend"):
+        bound = 60.0 if action == "slow_disk" else MAX_SECONDS
+        seconds = number(f"script: the seconds of {action}", arguments[-1], 0.0, bound)
+        return at, action, [*(_who(name, names) for name in arguments[:-1]), seconds]
     if action in ("handover", "power_cut"):
         return at, action, [_who(arguments[0], names) if arguments else None]
     return at, action, [_who(name, names) for name in arguments]

@@ -176,6 +176,10 @@ pub struct Limits {
     pub runner_memory: u64,
     /// Silence after which the tasks of a node are assigned to others.
     pub worker_lease: Duration,
+    /// An attempt on a silent node is waited for as long as it has been there, but at most for this time.
+    pub worker_patience: Duration,
+    /// A disk hangs if one operation takes longer.
+    pub disk_timeout: Duration,
     pub members: u64,
     /// Share of all slots that copies of slow tasks may use. One copy is always allowed.
     pub copies_ratio: f64,
@@ -281,6 +285,8 @@ impl Default for Limits {
             max_tasks_per_runner: 0,
             runner_memory: 0,
             worker_lease: Duration::from_secs(3),
+            worker_patience: Duration::from_secs(300),
+            disk_timeout: Duration::from_secs(5),
             members: 1_000,
             copies_ratio: 0.05,
             sessions: 10_000,

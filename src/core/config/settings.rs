@@ -98,6 +98,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.max_tasks_per_runner", "tasks after which a process that runs them is replaced; 0: never", 0.0, 1e9, count limits.max_tasks_per_runner),
     setting!("limits.runner_memory", "bytes of memory that a process may take for its task; 0: any", 0.0, 1024.0 * GIB, count limits.runner_memory),
     setting!("limits.worker_lease_s", "silence after which a worker's tasks are reassigned", 0.05, 3600.0, seconds limits.worker_lease),
+    setting!("limits.worker_patience_s", "longest wait for a long attempt on a silent worker; the lease, if only that is set", 0.0, DAY, seconds limits.worker_patience),
+    setting!("limits.disk_timeout_s", "a disk hangs if one operation takes longer", 0.1, 3600.0, seconds limits.disk_timeout),
     setting!("limits.members", "members of a cluster", 1.0, 1e5, count limits.members),
     setting!("limits.copies_ratio", "share of all slots that copies of stragglers take at once; one is always allowed", 0.0, 1.0, ratio limits.copies_ratio),
     setting!("limits.log_entries", "log entries after which a snapshot is taken", 100.0, 1e7, count limits.log_entries),

@@ -22,6 +22,11 @@ pub(crate) const READING: Duration = Duration::from_millis(500);
 /// How long a founder has to send its log to the others before the next on the list creates one too.
 const TURN: Duration = Duration::from_secs(2);
 
+/// How long a silent witness keeps founders from founding. It may be restarting.
+const WITNESS_PATIENCE: Duration = Duration::from_secs(5);
+/// Maximum number of witnesses; more than a group has voters.
+const MAX_WITNESSES: usize = 16;
+
 /// The message with which a founder introduces itself to another.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Introduction {
@@ -35,6 +40,7 @@ pub struct Introduction {
     pub met: BTreeSet<NodeId>,
     /// The founders, best first, once it knows the list.
     pub list: Vec<Member>,
+    pub lacks_log: bool,
 }
 
 /// The next step of a founder that has called all others.
@@ -48,6 +54,10 @@ pub enum Next {
     Join,
     /// The list is complete: create the log.
     Begin(Vec<Member>),
+    /// This node belongs to a cluster whose log no founder has: found another one under a new id.
+    StartOver,
+    /// The founder at this address has the same name.
+    NameInUse(String),
 }
 
 /// What one founder knows of the others.
@@ -60,6 +70,11 @@ pub struct Founding {
     replaced: BTreeSet<String>,
     complete_since: Option<MonotonicTime>,
     list: Vec<Member>,
+    /// Addresses of other nodes that have a log which lists this founder. No cluster is founded while they answer.
+    witnesses: BTreeSet<String>,
+    witnessed: Option<MonotonicTime>,
+    /// The address of a founder with this node's name.
+    namesake: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -90,6 +105,17 @@ impl Founding {
         &self.addresses
     }
 
+    /// The node at `address` has a log which lists this node.
+    pub fn add_witness(&mut self, address: String) {
+        if self.witnesses.len() < MAX_WITNESSES {
+            self.witnesses.insert(address);
+        }
+    }
+
+    pub fn witnesses(&self) -> &BTreeSet<String> {
+        &self.witnesses
+    }
+
     /// Sets this node's score. Returns true the first time, because other founders may wait for it.
     pub fn on_score(&mut self, score: f64) -> bool {
         self.score.replace(score).is_none()
@@ -105,6 +131,7 @@ impl Founding {
             cluster: cluster.or(listed),
             met: self.met.values().map(|met| met.id).collect(),
             list: self.list.clone(),
+            lacks_log: false,
         }
     }
 
@@ -114,6 +141,9 @@ impl Founding {
         let is_founder = self.addresses.contains(address) && *address != me.address;
         if !is_founder || !self.list.is_empty() {
             return false;
+        }
+        if is_namesake(me, them) {
+            return self.namesake.replace(address.clone()).is_none();
         }
         let known = Met::of(them);
         let before = self.met.insert(address.clone(), known.clone());
@@ -129,23 +159,48 @@ impl Founding {
     /// Starts a round of calls. Returns the addresses to call.
     pub fn call(&mut self, me: &Member) -> Vec<String> {
         self.replaced.clear();
-        self.addresses.iter().filter(|address| **address != me.address).cloned().collect()
+        let witnesses = self.witnesses.iter().filter(|address| !self.addresses.contains(address));
+        let all = self.addresses.iter().chain(witnesses);
+        all.filter(|address| **address != me.address).cloned().collect()
     }
 
-    /// All calls of the round have ended. `answers` has at most one answer from each address.
+    /// All calls of the round have ended. `answers` has at most one answer from each address. `cluster` is the one that
+    /// this node belongs to.
     pub fn on_answers(
         &mut self,
         now: MonotonicTime,
-        me: &Member,
+        (me, cluster): (&Member, Option<ClusterId>),
         mut answers: Vec<Introduction>,
         config: &Config,
     ) -> Next {
+        let is_founder = |them: &Introduction| {
+            them.addresses == self.addresses && self.addresses.contains(&them.member.address)
+        };
+        answers.retain(|them| self.addresses.contains(&them.member.address) || !them.lacks_log);
+        let founders = || answers.iter().filter(|them| is_founder(them));
+        let is_abandoned = cluster.is_some()
+            && founders().count() + 1 == self.addresses.len()
+            && founders().any(|them| them.cluster != cluster)
+            && answers.iter().all(|them| them.lacks_log && them.list.is_empty());
+        if is_abandoned {
+            return Next::StartOver;
+        }
         let is_strange = |them: &Introduction| them.cluster.is_some() && !them.met.contains(&me.id);
         if answers.iter().any(is_strange) {
+            self.witnessed = Some(now);
             return Next::Join;
         }
+        let has_witness = self.witnesses.iter().any(|address| !self.addresses.contains(address));
+        if has_witness && now < self.witnessed.get_or_insert(now).after(WITNESS_PATIENCE) {
+            return Next::CallAgain;
+        }
         // A node that does not know the same founders yet only listens.
-        answers.retain(|them| them.addresses == self.addresses);
+        answers.retain(is_founder);
+        let namesake = answers.iter().find(|them| is_namesake(me, them));
+        if let Some(address) = namesake.map(|them| &them.member.address).or(self.namesake.as_ref())
+        {
+            return Next::NameInUse(address.clone());
+        }
         for them in &answers {
             let (id, address) = (them.member.id, &them.member.address);
             let is_another = self.met.get(address).is_some_and(|met| met.id != id);
@@ -225,6 +280,10 @@ impl Founding {
     }
 }
 
+fn is_namesake(me: &Member, them: &Introduction) -> bool {
+    them.member.name == me.name && them.member.id != me.id
+}
+
 impl Met {
     fn of(them: &Introduction) -> Self {
         let (measured, belongs) = (them.score.is_some(), them.cluster.is_some());
@@ -287,6 +346,7 @@ mod tests {
             self.started += 1;
             let me = Member {
                 id: NodeId(self.started),
+                name: address.to_owned(),
                 address: address.to_owned(),
                 ..Member::default()
             };
@@ -326,7 +386,8 @@ mod tests {
                 return;
             }
             let answers = std::mem::take(answers);
-            let next = process.founding.on_answers(self.now, &me, answers, &Config::default());
+            let next =
+                process.founding.on_answers(self.now, (&me, None), answers, &Config::default());
             process.done = matches!(next, Next::Begin(_) | Next::Join);
         }
 

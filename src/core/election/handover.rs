@@ -32,6 +32,8 @@ pub enum HandoverReason {
     BetterVoter,
     /// The voter that was chosen before did not take over.
     NoTakeover,
+    /// The leader's disk hangs or is full.
+    SickDisk,
 }
 
 /// The best other voter that is caught up and `live`.

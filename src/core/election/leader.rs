@@ -86,6 +86,7 @@ impl Elector {
             HandoverReason::Drain => (Cause::DRAIN, "drain"),
             HandoverReason::Removal => (Cause::REMOVAL, "removal"),
             HandoverReason::BetterVoter => (Cause::BETTER_VOTER, "a better voter leads"),
+            HandoverReason::SickDisk => (Cause::SICK_DISK, "its disk hangs or is full"),
             HandoverReason::NoTakeover => {
                 (Cause::NO_TAKEOVER, "the first choice did not take over")
             }

@@ -9,6 +9,7 @@
 //! ```
 
 pub mod addresses;
+pub mod answers;
 pub mod boundary;
 pub(crate) mod broadcast;
 pub(crate) mod campaign;
@@ -20,6 +21,7 @@ pub mod membership;
 pub(crate) mod peer_scores;
 mod plain;
 pub mod ranking;
+pub mod recovery;
 pub mod score;
 pub(crate) mod score_sanitizer;
 mod scored;

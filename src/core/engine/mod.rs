@@ -116,8 +116,16 @@ pub struct Engine {
     /// The last load measurement and its score.
     measured: (Load, f64),
     next_status: MonotonicTime,
-    /// True once a leader has connected. Only then this node knows how much time passed since the last entry.
+    /// True once a leader has connected.
     has_followed: bool,
+    /// True once this start of the node was in the log. Its admission was written after the start, so from then on the
+    /// node knows how much time has passed since the last entry.
+    was_admitted: bool,
+    /// The id and the incarnation of this node.
+    me: (NodeId, u64),
+    /// The reasons to take no work: a drain, and a disk that hangs.
+    is_drained: bool,
+    is_disk_hung: bool,
 }
 
 impl Engine {
@@ -143,6 +151,10 @@ impl Engine {
             measured: (Load::default(), 0.0),
             next_status: MonotonicTime(0),
             has_followed: false,
+            was_admitted: false,
+            me: (me.id, me.incarnation),
+            is_drained: false,
+            is_disk_hung: false,
         }
     }
 
@@ -163,7 +175,8 @@ impl Engine {
                 }
             }
             Event::LeadershipGained { term } => {
-                let clocks = (env.wall_ms(), self.has_followed);
+                self.was_admitted |= is_member(self.me, &env.state());
+                let clocks = (env.wall_ms(), self.has_followed && self.was_admitted);
                 scheduler.on_gained(now, &env.state(), (term, self.voters.clone()), clocks, out);
             }
             Event::LeadershipLost => {
@@ -175,6 +188,7 @@ impl Engine {
                 let moved =
                     |c: &Change| matches!(c, Change::Admitted { .. } | Change::Removed { .. });
                 self.announcements.members_changed |= changes.iter().any(moved);
+                self.was_admitted = self.was_admitted || is_member(self.me, &env.state());
                 self.lead(now, env, |s, state, out| s.on_applied(now, state, index, changes, out));
             }
             Event::ProposalEnded { term, commands, is_committed } => {
@@ -235,16 +249,13 @@ impl Engine {
             Event::TakenBack { task, token, has_begun } => {
                 worker.on_taken_back((task, token), has_begun, out);
             }
-            Event::DrainStarted => {
-                worker.on_begun(&env.begun());
-                worker.set_draining(true);
-                worker.advance(now, out);
-                self.next_status = now;
+            Event::DrainStarted | Event::DrainEnded => {
+                self.is_drained = matches!(event, Event::DrainStarted);
+                self.follow_drain(now, env);
             }
-            Event::DrainEnded => {
-                worker.set_draining(false);
-                worker.advance(now, out);
-                self.next_status = now;
+            Event::DiskChanged { is_hung } => {
+                self.is_disk_hung = is_hung;
+                self.follow_drain(now, env);
             }
         }
     }
@@ -255,7 +266,7 @@ impl Engine {
         // A frozen leader that resumes must not act on old knowledge.
         if scheduler.leads() && env.has_lease() {
             if scheduler.wants_wall(now) {
-                scheduler.see_wall(now, env.wall_ms());
+                scheduler.see_wall(now, env.wall_ms(), out);
             }
             scheduler.flush(now, &env.state(), out);
             announcements.send_heartbeat(now, self.intervals.heartbeat, out);
@@ -372,6 +383,13 @@ impl Engine {
         }
     }
 
+    fn follow_drain(&mut self, now: MonotonicTime, env: &impl Environment) {
+        self.worker.on_begun(&env.begun());
+        self.worker.set_draining(self.is_drained || self.is_disk_hung);
+        self.worker.advance(now, &mut self.out);
+        self.next_status = now;
+    }
+
     fn on_leader_connected(&mut self, now: MonotonicTime, term: Term, env: &impl Environment) {
         if !self.worker.obeys(term) {
             return;
@@ -409,6 +427,10 @@ impl Engine {
             self.out.tell_leader(ToLeader::Status(Box::new(status)));
         }
     }
+}
+
+fn is_member((node, incarnation): (NodeId, u64), state: &ClusterState) -> bool {
+    state.members().get(&node).is_some_and(|known| known.incarnation == incarnation)
 }
 
 /// Leaves out an idle scheduler, which is long and always the same. The exhaustive search hashes this text.

@@ -19,6 +19,12 @@ impl Cause {
     pub(crate) const ADDRESS_TAKEN: Cause = Cause(Cow::Borrowed("address_taken"));
     pub(crate) const STARTED_AGAIN: Cause = Cause(Cow::Borrowed("started_again"));
     pub(crate) const REMOVED: Cause = Cause(Cow::Borrowed("removed"));
+    pub const RECOVERED: Cause = Cause(Cow::Borrowed("recovered"));
+
+    // Why else a node joins again under a new id.
+    pub const ROLLED_BACK: Cause = Cause(Cow::Borrowed("rolled_back"));
+    pub const LISTED_ELSEWHERE: Cause = Cause(Cow::Borrowed("listed_elsewhere"));
+    pub const CLUSTER_GONE: Cause = Cause(Cow::Borrowed("cluster_gone"));
 
     // Why a poll was given up.
     pub(crate) const LEADER_HEARD: Cause = Cause(Cow::Borrowed("leader_heard"));
@@ -38,6 +44,7 @@ impl Cause {
     pub(crate) const REMOVAL: Cause = Cause(Cow::Borrowed("removal"));
     pub(crate) const BETTER_VOTER: Cause = Cause(Cow::Borrowed("better_voter"));
     pub(crate) const NO_TAKEOVER: Cause = Cause(Cow::Borrowed("no_takeover"));
+    pub(crate) const SICK_DISK: Cause = Cause(Cow::Borrowed("sick_disk"));
 
     // Faults of a node.
     pub const KILLED: Cause = Cause(Cow::Borrowed("killed"));
@@ -45,6 +52,7 @@ impl Cause {
     pub const RESTARTED: Cause = Cause(Cow::Borrowed("restarted"));
     pub const FROZEN: Cause = Cause(Cow::Borrowed("frozen"));
     pub const RESUMED: Cause = Cause(Cow::Borrowed("resumed"));
+    pub const SUSPENDED: Cause = Cause(Cow::Borrowed("suspended"));
     pub const CLOCK: Cause = Cause(Cow::Borrowed("clock"));
 
     // Faults of the network.
@@ -62,6 +70,7 @@ impl Cause {
     pub const FULL: Cause = Cause(Cow::Borrowed("full"));
     pub const SYNC_ERROR: Cause = Cause(Cow::Borrowed("sync_error"));
     pub const SLOW_DISK: Cause = Cause(Cow::Borrowed("slow_disk"));
+    pub const HUNG_DISK: Cause = Cause(Cow::Borrowed("hung_disk"));
     pub const REFUSED_TO_START: Cause = Cause(Cow::Borrowed("refused_to_start"));
 
     /// Empty if the row has no cause.

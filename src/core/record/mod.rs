@@ -43,10 +43,20 @@ pub enum RecordKind {
     Loaded,
     /// The storage of this node failed (`detail`), and the node stops.
     StorageFailed,
+    /// This node's disk hangs or is full (`cause`), or is well again (no `cause`).
+    DiskChanged,
+    /// The cluster continues from one log or from a backup, so accepted work may be lost. `value`: the last entry kept.
+    Recovered,
+    /// This node gave up its id and its log, and joins again; `cause` says why.
+    Rejoined,
+    /// A voter of another cluster (`subject`, called `name`) lists this node's name and address.
+    SecondHistory,
     /// `subject`, called `name`, became a member.
     MemberJoined,
     /// `subject`, called `name`, was lost or removed (`cause`). `value`: seconds since it was last heard.
     MemberLost,
+    /// `subject`, called `name`, is silent for `value` seconds. It gets no work, and its long attempts are waited for.
+    MemberSilent,
     /// `subject` has a new position: `detail`.
     MemberMoved,
     /// `subject` stole `task` from node `name`.
@@ -93,8 +103,13 @@ impl RecordKind {
             RecordKind::ScoreCorrected => "score_corrected",
             RecordKind::Loaded => "loaded",
             RecordKind::StorageFailed => "storage_failed",
+            RecordKind::DiskChanged => "disk_changed",
+            RecordKind::Recovered => "recovered",
+            RecordKind::Rejoined => "rejoined",
+            RecordKind::SecondHistory => "second_history",
             RecordKind::MemberJoined => "member_joined",
             RecordKind::MemberLost => "member_lost",
+            RecordKind::MemberSilent => "member_silent",
             RecordKind::MemberMoved => "member_moved",
             RecordKind::Stolen => "stolen",
             RecordKind::Copied => "copied",

@@ -1,7 +1,4 @@
 //! Watches the time limits of tasks. The leader proposes to end a task, and the log decides.
-//!
-//! The clock of the log continues when the leader changes. Each leader advances it by its own monotonic clock. Wall
-//! clocks may be wrong; they only give the start value, and the time for which all nodes were down.
 
 use super::{Place, Scheduler};
 use crate::MonotonicTime;
@@ -15,61 +12,6 @@ use std::time::Duration;
 
 /// When to check again a task that is on its way to a node or was asked back from it.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(250);
-
-/// Converts between this node's monotonic clock, the clock of the log and the wall clock.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LogClock {
-    /// The last known time of the log, and when this node saw it.
-    seen: (u64, MonotonicTime),
-    /// While this node leads: `log_ms` and `wall_ms` are the values of both clocks at this moment.
-    since: MonotonicTime,
-    log_ms: u64,
-    wall_ms: u64,
-}
-
-impl LogClock {
-    /// A follower notes the time of the log.
-    pub(super) fn see(&mut self, now: MonotonicTime, clock_ms: u64) {
-        if clock_ms > self.seen.0 {
-            self.seen = (clock_ms, now);
-        }
-    }
-
-    /// This node starts to lead. `followed`: it heard a leader before, so it knows how much time has passed.
-    pub(super) fn begin(
-        &mut self,
-        now: MonotonicTime,
-        clock_ms: u64,
-        wall_ms: u64,
-        followed: bool,
-    ) {
-        self.see(now, clock_ms);
-        let waited = now.since(self.seen.1).as_millis() as u64;
-        self.log_ms = match followed && clock_ms > 0 {
-            true => clock_ms.saturating_add(waited),
-            false => clock_ms.max(wall_ms),
-        };
-        (self.since, self.wall_ms) = (now, wall_ms);
-    }
-
-    pub fn log_ms(&self, now: MonotonicTime) -> u64 {
-        self.log_ms.saturating_add(now.since(self.since).as_millis() as u64)
-    }
-
-    pub(super) fn wall_ms(&self, now: MonotonicTime) -> u64 {
-        self.wall_ms.saturating_add(now.since(self.since).as_millis() as u64)
-    }
-
-    /// When the clock of the log reaches `at_ms`; `now` if it already has.
-    pub(super) fn moment(&self, now: MonotonicTime, at_ms: u64) -> MonotonicTime {
-        now.after(Duration::from_millis(at_ms.saturating_sub(self.log_ms(now))))
-    }
-
-    /// Converts a time of the log to the wall clock, for people and user code.
-    pub fn on_the_wall(&self, at_ms: u64) -> u64 {
-        at_ms.saturating_add(self.wall_ms).saturating_sub(self.log_ms)
-    }
-}
 
 /// Tasks with a time limit, by the time of the next check.
 #[derive(Debug, Default)]

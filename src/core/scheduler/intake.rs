@@ -121,8 +121,7 @@ impl Scheduler {
         }
         if spec.level() > state.level() {
             let (needs, level) = (spec.level(), state.level());
-            // A new cluster rises to its feature level in a moment.
-            if state.next_level(&self.voters).is_some_and(|next| next >= needs) {
+            if self.is_gathering(now, state) {
                 return Err(Refusal::Gathering);
             }
             let what = spec.newest_option().unwrap_or_default();
@@ -137,6 +136,15 @@ impl Scheduler {
             let detail = format!(
                 "{tasks} tasks, {bytes} bytes; limits.queued_tasks={}, limits.queued_bytes={}",
                 limits.queued_tasks, limits.queued_bytes
+            );
+            return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
+        }
+        let outcomes = state.retention().bytes();
+        if self.is_overfull && outcomes > limits.outcome_bytes && !state.is_replayed(&spec) {
+            let detail = format!(
+                "outcomes take {outcomes} bytes, and limits.outcome_bytes has fallen to {} with the free disk space of \
+                 a voter",
+                limits.outcome_bytes
             );
             return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
         }

@@ -1,14 +1,21 @@
 //! Decides when a node is given up: its lease has expired, its process is gone, or an operator removed it.
 
 use super::Scheduler;
+use super::holdings::Held;
 use crate::MonotonicTime;
-use crate::ids::NodeId;
-use crate::messages::Effect;
+use crate::ids::{NodeId, TaskId};
+use crate::messages::{Effect, NodeStatus};
 use crate::outbox::Outbox;
 use crate::record::Cause;
 use crate::record::{Record, RecordKind};
+use crate::state::ClusterState;
 use crate::state::command::{Command, ReleaseCause};
+use crate::state::notes::Recovery;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A leader that is late by more than 1/10 of the lease was paused.
+const PAUSE_SHARE: u32 = 10;
 
 /// When to check each node next. Messages from a node do not change its entry, so they cost nothing; the check then
 /// finds that the node was heard.
@@ -43,7 +50,13 @@ impl Scheduler {
         self.leases.next()
     }
 
-    pub(super) fn check_leases(&mut self, now: MonotonicTime, out: &mut Outbox) {
+    pub(super) fn check_leases(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        out: &mut Outbox,
+    ) {
+        self.excuse_own_pause(now);
         let lease = self.config.limits.worker_lease;
         while let Some(node) = self.leases.pop(now) {
             let Some(worker) = self.workers.get(&node).filter(|worker| !worker.lost) else {
@@ -53,14 +66,88 @@ impl Scheduler {
             if due > now {
                 self.leases.watch(node, due);
             } else {
-                self.give_up(
-                    now,
-                    Command::Remove { node },
-                    node,
-                    (Cause::LEASE_EXPIRED, "its lease ran out"),
-                    out,
-                );
+                self.on_silence(now, state, node, out);
             }
+        }
+    }
+
+    /// A leader whose timer fires late did not run meanwhile, and so could hear nobody.
+    fn excuse_own_pause(&mut self, now: MonotonicTime) {
+        let pause = now.since(self.next_load_record);
+        if pause > self.config.limits.worker_lease / PAUSE_SHARE {
+            for node in self.workers.keys().collect::<Vec<_>>() {
+                if let Some(worker) = self.workers.get_mut(&node) {
+                    worker.heard = worker.heard.after(pause).min(now);
+                }
+            }
+        }
+    }
+
+    /// The lease of `node` has ended. Each attempt that may be running there is waited for as long as it had been there
+    /// when the node fell silent. The others are queued again, and with the last one the node is given up.
+    fn on_silence(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        out: &mut Outbox,
+    ) {
+        let (limits, now_ms) = (&self.config.limits, self.log_clock.log_ms(now));
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        let silence = now.since(worker.heard);
+        // A new leader does not know what runs on a node that it has never heard.
+        let is_unheard = worker.status == NodeStatus::default();
+        let left = |task: TaskId, held: &Held| {
+            let may_run = is_unheard || held.started.is_some();
+            let live = state.live().get(&task).filter(|_| may_run)?;
+            let assigned_ms = live.story.steps.iter().rfind(|step| step.node == node)?.at_ms;
+            let age = Duration::from_millis(now_ms.saturating_sub(assigned_ms));
+            // If its loss would quarantine the task, all of the task is at stake.
+            let is_last = live.mishaps().1 + 1 >= limits.crash_budget;
+            let at_stake = if is_last { Duration::MAX } else { age.saturating_sub(silence) };
+            let patience = at_stake.min(limits.worker_patience);
+            patience.checked_sub(silence).filter(|left| !left.is_zero())
+        };
+        let held = worker.holds.iter().filter(|(_, held)| !held.leaving);
+        let held: Vec<_> = held.map(|(task, held)| (task, held.token, left(task, held))).collect();
+        let Some(next) = held.iter().filter_map(|(.., left)| *left).min() else {
+            let why = (Cause::LEASE_EXPIRED, "its lease ran out");
+            return self.give_up(now, Command::Remove { node }, node, why, out);
+        };
+        self.leases.watch(node, now.after(next.min(limits.worker_lease)));
+        for (task, replaces, _) in held.into_iter().filter(|(.., left)| left.is_none()) {
+            let cause = ReleaseCause::NodeLost { started: worker.status.running.contains(&task) };
+            worker.holds.leave(task);
+            out.propose([Command::Release { task, replaces, cause }]);
+        }
+        if !std::mem::replace(&mut worker.is_silent, true) {
+            let record = Record::new(RecordKind::MemberSilent)
+                .subject(node)
+                .value(silence.as_secs_f64())
+                .name(&worker.member.name)
+                .detail(format!("{}: its long attempts are waited for", worker.member.name));
+            out.push(Effect::Record(record));
+            // A new session begins with an inventory, which shows the attempts that were given up meanwhile.
+            out.open_session(worker.member.clone());
+            self.on_broken(now, node, false, out);
+        }
+    }
+
+    /// The members in the log belong to the cluster before `recovery`. Those that still run join again.
+    pub(super) fn give_up_former_members(
+        &mut self,
+        now: MonotonicTime,
+        recovery: &Recovery,
+        out: &mut Outbox,
+    ) {
+        let Recovery { former, last_log: (_, index), .. } = *recovery;
+        let record = Record::new(RecordKind::Recovered).term(self.term).value(index as f64);
+        out.push(Effect::Record(record.detail(format!(
+            "cluster {former} continues from its entry {index}; work that it accepted later may be lost"
+        ))));
+        for node in self.workers.keys().collect::<Vec<_>>() {
+            let why = (Cause::RECOVERED, "the cluster was recovered");
+            self.give_up(now, Command::Remove { node }, node, why, out);
         }
     }
 

@@ -4,8 +4,8 @@
 //! There the keys take turns, however many tasks each has, by start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM
 //! 1996).
 
-use super::deadlines::LogClock;
 use super::holdings::TaskCost;
+use super::log_clock::LogClock;
 use super::queue::{
     Key, Like, PRIORITIES, Queue, Spot, Waiting, like, oldest_of, priority_of, rank_of,
 };

@@ -15,6 +15,7 @@ mod intake;
 mod leases;
 pub(crate) mod limited;
 pub(crate) mod load_failures;
+mod log_clock;
 mod pauses;
 pub mod pending_steals;
 pub(crate) mod placement;
@@ -22,6 +23,7 @@ mod placing;
 pub(crate) mod pools;
 pub(crate) mod queue;
 pub(crate) mod reach;
+mod rules;
 pub mod schedules;
 mod sessions;
 mod sorted_vec_map;
@@ -62,15 +64,12 @@ use crate::scheduler::values::ValueTracker;
 use crate::scheduler::workers::{WorkerState, Workers};
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
-use crate::state::command::{AssignCause, Command, Member, ReleaseCause, Rules};
-use crate::state::journal;
-
-use crate::values::capacity::Capacity;
+use crate::state::command::{AssignCause, Command, ReleaseCause, Rules};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use deadlines::LogClock;
+pub use log_clock::LogClock;
 
 /// How long the leader waits before it repeats a failed proposal.
 const RETRY_PROPOSAL: Duration = Duration::from_millis(20);
@@ -88,6 +87,8 @@ pub struct Scheduler {
     limits: Limits,
     /// The rules that this leader found in the log or proposed last.
     adopted: Option<Rules>,
+    /// More is stored than `limits` allow; see `rules.rs`.
+    is_overfull: bool,
     values: ValueTracker,
     /// Whether clients may send functions.
     takes_code: bool,
@@ -130,7 +131,7 @@ pub struct Scheduler {
     registering: BTreeSet<FunctionHash>,
     idle: Idle,
     voters: BTreeSet<NodeId>,
-    /// Members or voters changed, so the feature level may rise.
+    /// Members, voters or their room changed, so the feature level or the limits may change.
     regrouped: bool,
     /// Until then an unknown function may still be registered by a voter that has not joined yet.
     gathers_until: MonotonicTime,
@@ -177,6 +178,7 @@ impl Scheduler {
             reach: Reach::new(&config),
             limits: config.limits.clone(),
             adopted: None,
+            is_overfull: false,
             values: ValueTracker::default(),
             config,
             takes_code,
@@ -288,7 +290,7 @@ impl Scheduler {
 
     /// Notes the time of the log. A follower does so too, since it may lead next.
     pub(crate) fn see_log(&mut self, now: MonotonicTime, state: &ClusterState) {
-        self.log_clock.see(now, state.clock_ms());
+        self.log_clock.see(now, state);
     }
 
     pub(crate) fn set_voters(&mut self, voters: BTreeSet<NodeId>) {
@@ -411,16 +413,16 @@ impl Scheduler {
         timers.iter().flatten().min().copied()
     }
 
-    /// Rebuilds the scheduler from the log. `followed`: this node has heard a leader since it started.
+    /// Rebuilds the scheduler from the log. For `clocks`, see [`LogClock::begin`].
     pub(crate) fn on_gained(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
         (term, voters): (Term, BTreeSet<NodeId>),
-        (wall_ms, followed): (u64, bool),
+        clocks: (u64, bool),
         out: &mut Outbox,
     ) {
-        self.log_clock.begin(now, state.clock_ms(), wall_ms, followed);
+        self.log_clock.begin(now, state, clocks);
         *self = Scheduler { term, voters, ..self.afresh() };
         self.leading = true;
         self.rebuilt_at = state.applied();
@@ -429,7 +431,9 @@ impl Scheduler {
         self.pauses = Pauses::of(state);
         for member in state.members().values() {
             self.seat(WorkerState::new(member.clone(), now));
-            out.open_session(member.clone());
+            if state.open_recovery().is_none() {
+                out.open_session(member.clone());
+            }
         }
         for (task, live) in state.live().iter() {
             self.track_deadlines(now, live);
@@ -450,6 +454,9 @@ impl Scheduler {
                 None => {}
             }
         }
+        if let Some(recovery) = state.open_recovery() {
+            self.give_up_former_members(now, recovery, out);
+        }
         self.adopted = state.rules().copied();
         self.adopt_rules(state, None, out);
         self.gathers_until = now.after(self.config.limits.worker_lease);
@@ -464,52 +471,16 @@ impl Scheduler {
         self.voters.iter().all(|voter| state.members().contains_key(voter))
     }
 
-    /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
-    fn adopt_rules(&mut self, state: &ClusterState, raise: Option<u32>, out: &mut Outbox) {
-        let votes = |member: &&Member| member.voter || self.voters.contains(&member.id);
-        let present = state.members().values().filter(votes).map(|member| member.capacity);
-        // A voter that is away may be the smallest one.
-        let logged = state.rules().filter(|_| !self.has_all_voters(state));
-        let capacity = present.chain(logged.map(|rules| rules.capacity));
-        let capacity = capacity.fold(Capacity::default(), Capacity::min);
-        self.limits = capacity.fit(&self.config.limits);
-        let rules = self.rules(raise.unwrap_or(state.level()), capacity);
-        // Unchanged limits are not written again, because the first tasks would wait for that entry.
-        if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
-            let raise = raise.map(|level| Command::Raise { level });
-            out.propose(raise.into_iter().chain([Command::Adopt(rules)]));
-        }
+    /// True while the feature level is about to rise: all members know a higher one, or a founder is still to join.
+    pub fn is_gathering(&self, now: MonotonicTime, state: &ClusterState) -> bool {
+        let is_new = state.level() == 1 && now < self.gathers_until && !self.has_all_voters(state);
+        self.leading && (is_new || state.next_level(&self.voters).is_some())
     }
 
     /// Queues a task again that the log still assigns to a node that is no longer a member.
     fn take_from_stranger(&mut self, task: TaskId, token: FencingToken, out: &mut Outbox) {
         let cause = ReleaseCause::NodeLost { started: false };
         out.propose([Command::Release { task, replaces: token, cause }]);
-    }
-
-    /// The limits for this feature level.
-    fn rules(&self, level: u32, capacity: Capacity) -> Rules {
-        let (limits, lists_uploads) = (&self.limits, level >= crate::values::LEVEL);
-        let keeps = level >= 2;
-        let since_2 = |bound| if keeps { bound } else { 0 };
-        let since_4 = |bound| if level >= journal::LEVEL { bound } else { 0 };
-        Rules {
-            crash_budget: limits.crash_budget,
-            outcomes: limits.outcomes,
-            outcome_bytes: limits.outcome_bytes,
-            outcome_ttl_ms: limits.outcome_ttl.as_millis() as u64,
-            id_memory_ms: limits.id_memory.as_millis() as u64,
-            remembered_ids: limits.remembered_ids,
-            failures: since_2(limits.failures),
-            failure_bytes: since_2(limits.failure_bytes),
-            failure_ttl_ms: since_2(limits.failure_ttl.as_millis() as u64),
-            argument_bytes: since_2(limits.argument_bytes),
-            queued_bytes: since_2(limits.queued_bytes),
-            blobs_bytes: if lists_uploads { limits.blobs_bytes } else { 0 },
-            capacity: if lists_uploads { capacity } else { Capacity::default() },
-            journal_bytes: since_4(limits.journal_bytes),
-            cleanup_grace_ms: since_4(limits.cleanup_grace.as_millis() as u64),
-        }
     }
 
     pub(crate) fn on_lost(&mut self, out: &mut Outbox) {
@@ -537,7 +508,7 @@ impl Scheduler {
         }
         self.forget_functions(now, state, out);
         self.check_values(now, state, out);
-        self.check_leases(now, out);
+        self.check_leases(now, state, out);
         self.check_deadlines(now, state, out);
         self.check_last_starts(now, state);
         self.check_schedules(now, state, out);

@@ -14,6 +14,7 @@ use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
+use crate::state::notes::Note;
 use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Overlap, Pace, Schedule, Scheduled};
 use crate::task::BUNDLE_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,12 +102,15 @@ impl Scheduler {
     /// True if [`Scheduler::see_wall`] must be called.
     pub(crate) fn wants_wall(&self, now: MonotonicTime) -> bool {
         let is_due = self.schedules.next.is_some_and(|next| next <= now);
-        self.leading && self.schedules.has_cron && is_due
+        self.leading && ((self.schedules.has_cron && is_due) || self.next_load_record <= now)
     }
 
     /// Notes a reading of the wall clock, in milliseconds since 1970.
-    pub(crate) fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64) {
+    pub(crate) fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64, out: &mut Outbox) {
         self.schedules.wall = Some((now, wall_ms));
+        if let Some(offset_ms) = self.log_clock.see_wall(now, wall_ms) {
+            out.propose([Command::Note(Note::WallOffset(offset_ms))]);
+        }
     }
 
     fn wall_now(&self, now: MonotonicTime) -> u64 {

@@ -41,7 +41,8 @@ impl Scheduler {
                 return Some(Error::node_id_in_use(newcomer.id, &worker.member.address));
             }
         }
-        let rival = self.workers.values().filter(|worker| !worker.lost).find(|worker| {
+        let living = |worker: &&WorkerState| !worker.lost && !worker.is_silent;
+        let rival = self.workers.values().filter(living).find(|worker| {
             worker.member.name == newcomer.name
                 && worker.member.id != newcomer.id
                 && worker.member.address != newcomer.address
@@ -67,11 +68,14 @@ impl Scheduler {
             }
             _ => member,
         };
-        // The node that used this address before is gone, because two processes cannot share a port.
+        // The node that used this address before is gone, because two processes cannot share a port. A silent node
+        // also yields its name.
+        let is_silent = |node| self.workers.get(&node).is_some_and(|worker| worker.is_silent);
         let previous: Vec<NodeId> = state
             .members()
             .values()
-            .filter(|m| m.address == member.address && m.id != member.id)
+            .filter(|m| m.address == member.address || (m.name == member.name && is_silent(m.id)))
+            .filter(|m| m.id != member.id)
             .map(|m| m.id)
             .collect();
         for node in previous {
@@ -143,7 +147,7 @@ impl Scheduler {
             |worker: &&mut WorkerState| !worker.lost && worker.member.incarnation == incarnation;
         let Some(worker) = self.workers.get_mut(&node).filter(is_known) else { return };
         worker.heard = now;
-        worker.open = true;
+        (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
         self.moved |= self.reach.relays();
         let there: BTreeSet<(TaskId, FencingToken)> = held.iter().copied().collect();
@@ -153,11 +157,11 @@ impl Scheduler {
         let live = live.map(|(task, held)| (task, held.token));
         let missing: Vec<(TaskId, FencingToken)> =
             live.filter(|pair| !there.contains(pair)).collect();
-        let stale: Vec<TaskId> = held
-            .iter()
-            .filter(|(task, token)| worker.holds.token(*task) != Some(*token))
-            .map(|(task, _)| *task)
-            .collect();
+        let is_stale = |(task, token): &(TaskId, FencingToken)| {
+            worker.holds.token(*task) != Some(*token)
+                || worker.holds.get(*task).is_some_and(|held| held.leaving)
+        };
+        let stale: Vec<(TaskId, FencingToken)> = held.iter().copied().filter(is_stale).collect();
         let again = |(task, token): (TaskId, FencingToken)| {
             let live = state.live().get(&task)?;
             let attempt = live.attempt_of(token)?.attempt;
@@ -170,7 +174,8 @@ impl Scheduler {
             self.dispatch.entry(node).or_default().extend(assignments);
         }
         if !stale.is_empty() {
-            out.tell_worker(node, ToWorker::Revoke(stale));
+            out.tell_worker(node, ToWorker::Revoke(stale.iter().map(|(task, _)| *task).collect()));
+            out.tell_worker(node, ToWorker::Abandon(stale));
         }
     }
 
@@ -200,6 +205,7 @@ impl Scheduler {
         let begun = worker.holds.note_running(now, &status.running, &self.durations, speed);
         worker.holds.note_paused(&status.paused);
         let waiting_changed = worker.status.values.waiting != status.values.waiting;
+        self.regrouped |= worker.status.values.room != status.values.room;
         worker.status = status;
         if waiting_changed {
             self.throttle(state);

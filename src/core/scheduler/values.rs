@@ -111,12 +111,16 @@ impl Scheduler {
             // The value would not be listed, and its task would be refused a moment later.
             return Err(Denial::Busy);
         }
+        if self.is_majority_full() {
+            let text = "the disks of a majority of the voters are full; see `hustings status`";
+            return Err(Denial::Full(text.to_owned()));
+        }
         let stamp = Stamp { index: state.applied(), nonce };
         let frees = match upload.1 {
             Purpose::Result(Some(task)) => state.freed_by(task),
             Purpose::Result(None) | Purpose::Argument => 0,
         };
-        let store = (state.blobs(), state.lists_uploads(), frees);
+        let store = (state.blobs(), state.lists_uploads() && !self.is_overfull, frees);
         let begun = self.values.uploads.begin(store, &self.limits, upload, stamp);
         if begun.is_err() {
             self.values.next_check = now;
@@ -159,6 +163,7 @@ impl Scheduler {
         let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
         if now >= self.values.next_sweep {
             self.values.next_sweep = now.after(SWEEP_EVERY);
+            self.regrouped |= self.is_overfull;
             let is_asked = self.workers.values().any(|worker| worker.status.values.needs_sweep);
             if is_asked || state.is_overdue(self.log_ms(now)) {
                 let floor = self.values.uploads.floor(state.applied());

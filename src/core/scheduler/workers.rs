@@ -37,6 +37,8 @@ pub struct WorkerState {
     pub speed: Speed,
     /// Number of steps to the leader, each within its reach; `None`: out of reach.
     pub(crate) hops: Option<u32>,
+    /// The node's lease has ended, and the leader still waits for its long attempts.
+    pub is_silent: bool,
     /// The node was given up, and its removal is proposed.
     pub lost: bool,
     /// The node is in the list of changed nodes.
@@ -57,6 +59,7 @@ impl WorkerState {
             revoking: BTreeMap::new(),
             speed: Speed::default(),
             hops: None,
+            is_silent: false,
             lost: false,
             touched: false,
         }

@@ -8,6 +8,7 @@ use super::failures::Failures;
 use super::history::{Step, StepKind};
 use super::journal::table::Journals;
 use super::limits::LimitedKeys;
+use super::notes::Notes;
 use super::requests::NodeRequests;
 use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
@@ -65,6 +66,9 @@ pub struct ClusterState {
     pub(super) paused: BTreeSet<String>,
     pub(super) node_requests: NodeRequests,
     pub(super) lease: LeaseRecord,
+    /// The greatest token that was given from [`FencingToken::CLOCK_LEVEL`] on.
+    pub(super) last_token: FencingToken,
+    pub(super) notes: Notes,
 }
 
 impl ClusterState {
@@ -251,7 +255,7 @@ impl ClusterState {
         self.blobs.begin_entry(index, self.clock_ms);
         let mut changes = Vec::with_capacity(batch.commands.len() * 2);
         for (position, command) in batch.commands.iter().enumerate() {
-            let token = FencingToken::new(index, position);
+            let token = self.token_for(FencingToken::new(index, position), command);
             self.apply_one(token, command, &mut changes);
             self.end_claims(command);
         }
@@ -267,6 +271,25 @@ impl ClusterState {
         self.evict_values();
         changes.extend(self.blobs.take_changes().into_iter().map(Change::Value));
         changes
+    }
+
+    /// The token of the attempt that `command` may start; at least `least`.
+    fn token_for(&mut self, least: FencingToken, command: &Command) -> FencingToken {
+        let assigns = matches!(command, Command::Submit { .. } | Command::Assign { .. });
+        if !assigns || self.level() < FencingToken::CLOCK_LEVEL {
+            return least;
+        }
+        let by_clock = FencingToken(self.clock_ms.saturating_mul(1_000));
+        self.last_token = FencingToken(self.last_token.0 + 1).max(by_clock).max(least);
+        self.last_token
+    }
+
+    /// True if `rules` would evict something because of its size.
+    pub(crate) fn exceeds(&self, rules: &Rules) -> bool {
+        self.retention.exceeds(rules)
+            || self.failures.exceeds(rules, self.live_bytes())
+            || (rules.blobs_bytes > 0 && self.blobs.bytes() > rules.blobs_bytes)
+            || (rules.journal_bytes > 0 && self.journals.excess(rules.journal_bytes).is_some())
     }
 
     fn apply_one(&mut self, token: FencingToken, command: &Command, out: &mut Vec<Change>) {
@@ -307,6 +330,7 @@ impl ClusterState {
             Command::Admit(member)
                 if self.is_expelled(member.id) || member.knows() < self.level() => {}
             Command::Admit(member) => {
+                self.notes.is_recovering = false;
                 self.members.insert(member.id, member.clone());
                 out.push(Change::Admitted { member: member.clone() });
             }
@@ -332,6 +356,7 @@ impl ClusterState {
             Command::RequestNodes(requests) => self.request_nodes(requests),
             Command::Lease(record) if record.token < self.lease.token => {}
             Command::Lease(record) => self.lease = *record,
+            Command::Note(note) => self.notes.apply(*note),
             Command::Raise { level } => self.raise(*level),
             Command::Value(command) => self.apply_value(command, out),
             Command::Remove { node } => self.remove(*node, out),

@@ -1,6 +1,7 @@
 //! The commands of the replicated log. One entry holds many commands; only `state.rs` applies them.
 
 use super::journal::entry::JournalChange;
+use super::notes::Note;
 use super::requests::NodeRequests;
 use super::schedules::{Fire, Schedule};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
@@ -143,6 +144,7 @@ pub enum Command {
     RequestNodes(NodeRequests),
     /// Claims or releases a script's leadership.
     Lease(LeaseRecord),
+    Note(Note),
     Value(ValueCommand),
 }
 
@@ -182,6 +184,7 @@ impl Command {
             | Command::Expire { .. }
             | Command::Adopt(_)
             | Command::Lease(_)
+            | Command::Note(_)
             | Command::Raise { .. }
             | Command::Remove { .. }
             | Command::Expel { .. } => 48,

@@ -213,9 +213,8 @@ impl Failures {
         blobs: &mut ValueTable,
     ) -> Vec<Arc<TaskSpec>> {
         let mut forgotten = Vec::new();
-        let room = rules.argument_bytes.min(rules.queued_bytes.saturating_sub(live_bytes) / 2);
         for _ in 0..FORGET_PER_ENTRY {
-            if self.argument_bytes > room
+            if self.exceeds(rules, live_bytes)
                 && let Some(&(_, oldest)) = self.complete.first()
             {
                 self.drop_arguments(oldest, blobs);
@@ -230,6 +229,12 @@ impl Failures {
             forgotten.extend(self.forget(oldest, blobs));
         }
         forgotten
+    }
+
+    /// True if arguments must go to make room for unfinished tasks of `live_bytes`.
+    pub(super) fn exceeds(&self, rules: &Rules, live_bytes: u64) -> bool {
+        let room = rules.argument_bytes.min(rules.queued_bytes.saturating_sub(live_bytes) / 2);
+        self.argument_bytes > room
     }
 
     /// Drops the oldest large arguments that nothing else needs. Returns false if there are none.

@@ -6,6 +6,7 @@ use super::command::{
 use super::journal;
 use super::journal::entry::{Blame, Entry, JournalChange, Signal};
 use super::needs::{labels_from_proto, labels_to_proto, resources_from_proto, resources_to_proto};
+use super::notes::Note;
 use super::schedules::{Fire, Schedule};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::leadership::{self, LeaseRecord};
@@ -171,7 +172,10 @@ impl Command {
             Command::Raise { level } => C::Raise(*level),
             Command::Remove { node } => C::Remove(pb::Remove { node: node.0, expelled: false }),
             Command::Expel { node } => C::Remove(pb::Remove { node: node.0, expelled: true }),
-            Command::Offer(names) => C::Offer(pb::Offer { names: names.clone() }),
+            Command::Offer(names) => C::Offer(pb::Offer { names: names.clone(), note: None }),
+            Command::Note(note) => {
+                C::Offer(pb::Offer { names: Vec::new(), note: Some(note.to_proto()) })
+            }
             Command::Forget(functions) => C::Forget(pb::Forget {
                 functions: functions.iter().map(|hash| function_hash_to_proto(*hash)).collect(),
             }),
@@ -264,6 +268,9 @@ impl Command {
             }
             Some(C::Lease(record)) => Command::Lease(LeaseRecord::from_proto(record)),
             Some(C::Raise(level)) => Command::Raise { level },
+            Some(C::Offer(pb::Offer { note: Some(note), .. })) => {
+                Command::Note(Note::from_proto(note)?)
+            }
             Some(C::Offer(offer)) => Command::Offer(offer.names),
             Some(C::Forget(forget)) => {
                 let hashes = forget.functions.iter().map(|hash| function_hash(hash));

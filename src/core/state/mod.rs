@@ -14,6 +14,7 @@ mod levels;
 pub mod limits;
 pub mod messages;
 pub mod needs;
+pub mod notes;
 pub mod output;
 pub mod renewal;
 pub mod requests;

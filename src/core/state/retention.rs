@@ -443,9 +443,12 @@ impl Retention {
 
     /// True if an outcome must go at `now_ms`.
     pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
-        self.expired(now_ms, rules).is_some()
-            || self.excess_large(rules).is_some()
-            || (self.is_crowded(rules) && !self.by_age.is_empty())
+        self.expired(now_ms, rules).is_some() || self.exceeds(rules)
+    }
+
+    /// True if an outcome must go to make room.
+    pub(super) fn exceeds(&self, rules: &Rules) -> bool {
+        self.excess_large(rules).is_some() || (self.is_crowded(rules) && !self.by_age.is_empty())
     }
 
     /// The next outcome to drop, if any must go.

@@ -6,9 +6,10 @@ use super::active::{ActiveTask, Counters};
 use super::command::{Function, Member, Rules};
 use super::journal::entry::{Entry, Key};
 use super::messages::{Keep, LEVEL};
+use super::notes::Notes;
 use super::requests::NodeRequests;
 use super::schedules::Scheduled;
-use crate::ids::{NodeId, TaskId};
+use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
@@ -140,6 +141,8 @@ impl ClusterState {
             paused: self.paused.iter().cloned().collect(),
             node_requests: (self.node_requests.revision > 0).then(|| self.node_requests.to_proto()),
             lease: (self.lease.token > 0).then(|| self.lease.to_proto()),
+            last_token: self.last_token.0,
+            notes: self.notes.to_proto(),
         }
     }
 
@@ -161,6 +164,8 @@ impl ClusterState {
             paused: head.paused.into_iter().collect(),
             node_requests: head.node_requests.map(NodeRequests::from_proto).unwrap_or_default(),
             lease: head.lease.map(LeaseRecord::from_proto).unwrap_or_default(),
+            last_token: FencingToken(head.last_token),
+            notes: Notes::from_proto(head.notes.unwrap_or_default())?,
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);

@@ -19,12 +19,40 @@ pub struct Capacity {
     pub storage: u64,
 }
 
+/// The present room in the data directory of a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    /// As in [`Capacity`].
+    pub storage: u64,
+    /// True if it takes no more large values.
+    pub is_full: bool,
+}
+
+impl Room {
+    /// The room of a data directory that may grow to `disk` bytes.
+    pub fn new(disk: u64, is_full: bool) -> Self {
+        Room { storage: storage_of(disk), is_full }
+    }
+}
+
+/// Lowers the default of `limits.log_bytes` for a data directory that may grow to `disk` bytes. The database of the log
+/// takes several times the size of its entries.
+pub fn fit_log(limits: &mut Limits, disk: u64) {
+    if limits.log_bytes == Limits::default().log_bytes {
+        limits.log_bytes = limits.log_bytes.min(disk / 32).max(1 << 20);
+    }
+}
+
+/// A disk holds the log and two snapshots besides the payloads.
+fn storage_of(disk: u64) -> u64 {
+    (disk / 2).max(MIN_STORAGE)
+}
+
 impl Capacity {
     /// The capacity of a voter whose process may use `memory` bytes, and whose data directory may grow to `disk`.
     pub fn new(memory: u64, disk: Option<u64>) -> Self {
         let memory = memory.saturating_sub(BASE_BYTES).max(memory / 4);
-        // A disk holds the log and two snapshots besides the payloads.
-        Capacity { memory, storage: disk.map_or(memory, |disk| (disk / 2).max(MIN_STORAGE)) }
+        Capacity { memory, storage: disk.map_or(memory, storage_of) }
     }
 
     /// The smaller of each known figure.

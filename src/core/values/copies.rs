@@ -225,7 +225,7 @@ impl Copies {
     pub fn status(&self, table: &ValueTable) -> ValueStatus {
         let is_promised = |id| self.held.get(id).is_some_and(|held| self.is_promised(table, held));
         let needs_sweep = self.started_at.is_some() && self.unlisted.iter().any(is_promised);
-        ValueStatus { missing: self.missing(), needs_sweep, waiting: Vec::new() }
+        ValueStatus { missing: self.missing(), needs_sweep, ..ValueStatus::default() }
     }
 
     fn may_repair(&self) -> bool {

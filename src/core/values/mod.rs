@@ -24,6 +24,7 @@ use crate::ids::{BlobId, BlobRef, LogIndex, TaskId};
 use crate::proto as pb;
 use crate::state::messages::{ids_from_proto, ids_to_proto};
 use crate::task::{id_bytes, task_id};
+use capacity::Room;
 
 /// The feature level from which the log lists uploaded values and bounds their size.
 pub const LEVEL: u32 = 3;
@@ -90,6 +91,8 @@ pub struct ValueStatus {
     pub needs_sweep: bool,
     /// Attempts whose results wait on this node for room in the store, with their sizes.
     pub waiting: Vec<(TaskId, u64)>,
+    /// `None` without a data directory.
+    pub room: Option<Room>,
 }
 
 impl Stamp {
@@ -174,12 +177,14 @@ impl ValueStatus {
             size: *size,
         };
         let waiting = self.waiting.iter().map(waiting).collect();
-        pb::ValueStatus { missing: self.missing, needs_sweep: self.needs_sweep, waiting }
+        let room = self.room.map(|Room { storage, is_full }| pb::Room { storage, is_full });
+        pb::ValueStatus { missing: self.missing, needs_sweep: self.needs_sweep, waiting, room }
     }
 
     pub fn from_proto(status: pb::ValueStatus) -> Result<Self, String> {
         let waiting = status.waiting.iter().map(|one| Ok((task_id(&one.task_id)?, one.size)));
         let waiting = waiting.collect::<Result<_, String>>()?;
-        Ok(ValueStatus { missing: status.missing, needs_sweep: status.needs_sweep, waiting })
+        let room = status.room.map(|pb::Room { storage, is_full }| Room { storage, is_full });
+        Ok(ValueStatus { missing: status.missing, needs_sweep: status.needs_sweep, waiting, room })
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn admits_result(taken: u64, size: u64, limit: u64) -> bool {
 }
 
 impl Uploads {
-    /// Reserves room for an upload. `evicts`: the log evicts spare values, as it does from feature level 3.
+    /// Reserves room for an upload. `evicts`: the log evicts spare values to stay within `limits`.
     /// `frees`: bytes that become free when the value is used, because its task ends.
     pub(crate) fn begin(
         &mut self,
@@ -90,6 +90,12 @@ impl Uploads {
             Purpose::Argument => taken == 0 || taken + unread + size <= limit,
             Purpose::Result(_) => admits_result(taken.saturating_sub(frees), size, limit),
         };
+        if !fits(work) && !evicts {
+            return Err(Denial::Full(format!(
+                "no room for {size} bytes: {work} bytes of large values are stored, at most {limit} fit \
+                 (limits.blobs_bytes, which follows the free disk space of the smallest voter)"
+            )));
+        }
         if !fits(work) {
             return Err(Denial::Full(format!(
                 "no room for {size} bytes: unfinished tasks hold {work} bytes of large values and unread results \

@@ -11,6 +11,7 @@ use crate::state::command::{Member, TaskSpec};
 use crate::state::needs::{Needs, Taken};
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -198,7 +199,13 @@ impl Worker {
         match message {
             ToWorker::Assign(assignments) => self.on_assigned(assignments),
             ToWorker::Revoke(tasks) => self.on_revoked(&tasks, out),
-            ToWorker::Kill(tasks) => self.on_killed(&tasks, out),
+            ToWorker::Kill(tasks) => {
+                let all = FencingToken(0)..=FencingToken(u64::MAX);
+                tasks.into_iter().for_each(|task| self.kill(task, all.clone(), out));
+            }
+            ToWorker::Abandon(attempts) => {
+                attempts.into_iter().for_each(|(task, token)| self.kill(task, token..=token, out));
+            }
             ToWorker::Settle(tasks) => self.on_settled(&tasks),
             // These concern the connections of the node, not its tasks.
             ToWorker::Members(_) | ToWorker::Heartbeat => return,
@@ -285,17 +292,16 @@ impl Worker {
         }
     }
 
-    fn on_killed(&mut self, tasks: &[TaskId], out: &mut Outbox) {
-        for task in tasks {
-            let all = (*task, FencingToken(0))..=(*task, FencingToken(u64::MAX));
-            for ((task, token), running) in self.running.range_mut(all) {
-                running.killed = true;
-                out.push(Effect::KillRunner { task: *task, token: *token });
-            }
-            for staged in self.staged.iter_mut().filter(|staged| staged.task == *task) {
-                staged.killed = true;
-                out.push(Effect::KillRunner { task: *task, token: staged.token });
-            }
+    fn kill(&mut self, task: TaskId, tokens: RangeInclusive<FencingToken>, out: &mut Outbox) {
+        let attempts = (task, *tokens.start())..=(task, *tokens.end());
+        for ((_, token), running) in self.running.range_mut(attempts) {
+            running.killed = true;
+            out.push(Effect::KillRunner { task, token: *token });
+        }
+        for staged in self.staged.iter_mut().filter(|s| s.task == task && tokens.contains(&s.token))
+        {
+            staged.killed = true;
+            out.push(Effect::KillRunner { task, token: staged.token });
         }
     }
 

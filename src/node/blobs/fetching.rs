@@ -40,12 +40,17 @@ impl Values {
             if let Some(region) = Region::find(blob.id).filter(|region| region.blob() == blob) {
                 return Ok(region.content());
             }
-            match self.read(blob).await {
-                Err(TransferError::NotHere) => self.fetch_from_others(blob).await,
-                read => read,
-            }
+            self.fetch_uncached(blob).await
         };
         self.cache.cell(self.clock.now(), blob).get_or_try_init(|| fetch).await.cloned()
+    }
+
+    /// Like [`Values::fetch`], for content that is read only once.
+    pub(crate) async fn fetch_uncached(&self, blob: BlobRef) -> Transfer<Bytes> {
+        match self.read(blob).await {
+            Err(TransferError::NotHere) => self.fetch_from_others(blob).await,
+            read => read,
+        }
     }
 
     pub(super) async fn fetch_from_others(&self, blob: BlobRef) -> Transfer<Bytes> {

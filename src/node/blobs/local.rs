@@ -3,7 +3,7 @@
 use crate::clock::Clock;
 use crate::platform::lock;
 use crate::raft::Replica;
-use crate::storage::{BlobRead, Storage};
+use crate::storage::{BlobRead, Space, Storage};
 use bytes::Bytes;
 use hustings_core::error::Result;
 use hustings_core::ids::{BlobId, BlobRef, LogIndex};
@@ -12,7 +12,7 @@ use hustings_core::state::ClusterState;
 use hustings_core::state::command::Member;
 use hustings_core::values::copies::Copies;
 use hustings_core::values::{Stamp, ValueChange, ValueStatus};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
@@ -52,12 +52,17 @@ pub struct LocalCopies {
     writers: Mutex<BTreeMap<BlobId, Weak<tokio::sync::Mutex<()>>>>,
     /// Number of copies of each value that are being received.
     incoming: Mutex<BTreeMap<BlobId, usize>>,
+    /// For each value, the number of backups that have yet to read it. Locked last.
+    pinned: Mutex<BTreeMap<BlobId, usize>>,
     /// Notified when there may be something to fetch or to drop.
     pub(super) changed: Notify,
 }
 
 /// Marks a copy as being received, so that it is not fetched as well.
 pub struct Incoming<'a>(&'a LocalCopies, BlobId);
+
+/// Values that are not dropped until they are released, even if the log unlists them.
+pub(crate) struct Pins<'a>(&'a LocalCopies, VecDeque<BlobRef>);
 
 impl LocalCopies {
     /// Finds the copies that `medium` has. `node` is the name for the log.
@@ -68,8 +73,8 @@ impl LocalCopies {
             copies.on_applied(clock.now(), state.blobs(), state.applied(), all);
         }
         let (node, copies) = (node.to_owned(), Mutex::new(copies));
-        let (writers, incoming, changed) = Default::default();
-        Ok(LocalCopies { node, clock, state, copies, medium, writers, incoming, changed })
+        let (writers, incoming, pinned, changed) = Default::default();
+        Ok(LocalCopies { node, clock, state, copies, medium, writers, incoming, pinned, changed })
     }
 
     /// Calls `decide` with the decisions about copies and the present state.
@@ -104,7 +109,24 @@ impl LocalCopies {
     }
 
     pub fn status(&self) -> ValueStatus {
-        self.with(|copies, state| copies.status(state.blobs()))
+        let room = self.space().map(Space::room);
+        ValueStatus { room, ..self.with(|copies, state| copies.status(state.blobs())) }
+    }
+
+    /// The space of the data directory, if there is one.
+    pub(crate) fn space(&self) -> Option<Space> {
+        let Medium::Disk(storage) = &self.medium else { return None };
+        storage.space()
+    }
+
+    /// A copy of the present state, and all values that it lists and that are not lost.
+    pub(crate) fn pin_state(&self) -> (ClusterState, Pins<'_>) {
+        let state = self.state.lock();
+        let stored = state.blobs().iter().filter(|(_, value)| !value.is_lost);
+        let blobs: VecDeque<BlobRef> = stored.map(|(blob, _)| blob).collect();
+        let mut pinned = lock(&self.pinned);
+        blobs.iter().for_each(|blob| *pinned.entry(blob.id).or_default() += 1);
+        (state.clone(), Pins(self, blobs))
     }
 
     pub fn holds(&self, blob: BlobRef) -> bool {
@@ -187,7 +209,8 @@ impl LocalCopies {
             // A value that is being written or read waits for the next round.
             let Ok(writer) = self.writer_lock(id).try_lock_owned() else { continue };
             if self.with(|copies, state| {
-                copies.take_garbage(now, state.blobs(), state.lists_uploads(), id)
+                !lock(&self.pinned).contains_key(&id)
+                    && copies.take_garbage(now, state.blobs(), state.lists_uploads(), id)
             }) {
                 dropped.push(id);
                 writers.push(writer);
@@ -228,12 +251,36 @@ impl LocalCopies {
     }
 }
 
+impl Pins<'_> {
+    pub(crate) fn len(&self) -> usize {
+        self.1.len()
+    }
+
+    pub(crate) fn first(&self) -> Option<BlobRef> {
+        self.1.front().copied()
+    }
+
+    pub(crate) fn release_first(&mut self) {
+        self.1.pop_front().into_iter().for_each(|blob| count_down(&self.0.pinned, blob.id));
+    }
+}
+
+impl Drop for Pins<'_> {
+    fn drop(&mut self) {
+        self.1.iter().for_each(|blob| count_down(&self.0.pinned, blob.id));
+    }
+}
+
 impl Drop for Incoming<'_> {
     fn drop(&mut self) {
-        let mut incoming = lock(&self.0.incoming);
-        match incoming.get_mut(&self.1) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(incoming.remove(&self.1)),
-        }
+        count_down(&self.0.incoming, self.1);
+    }
+}
+
+fn count_down(counts: &Mutex<BTreeMap<BlobId, usize>>, id: BlobId) {
+    let mut counts = lock(counts);
+    match counts.get_mut(&id) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(&id)),
     }
 }

@@ -48,7 +48,9 @@ impl Values {
     }
 
     async fn repair(self: Arc<Self>, blob: BlobRef) {
-        if !self.local.is_incoming(blob.id) {
+        if self.local.space().is_some_and(|space| !space.has_room_for(blob.size)) {
+            self.clock.sleep(IDLE_ROUND).await;
+        } else if !self.local.is_incoming(blob.id) {
             self.fetch_copy(blob).await;
         }
         let now = self.clock.now();
@@ -67,7 +69,12 @@ impl Values {
                 None => self.fetch_from_others(blob).await,
             };
             match fetched {
-                Ok(content) => return drop(self.write(blob, content, None).await),
+                Ok(content) => {
+                    if self.write(blob, content, None).await.is_err() {
+                        self.clock.sleep(IDLE_ROUND).await;
+                    }
+                    return;
+                }
                 Err(TransferError::NotHere) if self.leads() => {}
                 // The pause keeps a voter whose peers are down from trying all its values without rest.
                 Err(_) => return self.clock.sleep(ASK_AGAIN).await,

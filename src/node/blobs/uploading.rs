@@ -6,6 +6,7 @@ use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
 use crate::platform::random::random_u64;
 use crate::platform::spawn;
 use bytes::Bytes;
+use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, NodeId};
 use hustings_core::values::uploads::{Denial, HEADROOM, Purpose};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
@@ -121,7 +122,13 @@ impl Values {
             // A new value is about to be used.
             self.cache.insert(self.clock.now(), blob, content.clone());
         }
-        self.local.write(blob, content, stamp).await.map_err(unavailable)
+        self.local.write(blob, content, stamp).await.map_err(|error| match error {
+            // With other voters, a leader whose disk is full hands over.
+            Error::QueueFull { detail, .. } if self.other_voters().is_empty() => {
+                TransferError::Denied(Denial::Full(detail))
+            }
+            error => unavailable(error),
+        })
     }
 
     async fn admit(&self, blob: BlobRef, purpose: Purpose) -> Transfer<Ticket> {

@@ -1,6 +1,6 @@
 //! Single requests of a client: status, lists of tasks, drain, transfer of leadership, and others.
 
-use super::found::{mark_silent, own_id, quorum_of};
+use super::found::{Respondent, mark_silent, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
     Again, Attempt, NOT_ADMITTED, change_refused, from_status, no_quorum, refused, schedule_refused,
@@ -30,6 +30,9 @@ const PAGE: u32 = 10_000;
 const RETRIED: usize = 10_000;
 /// Pause between two attempts of one request.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
+/// Longest wait until a new cluster has its feature level, and the time between checks.
+const GATHERING: Duration = Duration::from_secs(3);
+const GATHERING_CHECK: Duration = Duration::from_millis(5);
 /// While a request waits, the node's status is checked at least this often within the timeout.
 const LOOKS: u32 = 4;
 
@@ -44,7 +47,7 @@ impl Client {
         }
         self.within(timeout, "status", || async {
             let asked = self.shared.peers.candidates();
-            let (leader, mut others, silent) = self.shared.peers.ask_all().await;
+            let (leader, mut others, silent) = self.ask_all(timeout / 2).await;
             if let Some(leader) = leader {
                 return Ok(leader.status);
             }
@@ -61,13 +64,28 @@ impl Client {
         .await
     }
 
+    /// Asks all nodes. If one leads a new cluster, waits at most `patience` until that has its feature level.
+    async fn ask_all(&self, patience: Duration) -> (Option<Respondent>, Vec<Respondent>, String) {
+        let clock = Clock::start();
+        let end = clock.now().after(patience.min(GATHERING));
+        loop {
+            let answers = self.shared.peers.ask_all().await;
+            let is_gathering = answers.0.as_ref().is_some_and(|leader| leader.status.is_gathering);
+            if !is_gathering || clock.now() >= end {
+                return answers;
+            }
+            tokio::time::sleep(GATHERING_CHECK).await;
+        }
+    }
+
     /// Waits until a node leads and has its quorum's lease. Returns its status.
     pub async fn wait_leader(&self, timeout: Duration) -> Result<StatusResponse> {
         let clock = Clock::start();
         let (began, mut pause) = (clock.now(), Duration::from_millis(10));
         loop {
             self.check_open()?;
-            let (leader, others, silent) = self.shared.peers.ask_all().await;
+            let left = timeout.saturating_sub(clock.now().since(began));
+            let (leader, others, silent) = self.ask_all(left).await;
             if let Some(leader) = leader {
                 return Ok(leader.status);
             }

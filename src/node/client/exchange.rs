@@ -315,7 +315,11 @@ impl Table {
                 continue;
             }
             for entry in self.remove_all(id) {
-                let error = Error::TaskNotFound { task: id.to_string() };
+                let task = id.to_string();
+                let error = match entry.handle.is_own() {
+                    true => Error::TaskForgotten { task },
+                    false => Error::TaskNotFound { task },
+                };
                 settlements.push((entry.handle, Settled::Failed(error)));
             }
         }

@@ -97,7 +97,9 @@ impl Settled {
                 ..
             } => Phase::Expired,
             Settled::Outcome { outcome: Outcome::Lost(_), .. } => Phase::Quarantined,
-            Settled::Failed(Error::TaskNotFound { .. } | Error::ValueLost { .. }) => Phase::Lost,
+            Settled::Failed(
+                Error::TaskNotFound { .. } | Error::TaskForgotten { .. } | Error::ValueLost { .. },
+            ) => Phase::Lost,
             Settled::Refused { .. } | Settled::Failed(_) => Phase::Rejected,
         }
     }

@@ -6,7 +6,7 @@ use crate::client::messages::{
 };
 use crate::client::words::{author, node_text, number, role_text, state_text, task_text};
 use hustings_core::ids::ClusterId;
-use hustings_core::proto::{StoreStatus, WaitingTasks};
+use hustings_core::proto::{Recovery, StoreStatus, WaitingTasks};
 use hustings_core::record::Fields;
 use hustings_core::state::needs::THOUSANDTHS;
 use serde_json::{Map, Value, json};
@@ -122,6 +122,7 @@ fn member(status: &MemberStatus) -> Value {
         ("queued", json!(status.queued)),
         ("running", json!(status.running)),
         ("missing_copies", json!(status.missing_copies)),
+        ("disk_full", json!(status.is_disk_full)),
         ("assignments", json!(status.assignments)),
         ("certificate_expires_at", json!(Some(status.certificate_expires_s).filter(|s| *s > 0))),
         ("synthetic", json!(status.synthetic || status.load.is_some_and(|load| load.synthetic))),
@@ -202,8 +203,16 @@ fn limit(status: &LimitStatus) -> Value {
     })
 }
 
-fn store(StoreStatus { values, bytes, limit, lost }: StoreStatus) -> Value {
-    json!({ "values": values, "bytes": bytes, "limit": limit, "lost": lost })
+fn store(StoreStatus { values, bytes, limit, lost, is_overfull: overfull }: StoreStatus) -> Value {
+    json!({ "values": values, "bytes": bytes, "limit": limit, "lost": lost, "overfull": overfull })
+}
+
+fn recovery(recovery: &Recovery) -> Value {
+    json!({
+        "former_cluster_id": ClusterId::from_bytes(&recovery.former_cluster_id).map(|id| id.to_string()),
+        "last_index": recovery.last_log_index,
+        "at": recovery.wall_ms as f64 / 1_000.0,
+    })
 }
 
 fn waiting(functions: &[WaitingTasks]) -> Value {
@@ -245,6 +254,8 @@ pub fn status(status: &StatusResponse) -> Value {
         "paused_functions": waiting(&status.paused_functions),
         "idle_s": status.idle_ms as f64 / 1_000.0,
         "store": status.store.map(store),
+        "seated": status.is_seated,
+        "recovery": status.recovery.as_ref().map(recovery),
         "ranking": status.ranking.iter().map(ranked).collect::<Vec<_>>(),
     })
 }

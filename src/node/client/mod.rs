@@ -28,6 +28,7 @@ mod loopback;
 mod parts;
 mod peers;
 mod reader;
+mod recovery;
 mod refused;
 mod table;
 mod watch;
@@ -41,6 +42,7 @@ pub use handle::{Handle, Phase, Settled};
 pub use large_functions::INLINE_FUNCTION;
 pub use parts::SharedPart;
 pub use reader::{Item, Reader};
+pub use recovery::Survey;
 pub use table::{MAX_BODY, MAX_KEY, MAX_QUEUED_BYTES, Submitted};
 
 /// The protobuf messages that a cluster answers with.

@@ -57,6 +57,9 @@ impl Drop for SharedPart {
     }
 }
 
+/// Longest wait for the first leader of a new cluster.
+const NEW_CLUSTER: std::time::Duration = std::time::Duration::from_secs(5);
+
 impl Client {
     /// Uploads a part to a majority of the voters. `None`: a node in the cluster is too old for shared parts.
     pub async fn share(&self, upload: Upload) -> Result<Option<Arc<SharedPart>>> {
@@ -81,7 +84,14 @@ impl Client {
         }
         let Some(address) = self.connected_to() else { return false };
         let status = self.shared.peers.status(&address, STATUS_TIMEOUT).await;
-        let knows = status.is_ok_and(|status| status.feature_level >= LEVEL);
+        let level = match status {
+            // A new cluster may not have its feature level yet.
+            Ok(status) if status.feature_level <= 1 => {
+                self.wait_leader(NEW_CLUSTER).await.map_or(0, |leader| leader.feature_level)
+            }
+            status => status.map_or(0, |status| status.feature_level),
+        };
+        let knows = level >= LEVEL;
         known.store(knows, Ordering::Relaxed);
         knows
     }

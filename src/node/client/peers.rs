@@ -14,8 +14,9 @@ use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::{self, StatusResponse};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use hustings_core::MonotonicTime;
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{ClusterId, NodeId};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -37,6 +38,8 @@ const STRAGGLERS: Duration = Duration::from_millis(20);
 /// After this time without a leader, the client connects to any node that answers. That node forwards once there is a
 /// leader.
 const LEADERLESS_PATIENCE: Duration = Duration::from_millis(300);
+/// The client follows an unrelated cluster at its addresses only after its own had no leader for this time.
+const ABANDONED: Duration = Duration::from_secs(2);
 /// Maximum size of a message: the upper bound of `limits.message_bytes`.
 const MAX_MESSAGE: usize = 32 * MAX_BODY;
 const STREAM_WINDOW: u32 = 2 << 20;
@@ -52,12 +55,17 @@ pub(super) struct Peers {
     /// Nodes that refuse this client, with the reason.
     refusals: Mutex<BTreeMap<String, String>>,
     refused: Notify,
+    clock: Clock,
 }
 
 #[derive(Default)]
 struct Known {
     /// The id of the cluster that told of the members and the leader.
     cluster: Bytes,
+    /// The clusters whose log that one continues. Their lost voters may return, and elect a leader again.
+    former: Vec<Bytes>,
+    /// When a node of that cluster last knew a leader.
+    led: Option<MonotonicTime>,
     members: Vec<String>,
     leader: Option<String>,
     turn: usize,
@@ -73,6 +81,7 @@ impl Peers {
             channels: Mutex::default(),
             refusals: Mutex::default(),
             refused: Notify::new(),
+            clock: Clock::start(),
         }
     }
 
@@ -82,7 +91,7 @@ impl Peers {
         *lock(&self.seeds) = seeds;
     }
 
-    fn seeds(&self) -> Vec<String> {
+    pub(crate) fn seeds(&self) -> Vec<String> {
         lock(&self.seeds).clone()
     }
 
@@ -158,21 +167,55 @@ impl Peers {
         (!list.is_empty()).then(|| list.swap_remove(known.turn % list.len()))
     }
 
-    /// True if the node at `address` belongs to another cluster than the one that named this address. That happens when
-    /// an address is used again. Addresses given at the start are believed, since a cluster may be set up anew there.
-    fn is_strange(&self, address: &str, status: &StatusResponse) -> bool {
-        let cluster = lock(&self.known).cluster.clone();
-        let known = !cluster.is_empty() && !status.cluster_id.is_empty();
-        known
-            && status.cluster_id != cluster
-            && !lock(&self.seeds).iter().any(|seed| seed == address)
+    /// True if the node at `address` belongs to this client's cluster, which may change here: to one that continues it,
+    /// or to one that leads at an address that `is_given` by the user, since a cluster may be set up anew there.
+    fn follows(&self, address: &str, is_given: bool, status: &StatusResponse) -> bool {
+        let mut known = lock(&self.known);
+        let (ours, theirs) = (known.cluster.clone(), &status.cluster_id);
+        if ours.is_empty() || theirs.is_empty() || ours == theirs {
+            return true;
+        }
+        if known.former.contains(theirs) {
+            return false;
+        }
+        let continues = status.standing.iter().any(|it| it.former_cluster_ids.contains(&ours));
+        let is_abandoned = known.led.is_none_or(|at| self.clock.now().since(at) >= ABANDONED);
+        let replaces = is_given && status.leader_node != 0 && is_abandoned;
+        if !continues && !replaces {
+            return false;
+        }
+        known.cluster = theirs.clone();
+        known.former = if continues { vec![ours.clone()] } else { Vec::new() };
+        // A client that has seen no leader has no accepted work to lose.
+        if known.led.is_none() {
+            return true;
+        }
+        let id = |bytes: &[u8]| ClusterId::from_bytes(bytes).unwrap_or_default();
+        let (ours, theirs) = (id(&ours), id(theirs));
+        match continues {
+            true => tracing::warn!(
+                "the cluster {ours} was recovered, and this client follows it as {theirs} at {address}; accepted work \
+                 may be lost"
+            ),
+            false => tracing::warn!(
+                "a new cluster ({theirs}) runs at {address}, and this client follows it; it does not continue the \
+                 cluster {ours}, whose tasks and schedules may be lost"
+            ),
+        }
+        true
     }
 
     /// Remembers the members and the leader in a status.
     pub(crate) fn learn(&self, status: &StatusResponse) {
         let mut known = lock(&self.known);
-        if !status.cluster_id.is_empty() {
+        if known.cluster.is_empty() {
             known.cluster = status.cluster_id.clone();
+        }
+        if let Some(standing) = status.standing.as_ref().filter(|_| status.leader_node != 0) {
+            known.former.clone_from(&standing.former_cluster_ids);
+        }
+        if status.leader_node != 0 {
+            known.led = Some(self.clock.now());
         }
         let members = status.members.iter().filter_map(|m| m.member.as_ref());
         let mut members: Vec<_> = members.filter(|member| !member.address.is_empty()).collect();
@@ -239,24 +282,42 @@ impl Peers {
         question: proto::StatusRequest,
         most: Duration,
     ) -> Result<StatusResponse, String> {
+        let status = self.call_status(address, question, most).await?;
+        let is_given = lock(&self.seeds).iter().any(|seed| seed == address);
+        let is_ours = self.follows(address, is_given, &status);
+        let is_strange = !is_ours && !is_given;
+        if (is_strange || is_misplaced(address, &status)) && self.dialler.routes().mislead(address)
+        {
+            lock(&self.channels).remove(address);
+        }
+        if is_ours {
+            self.learn(&status);
+        } else if is_strange || status.leader_node != 0 {
+            return Err("it belongs to another cluster now".to_owned());
+        }
+        lock(&self.refusals).remove(address);
+        Ok(status)
+    }
+
+    /// The status of the node at `address`, of whichever cluster it is.
+    pub(crate) async fn any_status(
+        &self,
+        address: &str,
+        most: Duration,
+    ) -> Result<StatusResponse, String> {
+        self.call_status(address, proto::StatusRequest::default(), most).await
+    }
+
+    async fn call_status(
+        &self,
+        address: &str,
+        question: proto::StatusRequest,
+        most: Duration,
+    ) -> Result<StatusResponse, String> {
         let mut grpc = self.grpc(address).map_err(|e| e.to_string())?;
         let most = most + self.dialler.way(address);
         match tokio::time::timeout(most, grpc.status(question)).await {
-            Ok(Ok(response)) => {
-                let status = response.into_inner();
-                let is_strange = self.is_strange(address, &status);
-                if (is_strange || is_misplaced(address, &status))
-                    && self.dialler.routes().mislead(address)
-                {
-                    lock(&self.channels).remove(address);
-                }
-                if is_strange {
-                    return Err("it belongs to another cluster now".to_owned());
-                }
-                self.learn(&status);
-                lock(&self.refusals).remove(address);
-                Ok(status)
-            }
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 self.heed(address, &status);
                 Err(describe(&status))
@@ -429,27 +490,42 @@ fn speak(channel: Channel) -> Grpc {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_address_that_another_cluster_uses_now_is_believed_only_if_it_was_given() {
+    fn status(cluster: &'static [u8], leader_node: u64) -> StatusResponse {
+        let cluster_id = Bytes::from_static(cluster);
+        StatusResponse { cluster_id, leader_node, ..StatusResponse::default() }
+    }
+
+    fn peers_of(cluster: &'static [u8], leader_node: u64) -> Peers {
         let peers = Peers::new(vec!["given:1".to_owned()], Dialler::default());
-        let status = |cluster: &'static [u8]| StatusResponse {
-            cluster_id: Bytes::from_static(cluster),
-            ..StatusResponse::default()
-        };
-        assert!(!peers.is_strange("told:1", &status(b"a")), "nothing is known yet");
-        peers.learn(&status(b"a"));
-        peers.learn(&status(b""));
-        for (address, cluster, strange) in [
-            ("told:1", &b"a"[..], false),
-            ("told:1", b"b", true),
-            ("told:1", b"", false),
-            ("given:1", b"b", false),
+        assert!(peers.follows("told:1", false, &status(cluster, 0)), "nothing is known yet");
+        peers.learn(&status(cluster, leader_node));
+        peers.learn(&status(b"", 0));
+        peers
+    }
+
+    #[test]
+    fn another_cluster_is_followed_only_if_it_leads_at_a_given_address() {
+        for (is_given, cluster, leader, follows) in [
+            (false, &b"a"[..], 0, true),
+            (false, b"", 0, true),
+            (false, b"b", 1, false),
+            (true, b"b", 0, false),
+            (true, b"b", 1, true),
         ] {
-            assert_eq!(
-                peers.is_strange(address, &status(cluster)),
-                strange,
-                "{address} {cluster:?}"
-            );
+            let found = peers_of(b"a", 0).follows("host:1", is_given, &status(cluster, leader));
+            assert_eq!(found, follows, "{is_given} {cluster:?} {leader}");
         }
+    }
+
+    #[test]
+    fn a_cluster_that_has_a_leader_is_left_only_for_its_recovery() {
+        let peers = peers_of(b"a", 1);
+        assert!(!peers.follows("given:1", true, &status(b"b", 1)));
+        let former_cluster_ids = vec![Bytes::from_static(b"a")];
+        let standing = Some(proto::Standing { former_cluster_ids, ..Default::default() });
+        assert!(peers.follows("told:1", false, &StatusResponse { standing, ..status(b"b", 0) }));
+        lock(&peers.known).led = None;
+        assert!(!peers.follows("given:1", true, &status(b"a", 1)), "there is no way back");
+        assert!(peers.follows("given:1", true, &status(b"c", 1)));
     }
 }

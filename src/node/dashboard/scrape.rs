@@ -72,6 +72,9 @@ impl Scrape {
         {
             return unwell("this node is leaving");
         }
+        if self.view.storage.as_ref().is_some_and(|storage| storage.health().is_hung()) {
+            return unwell("the disk of this node hangs (limits.disk_timeout_s)");
+        }
         // The connection to a leader that was cut off stays open for up to half a minute.
         let voter = self
             .view

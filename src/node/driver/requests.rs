@@ -30,6 +30,8 @@ pub enum Request {
     CheckNewcomer(Member, Sender<Option<Error>>),
     Explain(TaskId, Sender<Explanation>),
     Figures(Sender<Figures>),
+    /// True while this node leads a cluster whose feature level is about to rise.
+    IsGathering(Sender<bool>),
     /// The scheduler's term and its clock of the log.
     LogClock(Sender<(Term, LogClock)>),
     /// The time of that clock, in milliseconds since 1970.
@@ -89,6 +91,9 @@ impl TaskLoop {
                 reply(answer, explain(scheduler, &host.state(), now, task));
             }
             Request::Figures(answer) => reply(answer, views::figures(self)),
+            Request::IsGathering(answer) => {
+                reply(answer, scheduler.is_gathering(now, &host.state()));
+            }
             Request::LatestTasks(limit, answer) => reply(answer, views::latest_tasks(self, limit)),
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),

@@ -194,6 +194,7 @@ impl TaskLoop {
                     batch.push(Input::Core(Event::TimerFired));
                 }
             }
+            self.host.clock.notice_suspend();
             batch.drain(..).for_each(|input| self.take(input));
             self.end_step();
         }

@@ -41,6 +41,7 @@ pub fn instructions(request: pb::AssignTaskRequest, limits: &Limits) -> Instruct
         unless_empty(ids(&request.settled), ToWorker::Settle),
         unless_empty(ids(&request.revoked), ToWorker::Revoke),
         unless_empty(ids(&request.killed), ToWorker::Kill),
+        unless_empty(wire::attempts(&request.abandoned).unwrap_or_default(), ToWorker::Abandon),
         unless_empty(assignments.filter_map(Result::ok).collect(), ToWorker::Assign),
     ];
     // Pickled functions are accepted here; the check whether they may run comes later.
@@ -149,11 +150,8 @@ impl Upstream {
             }
             ToLeader::Status(status) => self.pending.status = Some(wire::status_out(&status)),
             ToLeader::Inventory { incarnation, held } => {
-                let held = held.into_iter().map(|(task, token)| pb::Held {
-                    task_id: wire::id_bytes(task.to_bytes()),
-                    token: token.0,
-                });
-                let inventory = Some(pb::Inventory { held: held.collect(), incarnation });
+                let inventory =
+                    Some(pb::Inventory { held: wire::attempts_out(&held), incarnation });
                 let status = self.pending.status.take();
                 self.write(pb::AssignTaskResponse { inventory, status, ..Default::default() });
             }

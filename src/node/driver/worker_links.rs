@@ -294,6 +294,9 @@ fn encode(
         ToWorker::Kill(tasks) => {
             vec![pb::AssignTaskRequest { killed: wire::task_ids_out(&tasks), ..blank() }]
         }
+        ToWorker::Abandon(attempts) => {
+            vec![pb::AssignTaskRequest { abandoned: wire::attempts_out(&attempts), ..blank() }]
+        }
         ToWorker::Members(members) => {
             let members = members.iter().map(Member::to_proto).collect();
             vec![pb::AssignTaskRequest { members, ..blank() }]
@@ -353,14 +356,7 @@ fn hear(
         tell(ToLeader::Registry(registry));
     }
     if let Some(inventory) = answer.inventory {
-        let held = inventory
-            .held
-            .iter()
-            .map(|held| {
-                Ok((wire::task_id(&held.task_id)?, hustings_core::ids::FencingToken(held.token)))
-            })
-            .collect::<Result<Vec<_>, Status>>()?;
-        let incarnation = inventory.incarnation;
+        let (incarnation, held) = (inventory.incarnation, wire::attempts(&inventory.held)?);
         tell(ToLeader::Inventory { incarnation, held });
     }
     if !answer.reports.is_empty() {

@@ -30,6 +30,23 @@ pub enum LoadSource {
     },
 }
 
+/// The clone of a measured source measures from the beginning.
+impl Clone for LoadSource {
+    fn clone(&self) -> Self {
+        match self {
+            LoadSource::Measured(sampler) => {
+                LoadSource::measured(Duration::ZERO, sampler.is_for_own_process())
+            }
+            LoadSource::Constant(load) => LoadSource::Constant(*load),
+            LoadSource::Trace { times_s, loads, repeat } => LoadSource::Trace {
+                times_s: times_s.clone(),
+                loads: loads.clone(),
+                repeat: *repeat,
+            },
+        }
+    }
+}
+
 impl LoadSource {
     /// Measures this machine; `now` is the time since the node's start. For `own_process`, see [`Sampler::new`].
     pub fn measured(now: Duration, own_process: bool) -> Self {

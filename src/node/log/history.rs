@@ -47,12 +47,14 @@ struct Shared {
     kept: Mutex<Kept>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Kept {
     records: VecDeque<Arc<Stamped>>,
     last_seq: u64,
     last_at_us: u64,
     dropped: u64,
+    /// The last `seq` from before the node's restart within its process.
+    inherited: u64,
 }
 
 impl History {
@@ -89,6 +91,17 @@ impl History {
             kept: Mutex::default(),
         };
         History { shared: Arc::new(shared) }
+    }
+
+    /// Begins with the records of `earlier`, which this node had before its restart within its process.
+    pub(crate) fn inherit(&self, earlier: &History) {
+        let kept = earlier.kept().clone();
+        *self.kept() = Kept { inherited: kept.last_seq, ..kept };
+    }
+
+    /// The `seq` of the last record that was inherited.
+    pub(crate) fn inherited(&self) -> u64 {
+        self.kept().inherited
     }
 
     /// Lets log lines call this node by its name.
@@ -199,6 +212,9 @@ fn log(node: &str, record: &Record) {
         }
         K::TaskFailed => tracing::info!(target: TASKS, task, "{node} {kind} {detail}"),
         K::StorageFailed => tracing::error!(target: TARGET, detail, "{node} {kind}"),
+        K::DiskChanged | K::Recovered | K::Rejoined | K::SecondHistory => {
+            tracing::warn!(target: TARGET, "{node} {kind}: {detail}");
+        }
         _ => tracing::info!(target: TARGET, term, subject = name(), detail, "{node} {kind}"),
     }
 }

@@ -2,6 +2,7 @@
 
 use super::envelope;
 use super::founding::{FounderTransport, FoundingState};
+use super::lifecycle::{Lifecycle, Reason, Restart};
 use super::view::ClusterView;
 use crate::net::dialling::Dialler;
 use crate::net::wire;
@@ -11,6 +12,7 @@ use crate::tls::verify::A_VOTER;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
+use hustings_core::state::notes::Recovery;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,11 +79,16 @@ pub struct AdmissionCalls {
     pub dialler: Dialler,
     /// Maximum size of a message to another node.
     pub(crate) message_bytes: usize,
+    pub(crate) lifecycle: Arc<Lifecycle>,
 }
 
 impl FounderTransport for &AdmissionCalls {
     fn call(&self, address: &str) -> impl Future<Output = Result<Introduction, Refused>> + Send {
         self.call_meet(address)
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.view.cluster()
     }
 
     fn belong(&self, cluster: ClusterId) {
@@ -96,6 +103,15 @@ impl FounderTransport for &AdmissionCalls {
 impl AdmissionCalls {
     /// Introduces this founder to the founder at `address`.
     pub(crate) async fn call_meet(&self, address: &str) -> Result<Introduction, Refused> {
+        self.call_seat(address, "").await
+    }
+
+    /// The same; unless `seat_name` is empty, this node's log lists a voter of that name at `address`.
+    pub(crate) async fn call_seat(
+        &self,
+        address: &str,
+        seat_name: &str,
+    ) -> Result<Introduction, Refused> {
         let me = self.introduce();
         let request = pb::MeetRequest {
             envelope: envelope::address(&self.view, NodeId(0)),
@@ -104,9 +120,10 @@ impl AdmissionCalls {
             protocol: *PROTOCOLS.end(),
             oldest_protocol: *PROTOCOLS.start(),
             score: me.score,
+            seat_name: seat_name.to_owned(),
         };
         let mut client = PeerServiceClient::new(self.channel(address)?);
-        let answer = self.bounded(address, CALL, client.meet(request)).await?;
+        let answer = self.bounded(address, CALL, self.heed(address, client.meet(request))).await?;
         let malformed =
             |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
         if let Some(them) = &answer.me {
@@ -120,13 +137,14 @@ impl AdmissionCalls {
             cluster: ClusterId::from_bytes(&answer.cluster_id),
             met: answer.met.iter().map(|member| NodeId(member.id)).collect(),
             list: list.map_err(malformed)?,
+            lacks_log: answer.lacks_log,
         })
     }
 
     /// This node's introduction to other founders.
     pub fn introduce(&self) -> Introduction {
-        let cluster = self.view.cluster();
-        self.founding.lock().introduce(self.view.member(), cluster)
+        let (cluster, lacks_log) = (self.view.cluster(), !self.view.has_log());
+        Introduction { lacks_log, ..self.founding.lock().introduce(self.view.member(), cluster) }
     }
 
     /// Asks the node at `address` to let this node join. With `probe`, a leader first calls this node.
@@ -139,15 +157,18 @@ impl AdmissionCalls {
             probe,
         };
         let within = if probe { CALL + PROBE } else { CALL };
+        let endpoint = endpoint(address)?;
         let ask = async |dialler: &Dialler| {
-            let mut client = PeerServiceClient::new(dialler.lazily(&endpoint(address)?))
+            let mut client = PeerServiceClient::new(dialler.lazily(&endpoint))
                 .max_encoding_message_size(self.message_bytes);
-            self.bounded(address, within, client.join(request.clone())).await
+            client.join(request.clone()).await
         };
-        let answer = match ask(&self.dialler).await {
+        let asked = self.heed(address, ask(&self.dialler));
+        let answer = match self.bounded(address, within, asked).await {
             // With the certificate of a worker, a node may only say where the leader is. Its other words do not count.
             Err(Refused::ForNow(problem)) if problem.ends_with(A_VOTER) => {
-                let answer = ask(&self.dialler.to_member(None)).await;
+                let answer =
+                    self.bounded(address, within, ask(&self.dialler.to_member(None))).await;
                 let leader_address = answer.map_err(|_| Refused::ForNow(problem))?.leader_address;
                 pb::JoinResponse { leader_address, ..Default::default() }
             }
@@ -167,6 +188,43 @@ impl AdmissionCalls {
     ) -> Result<String, Refused> {
         let mut client = PeerServiceClient::new(self.channel(address)?);
         Ok(self.bounded(address, CALL, client.renew(request)).await?.certificate)
+    }
+
+    /// Restarts this node if the voter at `address` refuses `call` because this node's cluster was recovered.
+    async fn heed<T>(
+        &self,
+        address: &str,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        call.await.map_err(|status| {
+            let Some(recovery) = envelope::recovery_in(&status) else { return status };
+            if Some(recovery.former) != self.view.cluster() {
+                self.yield_to_twin(address, &recovery);
+                return status;
+            }
+            let reason = Reason::Recovered { recovery, address: address.to_owned() };
+            self.lifecycle.restart.set(Restart::Rejoin(reason));
+            Status::unavailable("the cluster was recovered")
+        })
+    }
+
+    /// The node at `address` is of another cluster, which began with `recovery`. If this node alone continues the same
+    /// cluster, both would run the same tasks. The one with the greater address stops.
+    fn yield_to_twin(&self, address: &str, recovery: &Recovery) {
+        let is_twin = self.view.recoveries().last().is_some_and(|it| it.former == recovery.former);
+        if !is_twin || self.view.voters().len() > 1 {
+            return;
+        }
+        let (me, former) = (&self.view.me, recovery.former);
+        let problem = format!(
+            "node {} and the node at {address} both continue the cluster {former}, as two clusters that run the same \
+             tasks. Restore or force on one node only; the others join it with empty directories",
+            me.name
+        );
+        match me.address.as_str() > address {
+            true => self.lifecycle.fatal.set(Error::Diverged { problem }),
+            false => tracing::warn!("{problem}"),
+        }
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Refused> {

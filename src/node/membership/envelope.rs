@@ -8,13 +8,25 @@ use crate::proto as pb;
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
+use hustings_core::state::notes::Recovery;
+use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 /// The details of a refusal because the caller belongs to another cluster. They tell the caller that somebody else uses
 /// this address now.
 pub(crate) const STRANGER: &[u8] = b"another cluster";
+
+/// The metadata of such a refusal, if this cluster continues the caller's.
+const RECOVERY: &str = "hustings-recovery-bin";
+
+/// The recovery that a refusal tells of.
+pub(super) fn recovery_in(status: &Status) -> Option<Recovery> {
+    let encoded = status.metadata().get_bin(RECOVERY)?.to_bytes().ok()?;
+    Recovery::from_proto(&pb::Recovery::decode(encoded).ok()?).ok()
+}
 
 /// The envelope of a call to `node`; 0 means any node at the address.
 pub(crate) fn address(view: &ClusterView, node: NodeId) -> Option<pb::Envelope> {
@@ -105,7 +117,9 @@ impl EnvelopeCheck {
     pub(crate) fn check_id(&self, node: NodeId) -> Result<(), Status> {
         let by_log = self.view.consensus.as_ref().and_then(|consensus| {
             let member = consensus.state().lock().members().get(&node).map(|m| m.name.clone());
-            member.or_else(|| Some(consensus.voters().get(&node)?.name.clone()))
+            // The voter of a restored backup has no name in its first entries.
+            let voter = || Some(consensus.voters().get(&node)?.name.clone());
+            member.or_else(voter).filter(|name| !name.is_empty())
         });
         self.identities.check(node, by_log.as_deref())
     }
@@ -153,6 +167,14 @@ impl EnvelopeCheck {
             want: text(theirs),
         };
         let details = Bytes::from_static(STRANGER);
-        Status::with_details(Code::FailedPrecondition, error.to_string(), details)
+        let mut status = Status::with_details(Code::FailedPrecondition, error.to_string(), details);
+        // The latest recovery tells a caller that was restored from the same backup.
+        let recoveries = self.view.recoveries();
+        let of_theirs = recoveries.iter().find(|it| Some(it.former) == theirs);
+        if let Some(recovery) = of_theirs.or(recoveries.last()) {
+            let encoded = MetadataValue::from_bytes(&recovery.to_proto().encode_to_vec());
+            status.metadata_mut().insert_bin(RECOVERY, encoded);
+        }
+        status
     }
 }

@@ -5,7 +5,7 @@ use crate::membership::admission::Refused;
 use crate::raft::Consensus;
 use hustings_core::config::Config;
 use hustings_core::election::founding::{Founding, Introduction, Next, cluster_of, patience};
-use hustings_core::error::Result;
+use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
 use hustings_core::state::command::Member;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -50,10 +50,21 @@ impl FoundingState {
 pub trait FounderTransport: Sync {
     /// Introduces this founder to the one at `address` and returns the other's introduction.
     fn call(&self, address: &str) -> impl Future<Output = Result<Introduction, Refused>> + Send;
+    /// The cluster that this founder belongs to.
+    fn cluster(&self) -> Option<ClusterId>;
     /// Sets the cluster of this founder.
     fn belong(&self, cluster: ClusterId);
     /// Stores why a founder could not be reached, for messages.
     fn note(&self, trouble: String);
+}
+
+/// How founding ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Founded {
+    /// The log has started, or the cluster exists without this node.
+    Join,
+    /// This node must found again under a new id.
+    StartOver,
 }
 
 /// A node that founds a cluster together with others.
@@ -69,17 +80,21 @@ pub struct Founder<'a, T> {
 impl<T: FounderTransport> Founder<'_, T> {
     /// Returns once the log has started here or on another founder, or once the cluster turns out to exist without this
     /// node. Returns an error if neither is possible.
-    pub async fn found(&self) -> Result<()> {
+    pub async fn found(&self) -> Result<Founded> {
         let mut views = self.consensus.subscribe();
         let mut wait = ROUND;
         while !self.consensus.is_founded() {
             let addresses = self.state.lock().call(&self.me);
-            let answers = self.call_all(&addresses).await?;
-            let now = self.clock.now();
-            let next = self.state.lock().on_answers(now, &self.me, answers, self.config);
+            let Some(answers) = self.call_all(&addresses).await? else { break };
+            let (now, me) = (self.clock.now(), (&self.me, self.transport.cluster()));
+            let next = self.state.lock().on_answers(now, me, answers, self.config);
             let pause = match next {
-                Next::Begin(list) => return self.begin(list).await,
-                Next::Join => return Ok(()),
+                Next::Begin(list) => return self.begin(list).await.map(|()| Founded::Join),
+                Next::Join => break,
+                Next::StartOver => return Ok(Founded::StartOver),
+                Next::NameInUse(address) => {
+                    return Err(Error::NodeNameInUse { name: self.me.name.clone(), address });
+                }
                 Next::CallAgainBy(due) => due.since(now),
                 Next::CallAgain => wait,
             };
@@ -88,23 +103,26 @@ impl<T: FounderTransport> Founder<'_, T> {
                 biased;
                 () = self.state.news.notified() => {}
                 runs = views.wait() => if !runs {
-                    return Ok(());
+                    break;
                 },
                 () = self.clock.sleep(pause) => {}
             }
         }
-        Ok(())
+        Ok(Founded::Join)
     }
 
-    /// Calls all founders and returns their answers. Returns an error if one of them refuses permanently.
-    async fn call_all(&self, addresses: &[String]) -> Result<Vec<Introduction>> {
+    /// Calls all founders and returns their answers; `None` if one of them belongs to another cluster than this node.
+    /// Returns an error if one of them refuses permanently.
+    async fn call_all(&self, addresses: &[String]) -> Result<Option<Vec<Introduction>>> {
         let calls = addresses.iter().map(|address| self.transport.call(address));
         let mut answers = Vec::new();
         let (mut missing, mut trouble) = (Vec::new(), String::new());
         for (address, answer) in addresses.iter().zip(futures::future::join_all(calls).await) {
             match answer {
                 Ok(them) => answers.push(them),
-                Err(Refused::ForGood(error) | Refused::Stranger(error)) => return Err(error),
+                Err(Refused::Stranger(_)) => return Ok(None),
+                Err(_) if !self.state.lock().addresses().contains(address) => {}
+                Err(Refused::ForGood(error)) => return Err(error),
                 // The process that had the id may be dead; the others will forget it soon.
                 Err(Refused::InUse(_)) => {}
                 Err(Refused::ForNow(why)) => {
@@ -118,7 +136,7 @@ impl<T: FounderTransport> Founder<'_, T> {
             let missing = missing.join(", ");
             self.transport.note(format!("it waits for the {founders} at {missing} ({trouble})"));
         }
-        Ok(answers)
+        Ok(Some(answers))
     }
 
     /// The first founder on the list starts the log; the others wait for it.

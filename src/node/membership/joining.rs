@@ -2,13 +2,13 @@
 
 use super::admission::AdmissionCalls;
 use super::envelope;
-use super::lifecycle::Lifecycle;
+use super::lifecycle::{Lifecycle, Reason, Restart};
 use super::view::ClusterView;
 use crate::clock::Clock;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
 use crate::membership::admission::{Admission, Refused};
-use crate::membership::founding::{Founder, ROUND, SLOW_ROUND};
+use crate::membership::founding::{Founded, Founder, ROUND, SLOW_ROUND};
 use crate::net::address::relayed_node;
 use crate::net::callbacks::Listening;
 use crate::platform::{lock, spawn};
@@ -71,6 +71,8 @@ impl Joiner {
     /// Founds, joins or resumes, then keeps this node a member until it stops.
     pub(crate) async fn enter(self: Arc<Self>, entry: Entry) {
         let was_admitted = Arc::<AtomicBool>::default();
+        let is_alone = entry.join.is_empty() && entry.founders.len() <= 1;
+        self.view.founds_alone.store(is_alone, Ordering::Release);
         spawn(self.clone().tell_trouble(was_admitted.clone()));
         let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
         contacts.extend(entry.founders.iter().cloned());
@@ -88,13 +90,14 @@ impl Joiner {
             if let Some(consensus) = &self.view.consensus {
                 consensus.rouse();
             }
-            if !entry.founders.is_empty() {
-                if !self.found(entry.founders).await {
+            let founders =
+                if is_alone { vec![self.view.me.address.clone()] } else { entry.founders };
+            if !founders.is_empty() {
+                self.admission.founding.lock().begin(founders, &self.view.me);
+                if !self.found().await {
                     return;
                 }
-            } else if entry.join.is_empty() && !self.found(vec![self.view.me.address.clone()]).await
-            {
-                return;
+                spawn(self.clone().keep_founding());
             }
         }
         contacts.remove(&self.view.me.address);
@@ -116,13 +119,15 @@ impl Joiner {
         self.remember_starts(consensus);
         let voters = consensus.voters();
         contacts.extend(voters.values().map(|voter| voter.address.clone()));
+        // The voter of a restored backup has no address yet.
+        contacts.remove("");
         let known = voters.iter().map(|(id, voter)| (*id, voter.address.clone()));
         let known = known.chain([(self.view.me.id, self.view.me.address.clone())]);
         self.admission.founding.lock().resume(founders, known);
         if let Some(seat) = voters.get(&self.view.me.id) {
             self.view.set_voting(true);
             // A process at this node's earlier address may use the same id.
-            if seat.address != self.view.me.address
+            if ![&self.view.me.address, ""].contains(&seat.address.as_str())
                 && let Some(error) = self.rival(&seat.address).await
             {
                 self.note_refusal(error);
@@ -133,8 +138,24 @@ impl Joiner {
         for place in contacts.iter().filter(|place| **place != self.view.me.address) {
             let is_logged = voters.values().any(|voter| voter.address == *place);
             spawn(self.clone().tell_address(place.clone(), is_logged));
+            if !is_logged {
+                spawn(self.clone().look_for_twin(place.clone()));
+            }
         }
         true
+    }
+
+    /// Calls `place` while this node is the only voter of a restored or forced cluster, since a node there may continue
+    /// the same one.
+    async fn look_for_twin(self: Arc<Self>, place: String) {
+        let mut wait = ROUND;
+        let is_original = || self.leader.leads() && self.view.recoveries().is_empty();
+        while self.view.voters().len() == 1 && !is_original() {
+            // A refusal that names a recovery has its effect in the call.
+            let _ = self.admission.call_meet(&place).await;
+            tokio::time::sleep(wait).await;
+            wait = (wait * 2).min(SEATED);
+        }
     }
 
     /// Reads the other members' incarnations from the log, so that older copies of them are rejected.
@@ -172,10 +193,19 @@ impl Joiner {
         }
     }
 
-    /// Founds the cluster with the other founders. Returns false if that can never succeed.
-    async fn found(self: &Arc<Self>, founders: Vec<String>) -> bool {
+    /// A founder that found a cluster to join founds again if that cluster's last log is lost before it has a copy.
+    async fn keep_founding(self: Arc<Self>) {
+        while !self.view.has_log() {
+            tokio::time::sleep(SLOW_ROUND).await;
+            if !self.leader.is_connected() && !self.found().await {
+                return;
+            }
+        }
+    }
+
+    /// Founds the cluster with the other founders. Returns false if this start of the node can never do that.
+    async fn found(self: &Arc<Self>) -> bool {
         let Some(consensus) = &self.view.consensus else { return false };
-        self.admission.founding.lock().begin(founders, &self.view.me);
         let founder = Founder {
             me: self.view.member(),
             state: &self.admission.founding,
@@ -184,12 +214,17 @@ impl Joiner {
             config: &self.config,
             transport: &*self.admission,
         };
-        let founded = founder.found().await;
-        if let Err(error) = &founded {
-            self.view.set_refusal(error.clone());
-            self.lifecycle.fatal.set(error.clone());
+        match founder.found().await {
+            Ok(Founded::Join) => return true,
+            Ok(Founded::StartOver) => {
+                self.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone))
+            }
+            Err(error) => {
+                self.view.set_refusal(error.clone());
+                self.lifecycle.fatal.set(error);
+            }
         }
-        founded.is_ok()
+        false
     }
 
     /// Until a leader has admitted this node, logs each reason once.
@@ -208,7 +243,7 @@ impl Joiner {
             }
             if !why.is_empty() && told.insert(why.clone()) {
                 let name = &self.view.me.name;
-                match self.has_log() {
+                match self.view.has_log() {
                     true => {
                         tracing::warn!("node {name} is a member, and waits for a leader: {why}")
                     }
@@ -294,11 +329,21 @@ impl Joiner {
                     }
                     Asked::NotYet => refusals = Refusals::default(),
                     Asked::NoAnswer | Asked::Stranger(_) => {}
+                    Asked::Replaced => {
+                        refusals.since.get_or_insert(self.clock.now());
+                        if refusals.are_final(self, &contacts) {
+                            return self
+                                .lifecycle
+                                .restart
+                                .set(Restart::Rejoin(Reason::ClusterGone));
+                        }
+                    }
                     Asked::Refused(error) => {
                         refusals.since.get_or_insert(self.clock.now());
                         refusals.by.insert(address);
-                        // A node without a log has nothing to wait for if its cluster was founded anew.
-                        if !(introduced && self.has_log()) && refusals.are_final(self, &contacts) {
+                        if !(introduced && self.view.has_log())
+                            && refusals.are_final(self, &contacts)
+                        {
                             return self.lifecycle.fatal.set(error);
                         }
                     }
@@ -314,7 +359,7 @@ impl Joiner {
 
     /// Returns when Raft tells this voter of a new leader, so that it does not wait at an address that was left.
     async fn new_leader(&self) {
-        if !self.has_log() || self.leader.leads() {
+        if !self.view.has_log() || self.leader.leads() {
             return std::future::pending().await;
         }
         let term = self.leader.hint().map_or(0, |leader| leader.term);
@@ -358,7 +403,7 @@ impl Joiner {
                     self.listen_at(asked);
                     return Asked::Admitted;
                 }
-                let advice = if self.has_log() { "" } else { IF_NEW };
+                let advice = if self.view.has_log() { "" } else { IF_NEW };
                 self.view.set_trouble(format!("{address} knows no leader yet{advice}"));
                 return Asked::NotYet;
             }
@@ -366,6 +411,12 @@ impl Joiner {
             Err(Refused::Stranger(error)) if !given.contains(asked) => {
                 self.view.set_trouble(error.to_string());
                 return Asked::Stranger(error);
+            }
+            Err(Refused::Stranger(error))
+                if self.view.storage.is_none() && !self.view.has_log() =>
+            {
+                self.view.set_trouble(error.to_string());
+                return Asked::Replaced;
             }
             Err(Refused::ForGood(error) | Refused::Stranger(error)) => {
                 self.note_refusal(error.clone());
@@ -402,20 +453,17 @@ impl Joiner {
         let members = self.driver.ask(Request::Members).await.unwrap_or_default();
         let addresses = members.into_iter().map(|member| member.address);
         let direct = addresses.filter(|address| relayed_node(address).is_none());
-        direct.chain(lock(&self.contacts).clone()).collect()
+        let witnesses = self.admission.founding.lock().witnesses().clone();
+        direct.chain(lock(&self.contacts).clone()).chain(witnesses).collect()
     }
 
     /// True if this node has no log, and another cluster answers at the addresses of all voters that it knows.
     async fn are_voters_replaced(&self, strangers: &BTreeSet<String>) -> bool {
         let mut voters = self.driver.ask(Request::Members).await.unwrap_or_default();
         voters.retain(|member| member.voter);
-        !self.has_log()
+        !self.view.has_log()
             && !voters.is_empty()
             && voters.iter().all(|voter| strangers.contains(&voter.address))
-    }
-
-    fn has_log(&self) -> bool {
-        self.view.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
     }
 
     /// A worker without an inbound port listens at every voter, so that the next leader reaches it at once.
@@ -479,7 +527,7 @@ impl Refusals {
     fn are_final(&self, joiner: &Joiner, contacts: &BTreeSet<String>) -> bool {
         let patience = joiner.config.limits.worker_lease * 2;
         self.since.is_some_and(|since| joiner.clock.now().since(since) > patience)
-            && (!joiner.has_log() || contacts.iter().all(|contact| self.by.contains(contact)))
+            && (!joiner.view.has_log() || contacts.iter().all(|contact| self.by.contains(contact)))
     }
 }
 
@@ -494,6 +542,8 @@ enum Asked {
     Refused(Error),
     /// Another cluster answers at an address that the user did not give.
     Stranger(Error),
+    /// Another cluster answers at an address that the user gave, and this node has no data to lose by joining it.
+    Replaced,
     /// This node was removed and must not ask again.
     Removed,
 }

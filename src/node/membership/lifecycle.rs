@@ -1,8 +1,9 @@
-//! The phases in which a node leaves its cluster or stops.
+//! The phases in which a node leaves its cluster, stops, or restarts within its process.
 
+use crate::platform::latch::Latch;
 use hustings_core::error::Error;
-use std::pin::pin;
-use std::sync::OnceLock;
+use hustings_core::ids::LogIndex;
+use hustings_core::state::notes::Recovery;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::Notify;
 
@@ -19,32 +20,29 @@ pub struct Lifecycle {
     /// Notified when the grace period of a stop must end now.
     pub hurry: Notify,
     /// Set if this node can never become a member; it then stops.
-    pub(crate) fatal: FatalError,
+    pub(crate) fatal: Latch<Error>,
+    /// Set if this node cannot go on in its present cluster, or under its present id.
+    pub(crate) restart: Latch<Restart>,
 }
 
-/// An error that stops the node.
-#[derive(Debug, Default)]
-pub(crate) struct FatalError {
-    error: OnceLock<Error>,
-    set: Notify,
+/// How a node goes on after a restart within its process.
+#[derive(Clone, Debug)]
+pub(crate) enum Restart {
+    /// As the only voter of a new cluster that continues its log.
+    Alone,
+    /// Under a new id and with an empty log, unless accepted work would be lost by that.
+    Rejoin(Reason),
 }
 
-impl FatalError {
-    /// Sets the error; a second one is ignored.
-    pub(crate) fn set(&self, error: Error) {
-        let _ = self.error.set(error);
-        self.set.notify_waiters();
-    }
-
-    /// Waits for the error.
-    pub(crate) async fn wait(&self) -> Error {
-        loop {
-            let mut set = pin!(self.set.notified());
-            set.as_mut().enable();
-            if let Some(error) = self.error.get() {
-                return error.clone();
-            }
-            set.await;
-        }
-    }
+/// Why a node gives up its id and its log.
+#[derive(Clone, Debug)]
+pub(crate) enum Reason {
+    /// Its cluster was continued by another one, which has a voter at `address`.
+    Recovered { recovery: Recovery, address: String },
+    /// It founded a cluster alone, and the voter at `address` of another cluster lists it.
+    ListedElsewhere { name: String, address: String },
+    /// It lacks an entry that it has confirmed.
+    RolledBack { index: LogIndex },
+    /// It has no log, and its cluster exists no more.
+    ClusterGone,
 }

@@ -9,9 +9,10 @@ mod lifecycle;
 pub(crate) mod relocation;
 pub(crate) mod removal;
 pub(crate) mod renewal;
+pub(crate) mod seats;
 mod view;
 
 pub use joining::Entry;
 pub(crate) use joining::Joiner;
-pub(crate) use lifecycle::Lifecycle;
+pub(crate) use lifecycle::{Lifecycle, Reason, Restart};
 pub(crate) use view::ClusterView;

@@ -13,6 +13,7 @@ use hustings_core::election::membership::MAX_VOTERS;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::state::command::Member;
+use hustings_core::state::notes::Recovery;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -31,6 +32,8 @@ pub struct ClusterView {
     pub cluster_id: Arc<OnceLock<Bytes>>,
     /// This node votes or asks to become a voter.
     seated: AtomicBool,
+    /// This node was started without the address of any other.
+    pub(crate) founds_alone: AtomicBool,
     /// The leader cannot reach this worker at its own address.
     pub(super) is_relayed: AtomicBool,
     /// The last error on the way to being ready, for messages.
@@ -48,7 +51,7 @@ impl ClusterView {
     ) -> Arc<Self> {
         let life = Incarnation { incarnation: me.incarnation, number: random_u64().max(1) };
         peers.set_life(life);
-        let (cluster_id, seated, is_relayed, trouble, refusal) = Default::default();
+        let (cluster_id, seated, founds_alone, is_relayed, trouble, refusal) = Default::default();
         let view = ClusterView {
             me,
             life,
@@ -57,6 +60,7 @@ impl ClusterView {
             storage,
             cluster_id,
             seated,
+            founds_alone,
             is_relayed,
             trouble,
             refusal,
@@ -80,6 +84,16 @@ impl ClusterView {
     /// The voters in this node's log.
     pub(crate) fn voters(&self) -> Arc<BTreeMap<NodeId, Voter>> {
         self.consensus.as_ref().map(|consensus| consensus.voters()).unwrap_or_default()
+    }
+
+    /// The recoveries in this node's log.
+    pub(crate) fn recoveries(&self) -> Vec<Recovery> {
+        let of = |consensus: &Arc<Consensus>| consensus.state().lock().recoveries().to_vec();
+        self.consensus.as_ref().map(of).unwrap_or_default()
+    }
+
+    pub(crate) fn has_log(&self) -> bool {
+        self.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
     }
 
     /// The voter or member that has this name in this node's log.
@@ -152,10 +166,14 @@ impl ClusterView {
         self.set_refusal(error);
     }
 
-    /// True if this node will vote once it has a seat: there is room for it.
+    /// True if this node will vote once it has a seat: there is room for it, or its seat is not committed yet.
     pub(crate) fn awaits_seat(&self) -> bool {
         let has_room = |consensus: &Arc<Consensus>| consensus.voters().len() < MAX_VOTERS;
-        self.lacks_seat() && self.consensus.as_ref().is_some_and(has_room)
+        let is_early = |consensus: &Arc<Consensus>| {
+            consensus.voters().contains_key(&self.me.id) && consensus.is_being_seated(self.me.id)
+        };
+        (self.lacks_seat() && self.consensus.as_ref().is_some_and(has_room))
+            || self.consensus.as_ref().is_some_and(is_early)
     }
 
     /// True if this node wants to vote but has no seat, or its seat has another address. The leader may have failed to

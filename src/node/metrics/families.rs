@@ -22,6 +22,7 @@ pub(super) fn write(
     tasks(&mut text, &gathered.tally);
     runners(&mut text, gathered);
     values(&mut text, gathered);
+    disk(&mut text, gathered);
     leader_metrics(&mut text, gathered.seen.leader_metrics.as_ref());
     if let Some(counts) = &gathered.spans {
         let help = "Spans of traced tasks: sent to a collector, without room, not taken by it.";
@@ -169,11 +170,32 @@ fn values(text: &mut Exposition, gathered: &Gathered) {
         ("values_lost", "Large values that no voter has", store.map(|s| s.lost)),
         ("values_stored_bytes", "Size of the large values", store.map(|s| s.bytes)),
         ("values_limit_bytes", "Room for large values", store.map(|s| s.limit)),
+        (
+            "limits_exceeded",
+            "1 while the limits have fallen with the free disk space, below what is stored",
+            store.map(|s| u64::from(s.is_overfull)),
+        ),
     ];
     for (name, help, value) in families {
         text.family(name, Kind::Gauge, &format!("{help}; told by the leader only."));
         if let Some(value) = value {
             text.sample(&[], value as f64);
+        }
+    }
+}
+
+fn disk(text: &mut Exposition, gathered: &Gathered) {
+    let storage = gathered.storage.as_ref();
+    let space = storage.and_then(|storage| storage.space());
+    let families = [
+        ("disk_free_bytes", "Free space of the data directory", space.map(|s| s.free as f64)),
+        ("disk_full", "1 while it takes no large values", space.map(|s| flag(s.is_full()))),
+        ("disk_hung", "1 while its disk hangs", storage.map(|s| flag(s.health().is_hung()))),
+    ];
+    for (name, help, value) in families {
+        text.family(name, Kind::Gauge, &format!("{help}; with a data directory only."));
+        if let Some(value) = value {
+            text.sample(&[], value);
         }
     }
 }

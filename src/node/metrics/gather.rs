@@ -10,6 +10,7 @@ use crate::log::lines::LOGBOOK;
 use crate::membership::ClusterView;
 use crate::platform::lock;
 use crate::spans::{SpanCounts, SpanQueue};
+use crate::storage::Storage;
 use crate::tls::Tls;
 use crate::tls::material::Material;
 use hustings_core::error::Result;
@@ -42,6 +43,8 @@ pub(super) struct Gathered {
     /// `None` if spans are not exported.
     pub spans: Option<SpanCounts>,
     pub certificate: Option<Arc<Material>>,
+    /// `None` without a data directory.
+    pub storage: Option<Arc<Storage>>,
     pub tally: TaskTally,
     pub seen: Figures,
 }
@@ -73,6 +76,7 @@ impl Sources {
             log_dropped: LOGBOOK.dropped_in_all(),
             spans: self.spans.as_ref().map(|queue| queue.counts()),
             certificate: self.tls.as_ref().map(|tls| tls.current()),
+            storage: self.view.storage.clone(),
             tally: lock(&self.tally).clone(),
             seen,
         })

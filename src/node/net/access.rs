@@ -107,6 +107,8 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/Steps", SCRIPT),
     row("hustings.v1.ClientService/SendSignal", SCRIPT),
     row("hustings.v1.ClientService/InjectFaults", OPERATOR_HERE),
+    row("hustings.v1.ClientService/ForceNewCluster", OPERATOR_HERE),
+    row("hustings.v1.ClientService/Backup", OPERATOR_HERE),
     row("grpc.health.v1.Health/Check", MEMBER),
     row("grpc.health.v1.Health/List", MEMBER),
     row("grpc.health.v1.Health/Watch", MEMBER),

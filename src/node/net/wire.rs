@@ -34,6 +34,18 @@ pub fn task_ids_out(list: &[TaskId]) -> Vec<Bytes> {
     list.iter().map(|id| id_bytes(id.to_bytes())).collect()
 }
 
+pub(crate) fn attempts(list: &[pb::Held]) -> Result<Vec<(TaskId, FencingToken)>, Status> {
+    list.iter().map(|held| Ok((task_id(&held.task_id)?, FencingToken(held.token)))).collect()
+}
+
+pub(crate) fn attempts_out(list: &[(TaskId, FencingToken)]) -> Vec<pb::Held> {
+    let held = |(task, token): &(TaskId, FencingToken)| pb::Held {
+        task_id: id_bytes(task.to_bytes()),
+        token: token.0,
+    };
+    list.iter().map(held).collect()
+}
+
 pub fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
     match SessionId::from_bytes(bytes) {
         Some(SessionId(0)) | None => Err(Status::invalid_argument(format!(

@@ -22,3 +22,14 @@ pub(crate) fn now() -> Duration {
     static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
     START.elapsed()
 }
+
+/// At least how long the machine was suspended since the first call.
+#[allow(clippy::disallowed_methods, reason = "it compares the clocks of this system")]
+pub(crate) fn suspended() -> Duration {
+    use std::time::Instant;
+    static FIRST: std::sync::LazyLock<(Instant, Duration)> =
+        std::sync::LazyLock::new(|| (Instant::now(), now()));
+    // In this order of the readings, a pause between two of them is not taken for a suspend.
+    let (awake_since, first) = *FIRST;
+    now().saturating_sub(first).saturating_sub(awake_since.elapsed())
+}

@@ -10,6 +10,7 @@ pub(crate) mod background;
 pub(crate) mod boot_time;
 pub(crate) mod files;
 pub(crate) mod freeze;
+pub(crate) mod latch;
 pub(crate) mod limits;
 pub mod measurements;
 pub mod own_process;

@@ -1,7 +1,7 @@
 //! The election loop: wakes the core's elector in time and performs its decisions.
 
 use super::Consensus;
-use crate::net::raft_transport::{Dialled, Heartbeat, Target};
+use crate::net::raft_transport::{Dialled, Heartbeat, PeerError, Target};
 use crate::platform::spawn;
 use crate::storage::raft_types::TypeConfig;
 use futures::StreamExt;
@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 /// First and longest pause between measurements of the round trip to a voter; it doubles each time.
@@ -40,6 +41,9 @@ pub(super) struct InFlight {
     heartbeats: Mutex<BTreeSet<NodeId>>,
     tethers: Mutex<BTreeMap<Target, JoinHandle<()>>>,
     doubted: Mutex<BTreeSet<NodeId>>,
+    /// Voters at whose addresses another node has refused a tether.
+    refusing: Mutex<BTreeSet<Target>>,
+    refused: Notify,
 }
 
 impl InFlight {
@@ -293,11 +297,22 @@ impl Consensus {
     async fn hold_tether(&self, target: &Target) {
         let mut wait = RETIE.0;
         loop {
-            let held = self.peers.tether(target).await.is_ok();
+            let ended = self.peers.tether(target).await;
+            if matches!(ended, Err(PeerError::Refused { .. })) {
+                lock(&self.in_flight.refusing).insert(target.clone());
+                self.in_flight.refused.notify_one();
+            }
+            let held = ended.is_ok();
             self.doubt(target).await;
             wait = if held { RETIE.0 } else { (wait * 2).min(RETIE.1) };
             self.clock.sleep(wait).await;
         }
+    }
+
+    /// Waits until another node answers at the address of a voter. Returns all such voters since the last call.
+    pub(crate) async fn refusing_voters(&self) -> BTreeSet<Target> {
+        self.in_flight.refused.notified().await;
+        std::mem::take(&mut *lock(&self.in_flight.refusing))
     }
 
     /// Checks in the background why a stream from `node` broke.

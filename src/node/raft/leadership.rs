@@ -56,14 +56,11 @@ impl Consensus {
         decisions.held(self.clock.lease_time())
     }
 
-    /// Waits until [`Consensus::held_leadership`] differs from `known`. It may run in any runtime.
+    /// Waits a moment for [`Consensus::held_leadership`] to differ from `known`. It may run in any runtime.
     pub async fn leadership_change(&self, known: Option<u64>) {
-        loop {
-            let mut changed = pin!(self.leadership.changed.notified());
-            changed.as_mut().enable();
-            if self.held_leadership() != known {
-                return;
-            }
+        let mut changed = pin!(self.leadership.changed.notified());
+        changed.as_mut().enable();
+        if self.held_leadership() == known {
             let _ = tokio::time::timeout(CHECK_EVERY, changed).await;
         }
     }
@@ -151,10 +148,7 @@ impl Consensus {
         let term = Some(self.raft_view()).filter(|view| view.role == RaftRole::Leader)?.term;
         let length = self.config.election.leadership_lease;
         let length = self.elector().quorum_limit(Limit::LEASE.at_least(length));
-        let group = self.raft.server_metrics().value().membership_config.clone();
-        let sets = group.membership().get_joint_config().iter();
-        let voters: Vec<Vec<_>> =
-            sets.map(|set| set.iter().map(|id| NodeId(*id)).collect()).collect();
+        let voters = self.voter_sets();
         let (is_current, before) = (self.applied().0 == term, self.held_leadership());
         // A renewal must not wait for the state, which long work may have locked.
         let (lease, level) = match before {

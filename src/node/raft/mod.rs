@@ -7,6 +7,7 @@
 //!
 //! [`Consensus::shutdown`] must be called: its background tasks keep it alive until then.
 
+mod checks;
 mod compaction;
 mod elector;
 mod leadership;
@@ -21,6 +22,7 @@ pub(crate) mod view;
 
 use crate::platform::spawn;
 pub(crate) use crate::storage::raft_types::Voter;
+pub use checks::Inconsistency;
 pub use replica::Replica;
 pub use state_machine::State;
 pub use view::View;
@@ -28,6 +30,7 @@ use view::VoterSet;
 
 use crate::clock::Clock;
 use crate::net::raft_transport::RaftTransport;
+use crate::platform::latch::Latch;
 use crate::platform::random::random_u64;
 use crate::platform::watch;
 use crate::storage::Stores;
@@ -38,6 +41,7 @@ use futures::future::BoxFuture;
 use hustings_core::config::Config;
 use hustings_core::election::Elector;
 use hustings_core::election::addresses::Addresses;
+use hustings_core::election::answers::Answers;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{FencingToken, LogIndex, NodeId, Term};
@@ -121,6 +125,10 @@ pub struct Consensus {
     news: Arc<Notify>,
     in_flight: InFlight,
     matched: Arc<Matched>,
+    answers: Arc<Mutex<Answers>>,
+    inconsistency: Latch<Inconsistency>,
+    /// The disk hangs or is full, so the score is 0.
+    is_unfit: AtomicBool,
     /// See [`Network::is_mute`].
     is_mute: Arc<AtomicBool>,
     times: Times,
@@ -185,7 +193,9 @@ impl Consensus {
         let elector = Arc::new(Mutex::new(elector));
         let (matched, is_mute) = (Arc::<Matched>::default(), Arc::<AtomicBool>::default());
         let addresses = Arc::<Mutex<Addresses>>::default();
+        let answers = Arc::<Mutex<Answers>>::default();
         let network = Network {
+            answers: answers.clone(),
             addresses: addresses.clone(),
             peers: options.peers.clone(),
             clock: options.clock.clone(),
@@ -223,6 +233,9 @@ impl Consensus {
             news,
             in_flight: InFlight::default(),
             matched,
+            answers,
+            inconsistency: Latch::default(),
+            is_unfit: AtomicBool::new(false),
             is_mute,
             times: Times::default(),
             leadership: leadership::Shared::new(options.me),
@@ -286,11 +299,22 @@ impl Consensus {
     /// Stores this node's smoothed score and load.
     pub fn set_score(&self, score: f64, load: Load) {
         self.elector().set_synthetic(self.me, load.synthetic);
-        let news = self.elector().set_score(score);
+        let news = self.elector().set_score(if self.is_unfit.load(SeqCst) { 0.0 } else { score });
         if news {
             self.news.notify_one();
         }
         *self.load.lock().unwrap_or_else(PoisonError::into_inner) = load;
+    }
+
+    /// While a node is unfit, its score is 0, so that no voter prefers it.
+    pub(crate) fn set_unfit(&self, is_unfit: bool) {
+        self.is_unfit.store(is_unfit, SeqCst);
+    }
+
+    /// The best other voter that could take over now.
+    pub(crate) fn successor(&self) -> Option<RankEntry> {
+        let node = self.elector().plan_handover(self.clock.now())?;
+        self.table().into_iter().find(|row| row.node == node)
     }
 
     /// This node's last score.

@@ -1,5 +1,6 @@
 //! Implements openraft's network on top of `RaftTransport`.
 
+use super::checks::check_append;
 use super::matched::Matched;
 use crate::clock::Clock;
 use crate::net::raft_transport::{Lane, RaftTransport, Target};
@@ -10,8 +11,10 @@ use crate::storage::raft_messages::{FromProto, ToProto, append_answer, transfer_
 use crate::storage::raft_types::{Snapshot, TypeConfig, Vote, Voter};
 use crate::storage::snapshots::SnapshotData;
 use futures::{Stream, StreamExt, future, stream};
+use hustings_core::MonotonicTime;
 use hustings_core::election::Elector;
 use hustings_core::election::addresses::Addresses;
+use hustings_core::election::answers::Answers;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto as pb;
 use openraft::base::{BoxFuture, BoxStream};
@@ -20,11 +23,13 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetworkFactory};
+use openraft::{LogIdOptionExt, OptionalSend, RaftNetworkFactory};
+use std::collections::VecDeque;
 use std::future::Future;
+use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -52,6 +57,7 @@ pub(crate) struct Network {
     pub log: LogStore,
     /// How far the other voters' logs match this one.
     pub(crate) matched: Arc<Matched>,
+    pub(crate) answers: Arc<Mutex<Answers>>,
     /// True while this node, as a leader without a quorum, must not be heard.
     pub(crate) is_mute: Arc<AtomicBool>,
 }
@@ -119,6 +125,53 @@ impl Link {
     }
 }
 
+/// One stream of appends: checks its requests, and records its answers.
+struct AppendStream {
+    network: Network,
+    target: NodeId,
+    lane: Lane,
+    term: Term,
+    /// When the requests without an answer were sent. Each gets one answer, in order.
+    sent: Mutex<VecDeque<MonotonicTime>>,
+    /// Why the requests were cut off.
+    flaw: Mutex<Option<String>>,
+}
+
+impl AppendStream {
+    /// True if `request` may be sent.
+    fn check(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        // openraft would go on for ever with empty requests in place of the purged entries.
+        let is_purged = self.lane == Lane::Replication
+            && request.entries.is_empty()
+            && request.prev_log_id.next_index() < self.network.log.purged().next_index();
+        let purged = is_purged.then(|| "the next entries were purged".to_owned());
+        let Some(flaw) = check_append(request).err().or(purged) else { return true };
+        *lock(&self.flaw) = Some(flaw);
+        false
+    }
+
+    fn note(
+        &self,
+        result: StreamAppendResult<TypeConfig>,
+    ) -> Reply<StreamAppendResult<TypeConfig>> {
+        let Some(sent) = lock(&self.sent).pop_front() else { return Ok(result) };
+        let mut answers = lock(&self.network.answers);
+        let matching = match &result {
+            Ok(matching) => matching.index(),
+            Err(StreamAppendError::HigherVote(_)) => return Ok(result),
+            // The voter has lost entries. It finds that itself at the next heartbeat; openraft would panic.
+            Err(StreamAppendError::Conflict(at))
+                if answers.has_confirmed(self.target, self.term, at.index()) =>
+            {
+                return Err(unreachable(io::Error::other("the voter has lost confirmed entries")));
+            }
+            Err(StreamAppendError::Conflict(_)) => None,
+        };
+        answers.on_answer(self.target, (self.term, sent), matching);
+        Ok(result)
+    }
+}
+
 /// Leaves out requests that only say how far the log is committed, which would double the messages of a quiet cluster.
 /// The next entry says it too, or the next heartbeat. openraft needs no answer to them: one to a later entry counts for
 /// all before. The first request of a stream may be such a one, and openraft waits for its answer.
@@ -157,11 +210,28 @@ impl NetStreamAppend<TypeConfig> for Link {
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let Network { log, matched, .. } = &self.network;
+            let stream = Arc::new(AppendStream {
+                network: self.network.clone(),
+                target: self.target.node,
+                lane: self.lane,
+                term: first.vote.leader_id().term,
+                sent: Mutex::default(),
+                flaw: Mutex::default(),
+            });
             if let Some(last) = matched.answer(self.target.node, &first, log) {
                 return Ok(stream::once(future::ready(Ok(Ok(Some(last))))).boxed());
             }
-            let requests = stream::once(future::ready(first)).chain(worth_sending(input));
-            let requests = requests.map(|request| request.to_proto());
+            if !stream.check(&first) {
+                tokio::time::sleep(self.backoff).await;
+                return Err(unreachable(io::Error::other("the append was not sent")));
+            }
+            let (checking, sending) = (stream.clone(), stream.clone());
+            let later = input.take_while(move |request| future::ready(checking.check(request)));
+            let requests = stream::once(future::ready(first)).chain(worth_sending(later));
+            let requests = requests.map(move |request| {
+                lock(&sending.sent).push_back(sending.network.clock.now());
+                request.to_proto()
+            });
             // A heartbeat gets one answer; a stream of entries gets one answer for each message.
             let (requests, expected) = match self.lane {
                 Lane::Heartbeat => (self.repeat(requests.boxed()).await, 1),
@@ -177,7 +247,7 @@ impl NetStreamAppend<TypeConfig> for Link {
                     return Err(unreachable(error));
                 }
             };
-            let news = self.network.news.clone();
+            let (news, ended) = (self.network.news.clone(), stream.clone());
             let results = answers.take(expected).map(move |answer| {
                 let mut answer = answer.map_err(unreachable)?;
                 if answer.has_news {
@@ -186,9 +256,12 @@ impl NetStreamAppend<TypeConfig> for Link {
                 if let Some(vote) = answer.higher_vote.as_mut().filter(|vote| !vote.granted) {
                     *vote = without_vote(vote.term).to_proto();
                 }
-                Ok(append_answer(&answer))
+                stream.note(append_answer(&answer))
             });
-            Ok(Box::pin(results) as BoxStream<'s, _>)
+            // Only after an error does openraft plan anew, and send a snapshot if the entries were purged.
+            let flaw = stream::once(async move { lock(&ended.flaw).take() });
+            let flaw = flaw.filter_map(future::ready).map(io::Error::other).map(unreachable);
+            Ok(Box::pin(results.chain(flaw.map(Err))) as BoxStream<'s, _>)
         })
     }
 }
@@ -235,15 +308,20 @@ impl NetSnapshot<TypeConfig> for Link {
             size: snapshot.snapshot.size(),
             checksum: snapshot.snapshot.checksum(),
         };
+        let (sent, covered) = (self.network.clock.now(), snapshot.meta.last_log_id.index());
         let pieces = snapshot.snapshot.pieces();
         let (target, peers) = (self.locate(), &self.network.peers);
         let call = peers.install_snapshot(&target, head, pieces, SNAPSHOT_TTL);
         let answer = tokio::select! {
             biased;
             closed = pin!(cancel) => return Err(closed.into()),
-            answer = call => answer.map_err(|e| failed(&e))?,
+            answer = call => vote_in(answer.map_err(|e| failed(&e))?),
         };
-        Ok(SnapshotResponse::new(vote_in(answer)))
+        if answer == vote {
+            let asked = (vote.leader_id().term, sent);
+            lock(&self.network.answers).on_answer(target.node, asked, covered);
+        }
+        Ok(SnapshotResponse::new(answer))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Handles Raft messages from other voters. The gRPC service checks the envelopes first.
 
-use super::{Consensus, stopped};
+use super::{Consensus, Inconsistency, stopped};
 use crate::net::raft_transport::{Heartbeat, HeartbeatReply, Lane};
 use crate::storage::leader_id::{LeaderId, NOBODY};
 use crate::storage::raft_messages::{FromProto, ToProto, append_result, transfer_result, vote_in};
@@ -83,6 +83,9 @@ impl Consensus {
         let requests = requests.map(move |message| match message {
             Ok(message) => {
                 let request = AppendEntriesRequest::<TypeConfig>::from_proto(message).ok()?;
+                if !this.admits(&request) {
+                    return None;
+                }
                 // An empty append on the replication lane only carries the commit index. It depends on the load, so it
                 // does not count as a heartbeat.
                 let is_heartbeat = lane == Lane::Heartbeat && request.entries.is_empty();
@@ -112,14 +115,20 @@ impl Consensus {
 
     /// Answers heartbeats. Each has a stream of its own, and openraft would start a task and a queue for every stream.
     fn answer_heartbeats(
-        &self,
+        self: &Arc<Self>,
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
     ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>>> + Send + 'static {
-        let raft = self.raft.clone();
+        let this = self.clone();
         let answers = requests.map(move |request| {
-            let (raft, previous) = (raft.clone(), request.prev_log_id);
+            let (this, previous) = (this.clone(), request.prev_log_id);
             async move {
-                let answer = raft.append_entries(request).await.map_err(stopped)?;
+                let answer = this.raft.append_entries(request).await.map_err(stopped)?;
+                // A heartbeat names the last entry that this voter has confirmed to its sender.
+                if answer.is_conflict() {
+                    let index = position(previous.as_ref()).1;
+                    this.inconsistency.set(Inconsistency::RolledBack { index });
+                    return Err(stopped(format!("this voter has lost entry {index}")));
+                }
                 Ok(answer.into_stream_result(previous, previous))
             }
         });
@@ -153,6 +162,9 @@ impl Consensus {
             return Err(stopped("a snapshot's head lacks its vote, or what it covers"));
         };
         let meta = SnapshotMeta::from_proto(meta)?;
+        if !self.fits_log(&vote_in(vote), meta.last_log_id.iter()) {
+            return Err(stopped("this voter's log does not fit the leader's"));
+        }
         if size > MAX_SNAPSHOT_BYTES {
             return Err(Error::PayloadTooLarge {
                 what: "snapshot".into(),

@@ -7,16 +7,22 @@ use crate::storage::leader_id::NOBODY;
 use crate::storage::raft_types::{TypeConfig, position};
 use hustings_core::MonotonicTime;
 use hustings_core::election::lease::may_dispatch;
+use hustings_core::election::membership::VoterInfo;
+use hustings_core::election::recovery::Standing;
 use hustings_core::election::{RaftRole, RaftView};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::round_trips::Limit;
 use openraft::alias::StoredMembershipOf;
 use openraft::metrics::RaftDataMetrics;
-use openraft::{Instant, ReadPolicy, ServerState};
+use openraft::{ReadPolicy, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+/// Time between two checks whether a quorum has confirmed a read.
+const CONFIRMATION_CHECK: Duration = Duration::from_millis(1);
 
 /// The Raft group as this node sees it at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -62,6 +68,8 @@ pub(super) struct VoterSet {
     configuration: Arc<StoredMembershipOf<TypeConfig>>,
     voters: Arc<BTreeMap<NodeId, Voter>>,
     ids: Arc<[NodeId]>,
+    /// One set, or two while the voters change.
+    sets: Arc<[Vec<NodeId>]>,
 }
 
 impl VoterSet {
@@ -70,7 +78,9 @@ impl VoterSet {
         let ids: BTreeSet<NodeId> = membership.voter_ids().map(NodeId).collect();
         let voter = |id: &NodeId| Some((*id, membership.get_node(&id.0)?.clone()));
         let voters = Arc::new(ids.iter().filter_map(voter).collect());
-        VoterSet { ids: ids.into_iter().collect(), voters, configuration }
+        let sets = membership.get_joint_config().iter();
+        let sets = sets.map(|set| set.iter().copied().map(NodeId).collect()).collect();
+        VoterSet { ids: ids.into_iter().collect(), sets, voters, configuration }
     }
 }
 
@@ -121,6 +131,37 @@ impl Consensus {
         self.voter_set().voters
     }
 
+    /// True while `node` is becoming a voter. Until that is committed, the former voters still need their own majority.
+    pub(crate) fn is_being_seated(&self, node: NodeId) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.value();
+        let former = metrics.committed_membership_config.membership().get_joint_config().first();
+        former.is_some_and(|voters| !voters.contains(&node.0))
+    }
+
+    /// The voters: one set, or two while they change.
+    pub fn voter_sets(&self) -> Arc<[Vec<NodeId>]> {
+        self.voter_set().sets
+    }
+
+    /// What this voter knows of the questions of a recovery. The caller adds its name and its cluster.
+    pub fn standing(&self) -> Standing {
+        let VoterSet { voters, sets, .. } = self.voter_set();
+        let seat = |node: &NodeId| {
+            let Voter { name, address } = voters.get(node)?.clone();
+            Some((*node, VoterInfo { name, address: self.address_of(*node).unwrap_or(address) }))
+        };
+        let former = self.state.lock().recoveries().iter().map(|it| it.former).collect();
+        Standing {
+            node: self.me,
+            former,
+            has_leader: self.may_dispatch() || self.heard_leader().is_some(),
+            last_log: position(self.stores.last_log().as_ref()),
+            voters: sets.iter().map(|set| set.iter().filter_map(seat).collect()).collect(),
+            ..Standing::default()
+        }
+    }
+
     /// The present address of a member of the group. The log may still have an earlier one.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
         lock(&self.addresses).of(node).map(str::to_owned)
@@ -165,8 +206,16 @@ impl Consensus {
     /// Confirms with a quorum that this node still leads, and waits until everything committed so far is applied here
     /// (Raft's ReadIndex). Reads never rely on a lease.
     pub async fn confirm(&self) -> Result<()> {
-        self.matched.close(self.raft_view().term);
-        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let (term, asked) = (self.raft_view().term, self.clock.now());
+        self.matched.close(term);
+        let read = async {
+            let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+            // openraft may credit an old answer with the time of a later request, so our own record must agree.
+            while read.is_ok() && self.last_quorum_ack().is_none_or(|at| at < asked) {
+                self.clock.sleep(CONFIRMATION_CHECK).await;
+            }
+            read
+        };
         let most = self.elector().quorum_limit(Limit::CONFIRMATION);
         let problem = match tokio::time::timeout(self.clock.stretch(most), read).await {
             Ok(Ok(_)) => return Ok(()),
@@ -241,7 +290,8 @@ impl Consensus {
 
     /// When this leader sent the last message that a quorum answered.
     pub(super) fn last_quorum_ack(&self) -> Option<MonotonicTime> {
-        let acked = self.raft.data_metrics().value().last_quorum_acked?;
-        Some(self.clock.now().before(self.clock.measure(acked.elapsed())))
+        let term = self.raft.server_metrics().value().vote.leader_id().term;
+        let (me, sets) = ((self.me, self.clock.now()), self.voter_sets());
+        lock(&self.answers).quorum_time(me, term, &sets)
     }
 }

@@ -4,7 +4,7 @@ use super::client_streams::ClientStreams;
 use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
-use super::{failed, journal, leading, pausing, schedules, stream_service, unavailable};
+use super::{backup, failed, journal, leading, pausing, schedules, stream_service, unavailable};
 use crate::blobs::Values;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::sessions::{OUTBOX, OUTCOMES_OUTBOX};
@@ -24,9 +24,10 @@ use crate::raft::Consensus;
 use crate::runner::Pool;
 use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use hustings_core::config::Config;
 use hustings_core::election::handover::HandoverReason;
+use hustings_core::election::recovery::Standing;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Position;
 use std::pin::Pin;
@@ -295,7 +296,8 @@ impl ClientService for Client {
         let permit = self.streams.take_permit()?;
         let (outbox, answers) = mpsc::channel(4);
         let history = self.history.clone();
-        let mut after = request.into_inner().after_seq;
+        // A client counts anew with each incarnation, and would get earlier records twice.
+        let mut after = request.into_inner().after_seq.max(history.inherited());
         spawn(async move {
             let _permit = permit;
             loop {
@@ -496,5 +498,29 @@ impl ClientService for Client {
     ) -> Result<Response<pb::InjectFaultsResponse>, Status> {
         self.faults.inject(request.into_inner())?;
         Ok(Response::new(pb::InjectFaultsResponse {}))
+    }
+
+    async fn force_new_cluster(
+        &self,
+        request: Request<pb::ForceNewClusterRequest>,
+    ) -> Result<Response<pb::ForceNewClusterResponse>, Status> {
+        let expected = Standing::from_proto(request.into_inner().expected.unwrap_or_default());
+        self.status.force_new_cluster(expected).await?;
+        Ok(Response::new(pb::ForceNewClusterResponse {}))
+    }
+
+    type BackupStream = Answers<pb::BackupRecord>;
+
+    async fn backup(
+        &self,
+        _: Request<pb::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let (permit, consensus) = (self.streams.take_permit()?, leading(&self.consensus)?);
+        self.confirm().await?;
+        let cluster = self.status.view.cluster().unwrap_or_default();
+        let records = ReceiverStream::new(backup::start(cluster, consensus, self.values.clone()));
+        Ok(Response::new(Box::pin(records.inspect(move |_| {
+            let _held = &permit;
+        }))))
     }
 }

@@ -24,6 +24,8 @@ use tonic::{Request, Response, Status, Streaming};
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a call waits until this node leads the term that the client expects, or until there is a later leader.
 const EXPECTED: Duration = Duration::from_millis(400);
+/// Time between checks whether a new cluster has its feature level.
+const GATHERING_CHECK: Duration = Duration::from_millis(2);
 /// One year; longer than any stream.
 const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
 /// How long a call waits for the answer of a leader that was replaced, as after a handover.
@@ -89,7 +91,7 @@ impl Forwarder {
             self.leader.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
         }
         if self.leader.leads() {
-            return Ok(Route::Here);
+            return Ok(self.here().await);
         }
         if metadata.contains_key(FORWARDED) {
             return Err(Status::unavailable(format!("{} does not lead (any more)", self.me.name)));
@@ -100,13 +102,26 @@ impl Forwarder {
             return Err(Status::unavailable(text));
         };
         if leader.node == self.me.id {
-            return Ok(Route::Here);
+            return Ok(self.here().await);
         }
         let endpoint = Endpoint::from_shared(format!("http://{}", leader.address))
             .map_err(|e| Status::internal(e.to_string()))?;
         let within = CONNECT + self.dialler.way(&leader.address);
         let channel = self.dialler.lazily(&endpoint.connect_timeout(within));
         Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
+    }
+
+    /// Waits until a new cluster has its feature level, so that the first calls can use everything.
+    async fn here(&self) -> Route {
+        let risen = async {
+            while self.members.state.lock().level() == 1
+                && self.members.driver.ask(driver::Request::IsGathering).await.unwrap_or(false)
+            {
+                tokio::time::sleep(GATHERING_CHECK).await;
+            }
+        };
+        let _ = tokio::time::timeout(PATIENCE, risen).await;
+        Route::Here
     }
 
     /// Connects to the member with this client address. `None` if it is this node or no known member.

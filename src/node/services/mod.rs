@@ -1,5 +1,6 @@
 //! The gRPC services of a node: for clients, for other nodes, for large values, for tunnels, and for enrolment.
 
+mod backup;
 pub(crate) mod blob;
 pub mod client;
 pub(crate) mod client_streams;

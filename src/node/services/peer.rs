@@ -8,6 +8,7 @@ use crate::membership::ClusterView;
 use crate::membership::admission::{self, AdmissionCalls, PROBE};
 use crate::membership::envelope::EnvelopeCheck;
 use crate::membership::renewal;
+use crate::membership::seats::Seats;
 use crate::net::address::{relayed, relayed_node};
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::dialling::Dialler;
@@ -48,6 +49,7 @@ pub struct Peer {
     /// Set if this node renews certificates.
     pub authority: Option<Arc<Authority>>,
     pub admission: Arc<AdmissionCalls>,
+    pub(crate) seats: Arc<Seats>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
     pub dialler: Dialler,
@@ -240,6 +242,13 @@ impl PeerService for Peer {
         let mut request = request.into_inner();
         let envelope = request.envelope.take();
         let cluster = envelope.as_ref().and_then(|e| ClusterId::from_bytes(&e.cluster_id));
+        // The caller may be of another cluster, so this comes before the check of its envelope.
+        if let Some(cluster) = cluster.filter(|_| request.seat_name == self.view.me.name) {
+            self.injector.hear(sender(envelope.as_ref())).await;
+            let caller = wire::member_in(request.me.clone().unwrap_or_default())?;
+            access::check_name(&caller.name)?;
+            self.seats.on_listed(&caller, cluster);
+        }
         self.welcome(envelope, async { self.on_meet(request, cluster) }).await
     }
 
@@ -359,6 +368,7 @@ impl Peer {
             met: me.met.iter().map(known).collect(),
             score: me.score,
             list: me.list.iter().map(Member::to_proto).collect(),
+            lacks_log: me.lacks_log,
         })
     }
 

@@ -2,26 +2,34 @@
 
 use super::fault_service::FaultService;
 use super::unavailable;
+use crate::blobs::Values;
 use crate::clock::{Clock, START};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
 use crate::log::history::Stamped;
 use crate::membership::envelope::Refusals;
-use crate::membership::{ClusterView, Lifecycle};
+use crate::membership::{ClusterView, Lifecycle, Restart};
 use crate::net::succession::LeaderHint;
 use crate::net::wire;
+use crate::platform::spawn;
 use crate::proto as pb;
 use crate::raft::Voter;
 use crate::registry::OwnFunctions;
 use hustings_core::config::Config;
 use hustings_core::election::RaftRole;
+use hustings_core::election::membership::VoterInfo;
 use hustings_core::election::ranking::RankEntry;
+use hustings_core::election::recovery::Standing;
 use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tonic::Status;
+
+/// Time for an answer to leave before the node restarts.
+const ANSWER_FIRST: Duration = Duration::from_millis(100);
 
 /// Assembles the status of this node.
 pub struct StatusService {
@@ -32,6 +40,7 @@ pub struct StatusService {
     pub leader: Arc<LeaderTracker>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub functions: Arc<OwnFunctions>,
+    pub values: Arc<Values>,
     pub faults: Arc<FaultService>,
     pub refusals: Arc<Refusals>,
 }
@@ -88,6 +97,9 @@ impl StatusService {
             response.last_log_index = view.last_log.1;
             response.voters = view.voters.len() as u32;
             response.voters_reachable = consensus.reachable_voters() as u32;
+            response.is_seated = view.voters.contains_key(&self.view.me.id)
+                && !consensus.is_being_seated(self.view.me.id)
+                && self.values.local.with(|copies, _| copies.has_caught_up());
             let ranked = |row: RankEntry| pb::RankedVoter {
                 node: row.node.0,
                 score: row.score,
@@ -95,8 +107,12 @@ impl StatusService {
             };
             response.ranking = consensus.table().into_iter().map(ranked).collect();
             let voters: BTreeSet<u64> = view.voters.keys().map(|voter| voter.0).collect();
+            let has_leader = leads || consensus.heard_leader().is_some();
             for member in response.members.iter_mut().filter_map(|m| m.member.as_mut()) {
-                member.voter = voters.contains(&member.id) || (voters.is_empty() && member.voter);
+                // Scripts wait for this before they stop the next voter. Without a leader, the commit may be outdated.
+                let is_early = has_leader && consensus.is_being_seated(NodeId(member.id));
+                let votes = voters.contains(&member.id) && !is_early;
+                member.voter = votes || (voters.is_empty() && member.voter);
             }
             // A follower knows the scores of the voters from the leader's table.
             for status in response.members.iter_mut().filter(|status| status.load.is_none()) {
@@ -129,7 +145,38 @@ impl StatusService {
             response.leader_address = self.address_told(&response, node).unwrap_or(address);
             response.term = response.term.max(term);
         }
+        response.standing = Some(self.standing(response.leader_node != 0).to_proto());
         Ok(response)
+    }
+
+    fn standing(&self, has_leader: bool) -> Standing {
+        let me = &self.view.me;
+        let is_removed = self.lifecycle.removed.load(Ordering::Acquire);
+        let consensus = self.view.consensus.as_ref().filter(|_| !is_removed);
+        let of_raft = consensus.map(|consensus| consensus.standing()).unwrap_or_default();
+        Standing {
+            node: me.id,
+            info: VoterInfo { name: me.name.clone(), address: me.address.clone() },
+            cluster: self.view.cluster(),
+            has_leader: has_leader || of_raft.has_leader,
+            ..of_raft
+        }
+    }
+
+    /// Restarts this node as the only voter, if it is still as the caller found it.
+    pub(crate) async fn force_new_cluster(&self, expected: Standing) -> Result<(), Status> {
+        let now = Standing::from_proto(self.current().await?.standing.unwrap_or_default());
+        let log = |standing: &Standing| (standing.node, standing.cluster, standing.last_log);
+        if now.has_leader || now.voters.is_empty() || log(&now) != log(&expected) {
+            let text = "the cluster has changed meanwhile; see `hustings status`";
+            return Err(Status::failed_precondition(text));
+        }
+        let lifecycle = self.lifecycle.clone();
+        spawn(async move {
+            tokio::time::sleep(ANSWER_FIRST).await;
+            lifecycle.restart.set(Restart::Alone);
+        });
+        Ok(())
     }
 
     /// Voters that are not members at present. A node that disconnects for long is no longer a member, but stays a
@@ -142,7 +189,8 @@ impl StatusService {
         let known: BTreeSet<u64> =
             members.iter().filter_map(|m| m.member.as_ref()).map(|member| member.id).collect();
         let gone = voters.iter().filter(|(id, _)| !known.is_empty() && !known.contains(&id.0));
-        let told = gone.map(|(id, voter)| {
+        // The voter of a restored backup has no address in its first entries.
+        let told = gone.filter(|(_, voter)| !voter.address.is_empty()).map(|(id, voter)| {
             // If clients have separate listeners, this address is not for them.
             let address = if self.view.me.client_address.is_empty() {
                 voter.address.clone()

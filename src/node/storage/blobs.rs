@@ -2,6 +2,7 @@
 //! the content against its id.
 
 use super::disk::{Disk, Open, Pace, UNFINISHED};
+use super::space::RESERVE_BYTES;
 use super::{Owner, Storage, failed};
 use crate::content::collector::{CollectError, Collector, PIECE};
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use hustings_core::ids::{BlobId, BlobRef};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 /// Prefix of the blobs' file names.
 pub(crate) const BLOB: &str = "blob-";
@@ -37,15 +39,15 @@ fn id_of(name: &str) -> Option<BlobId> {
     Some(BlobId(id))
 }
 
-fn write(disk: &dyn Disk, id: BlobId, content: &[u8]) -> io::Result<()> {
+pub(super) fn write(disk: &dyn Disk, id: BlobId, content: &[u8]) -> io::Result<()> {
     // A write whose caller is gone may still run, so each has a file of its own.
     static WRITES: AtomicU64 = AtomicU64::new(0);
     let (name, number) = (file_of(id), WRITES.fetch_add(1, Ordering::Relaxed));
     let unfinished = format!("{name}-{number}{UNFINISHED}");
     let file = disk.open(&unfinished, Open::Fresh)?;
     for (offset, piece) in (0..).step_by(SYNCED).zip(content.chunks(SYNCED)) {
-        file.write(offset, piece)?;
-        file.sync()?;
+        let written = file.write(offset, piece).and_then(|()| file.sync());
+        written.inspect_err(|_| drop(disk.remove(&unfinished)))?;
     }
     disk.rename(&unfinished, &name)
 }
@@ -90,11 +92,21 @@ impl Storage {
         Ok(found)
     }
 
-    /// Writes a blob; it is durable when this returns. After an error, the disk is not used any more.
+    /// Writes a blob; it is durable when this returns. Without room, the error is [`Error::QueueFull`]. After any
+    /// other, the disk is not used any more.
     pub async fn write_blob(&self, id: BlobId, content: Bytes) -> Result<()> {
-        let name = file_of(id);
-        let written = self.on_disk(move |owner| write(owner.disk.as_ref(), id, &content)).await?;
-        self.judge(&name, written)
+        let size = content.len() as u64;
+        let written = self.on_disk(move |owner| match owner.disk.free_space() {
+            Some(free) if free < size + RESERVE_BYTES => Err(io::ErrorKind::StorageFull.into()),
+            _ => write(owner.disk.as_ref(), id, &content),
+        });
+        match written.await? {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                let detail = format!("the disk of {} has no room for {size} bytes", self.path);
+                Err(Error::QueueFull { detail, retry_after: Duration::ZERO })
+            }
+            written => self.judge(&file_of(id), written),
+        }
     }
 
     /// Reads and checks a blob. The content is empty unless it is `wanted`.
@@ -121,7 +133,7 @@ impl Storage {
         let _ = removed.await;
     }
 
-    fn take_owner(&self) -> Result<Arc<Owner>> {
+    pub(super) fn take_owner(&self) -> Result<Arc<Owner>> {
         if let Some(error) = self.health.failure() {
             return Err(error.clone());
         }
@@ -139,7 +151,7 @@ impl Storage {
                 .await
                 .map_err(|error| Error::Consensus { problem: error.to_string() }),
             Pace::Virtual(pause) => {
-                tokio::time::sleep(pause).await;
+                self.health.simulate(owner.disk.as_ref(), pause).await;
                 Ok(work(&owner))
             }
         }

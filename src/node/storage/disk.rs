@@ -35,6 +35,19 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn capacity(&self) -> Option<u64> {
         None
     }
+
+    /// While a simulated disk hangs: the time on tokio's clock after which a caller asks again.
+    fn stall(&self) -> Option<Duration> {
+        None
+    }
+
+    /// The bytes that can still be written, if that is known.
+    fn free_space(&self) -> Option<u64> {
+        None
+    }
+
+    /// Creates a file that takes `bytes` of the disk, if that is possible without writing them.
+    fn reserve(&self, _name: &str, _bytes: u64) {}
 }
 
 pub trait DiskFile: Debug + Send + Sync + 'static {

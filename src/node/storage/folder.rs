@@ -112,8 +112,11 @@ impl Disk for Folder {
         }
         file.set_len(0).map_err(refuse)?;
         file.seek(SeekFrom::Start(0)).map_err(refuse)?;
-        writeln!(file, "{}", std::process::id()).map_err(refuse)?;
-        Ok(Box::new(file))
+        match writeln!(file, "{}", std::process::id()) {
+            // The id is only for messages, and the start frees room next.
+            Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(refuse(error)),
+            _ => Ok(Box::new(file)),
+        }
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
@@ -155,6 +158,16 @@ impl Disk for Folder {
         let free = files::free_space(&self.path)?;
         let own = fs::read_dir(&self.path).ok()?.filter_map(|entry| entry.ok()?.metadata().ok());
         Some(free + own.map(|file| file.len()).sum::<u64>())
+    }
+
+    fn free_space(&self) -> Option<u64> {
+        files::free_space(&self.path)
+    }
+
+    fn reserve(&self, name: &str, bytes: u64) {
+        let file = files::private_options().write(true).create_new(true).open(self.file(name));
+        // The node works without its reserve.
+        let _ = file.and_then(|file| files::allocate(&file, bytes));
     }
 }
 

@@ -1,24 +1,34 @@
-//! Remembers the first storage error. It is final: after a failed sync the disk's content is unknown, so nothing is
-//! tried again.
+//! The health of a data directory: its first error, and its operations that have not returned.
+//!
+//! An error is final: after a failed sync the disk's content is unknown, so nothing is tried again.
 
+use super::disk::Disk;
+use crate::platform::latch::Latch;
+use crate::platform::lock;
 use hustings_core::error::Error;
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::OnceLock;
-use tokio::sync::Notify;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 /// Shared by all writers to one data directory.
 #[derive(Debug, Default)]
 pub struct Health {
-    failure: OnceLock<Error>,
-    failed: Notify,
+    failure: Latch<Error>,
+    /// Number of operations so far, and the numbers of those that have not returned.
+    begun: AtomicU64,
+    open: Mutex<BTreeSet<u64>>,
+    is_hung: AtomicBool,
 }
+
+/// An operation of the disk; it ends when this is dropped.
+pub(super) struct Operation<'a>(&'a Health, u64);
 
 impl Health {
     /// Stores an error; only the first one is kept.
     pub fn fail(&self, error: Error) {
-        if self.failure.set(error).is_ok() {
-            self.failed.notify_waiters();
-        }
+        self.failure.set(error);
     }
 
     pub fn failure(&self) -> Option<&Error> {
@@ -31,12 +41,41 @@ impl Health {
     }
 
     pub async fn wait(&self) -> Error {
-        loop {
-            let failed = self.failed.notified();
-            if let Some(error) = self.failure.get() {
-                return error.clone();
-            }
-            failed.await;
+        self.failure.wait().await
+    }
+
+    pub(super) fn begin(&self) -> Operation<'_> {
+        let number = self.begun.fetch_add(1, Ordering::Relaxed);
+        lock(&self.open).insert(number);
+        Operation(self, number)
+    }
+
+    /// Waits for as long as an operation of a simulated disk takes.
+    pub(super) async fn simulate(&self, disk: &dyn Disk, latency: Duration) {
+        let _operation = self.begin();
+        tokio::time::sleep(latency).await;
+        while let Some(pause) = disk.stall() {
+            tokio::time::sleep(pause).await;
         }
+    }
+
+    /// The number of the oldest operation that has not returned.
+    pub fn oldest_operation(&self) -> Option<u64> {
+        lock(&self.open).first().copied()
+    }
+
+    /// True while an operation has taken longer than `limits.disk_timeout_s`.
+    pub fn is_hung(&self) -> bool {
+        self.is_hung.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_hung(&self, is_hung: bool) {
+        self.is_hung.store(is_hung, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Operation<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.open).remove(&self.1);
     }
 }

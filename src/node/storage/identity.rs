@@ -11,6 +11,7 @@
 //! ```
 
 use super::disk::{Disk, read_all, replace};
+use crate::platform::random::random_u64;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{ClusterId, NodeId};
 use std::fmt::Write;
@@ -38,6 +39,13 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// The identity of a new directory.
+    pub(super) fn fresh() -> Self {
+        let store = u128::from(random_u64()) << 64 | u128::from(random_u64());
+        // In an envelope, 0 means "any node at this address", so no node has this id.
+        Identity { node: NodeId(random_u64().max(1)), store, cluster: None, incarnation: 0 }
+    }
+
     /// Reads the identity and the directory's format; `None` if the directory is empty.
     pub fn read(disk: &dyn Disk) -> Result<Option<(Self, u32)>> {
         let corrupt = |problem: &str| Error::CorruptLog {

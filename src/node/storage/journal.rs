@@ -177,7 +177,7 @@ impl Writer {
         while let Some(first) = queue.recv().await {
             jobs.push(first);
             if let Pace::Virtual(latency) = self.owner.disk.pace() {
-                tokio::time::sleep(latency).await;
+                self.health.simulate(self.owner.disk.as_ref(), latency).await;
             }
             if let Some(first) = jobs.pop() {
                 drain(&mut queue, first, &mut jobs);

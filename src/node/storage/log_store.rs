@@ -28,6 +28,23 @@ struct Inner {
 }
 
 impl Inner {
+    fn last(&self) -> Option<LogId> {
+        self.entries.last_key_value().map(|(_, entry)| entry.log_id).or(self.purged)
+    }
+
+    /// Refuses entries that would leave a gap.
+    fn check_order(&self, entries: &[Entry]) -> io::Result<()> {
+        let mut last = self.last().map(|id| id.index());
+        for index in entries.iter().map(|entry| entry.log_id.index()) {
+            if let Some(last) = last.filter(|last| index > last + 1) {
+                let problem = format!("entry {index} would leave a gap after entry {last}");
+                return Err(io::Error::other(problem));
+            }
+            last = Some(index);
+        }
+        Ok(())
+    }
+
     fn insert(&mut self, entry: Entry) {
         self.bytes += size_of_entry(&entry);
         self.entries.insert(entry.log_id.index(), entry);
@@ -125,6 +142,31 @@ impl LogStore {
         self.lock().vote
     }
 
+    /// The last entry, or the last purged one.
+    pub fn last(&self) -> Option<LogId> {
+        self.lock().last()
+    }
+
+    pub(crate) fn purged(&self) -> Option<LogId> {
+        self.lock().purged
+    }
+
+    /// The last entry that is known to be committed.
+    pub fn committed(&self) -> Option<LogId> {
+        let inner = self.lock();
+        inner.committed.max(inner.purged)
+    }
+
+    /// Adds a vote and entries to a log in memory that no Raft uses. `covered` is the end of its snapshot.
+    pub(super) fn continue_with(&self, covered: Option<LogId>, vote: Vote, entries: Vec<Entry>) {
+        let mut inner = self.lock();
+        if covered > inner.last() {
+            *inner = Inner { committed: covered, purged: covered, ..Inner::default() };
+        }
+        inner.vote = Some(vote);
+        entries.into_iter().for_each(|entry| inner.insert(entry));
+    }
+
     /// Loses the vote, like a disk that did not flush. Only for simulations that test for this bug.
     pub fn forget_vote(&self) {
         self.lock().vote = None;
@@ -168,6 +210,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let inner = self.lock();
         let mut bytes = 0;
         let mut entries = Vec::new();
+        // Later entries alone would be sent as if they followed the entry before `start`.
+        if inner.purged.is_some_and(|purged| start <= purged.index()) {
+            return Ok(entries);
+        }
         for entry in inner.entries.range(start..end).map(|(_, entry)| entry) {
             bytes += size_of_entry(entry);
             if bytes > MAX_APPEND_BYTES && !entries.is_empty() {
@@ -184,8 +230,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let inner = self.lock();
-        let last = inner.entries.last_key_value().map(|(_, entry)| entry.log_id);
-        Ok(LogState { last_purged_log_id: inner.purged, last_log_id: last.or(inner.purged) })
+        Ok(LogState { last_purged_log_id: inner.purged, last_log_id: inner.last() })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -225,6 +270,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         check_levels(&entries)?;
         {
             let mut inner = self.lock();
+            inner.check_order(&entries)?;
             for entry in &entries {
                 let kept = spill_entry(entry.clone(), inner.bytes, &self.spill);
                 inner.insert(kept);
@@ -318,6 +364,22 @@ mod tests {
             next += part.len() as u64;
         }
         assert_eq!(counts, [1, 1, 1, 1]);
+    }
+
+    #[tokio::test]
+    async fn a_gap_is_neither_written_nor_read() {
+        let id = |index| LogId::new(LeaderId::new(1, 1).to_committed(), index);
+        let entry = |index| Entry::new_blank(id(index));
+        let mut log = LogStore::default();
+        log.append([0, 1, 2, 3].map(entry), IOFlushed::noop()).await.unwrap();
+        for with_gap in [[5, 6], [4, 6]] {
+            let refused = log.append(with_gap.map(entry), IOFlushed::noop()).await.unwrap_err();
+            assert!(refused.to_string().contains("would leave a gap"), "{refused}");
+            assert_eq!(log.last(), Some(id(3)));
+        }
+        log.purge(id(1)).await.unwrap();
+        assert!(log.limited_get_log_entries(1, 4).await.unwrap().is_empty());
+        assert_eq!(log.limited_get_log_entries(2, 4).await.unwrap().len(), 2);
     }
 
     #[tokio::test]

@@ -15,10 +15,13 @@
 //! | `raft.seal` | the number of the last confirmed transaction | in place |
 //! | `state-<term>-<index>` | a snapshot: the state up to there | by the next one |
 //! | `blob-<id>` | a large value | never |
+//! | `reserve.new` | nothing; it keeps room for a restart | at each start |
+//! | `reset`, `diverged` | see `marks.rs` | |
 //!
 //! The files contain messages of `proto/hustings/v1`, so fields can be added without a new format.
 
 pub mod alone;
+pub mod backup;
 mod blobs;
 pub mod disk;
 mod engine;
@@ -29,13 +32,16 @@ mod identity;
 mod journal;
 pub(crate) mod leader_id;
 pub mod log_store;
+pub mod marks;
 pub(crate) mod raft_messages;
 pub mod raft_types;
 mod record;
 mod seal;
 mod snapshot_store;
 pub mod snapshots;
+mod space;
 pub(crate) mod spill;
+mod watched;
 
 pub(crate) use blobs::BlobRead;
 pub(crate) use engine::Recovered;
@@ -44,12 +50,13 @@ pub use identity::Identity;
 pub(crate) use journal::Journal;
 pub use snapshot_store::PIECE;
 pub(crate) use snapshot_store::{Draft, SnapshotFile, SnapshotStore};
+pub use space::Space;
 
-use crate::platform::random::random_u64;
+use crate::platform::lock;
 use crate::storage::log_store::LogStore;
 use crate::storage::raft_types::{LogId, SnapshotMeta, position};
 use crate::storage::snapshots::Snapshots;
-use disk::{Disk, UNFINISHED};
+use disk::{Disk, Open, Pace, UNFINISHED};
 use engine::{Engine, LOG};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
@@ -59,6 +66,8 @@ use spill::Spill;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::task::JoinHandle;
+use watched::Watched;
 
 /// How long closing waits for blobs and snapshots that are being synced, and the pause between looks.
 const LAST_WRITES: Duration = Duration::from_secs(2);
@@ -80,6 +89,13 @@ pub struct Stores {
     pub snapshots: Snapshots,
 }
 
+impl Stores {
+    /// The last entry of the log or the snapshot, whichever is later.
+    pub fn last_log(&self) -> Option<LogId> {
+        self.log.last().max(self.snapshots.last().and_then(|(meta, _)| meta.last_log_id))
+    }
+}
+
 /// An open data directory.
 #[derive(Debug)]
 pub struct Storage {
@@ -90,7 +106,7 @@ pub struct Storage {
     health: Arc<Health>,
     journal: Journal,
     spill: Spill,
-    capacity: Option<u64>,
+    space: Mutex<Option<Space>>,
     owner: Mutex<Option<Arc<Owner>>>,
 }
 
@@ -98,18 +114,23 @@ impl Storage {
     /// Locks and checks `disk` and starts the journal. An empty disk gets a new identity. Blocks while it reads. For a
     /// simulated disk, call it inside a tokio runtime.
     pub fn open(disk: Arc<dyn Disk>) -> Result<(Arc<Self>, Stores)> {
+        let health = Arc::new(Health::default());
+        let disk: Arc<dyn Disk> = Arc::new(Watched { inner: disk, health: health.clone() });
         disk.prepare()?;
         check_names(disk.as_ref())?;
         let lock = disk.lock()?;
         remove_unfinished(disk.as_ref())?;
+        let is_reset = marks::obey(disk.as_ref())?;
         let (mut identity, format) = match Identity::read(disk.as_ref())? {
             Some(found) => found,
             None => (settle(disk.as_ref())?, FORMAT),
         };
+        if is_reset {
+            marks::end_reset(disk.as_ref())?;
+        }
         if format == format5::FORMAT {
             format5::convert(disk.as_ref(), &identity)?;
         }
-        let health = Arc::new(Health::default());
         let spill = Spill::new(disk.scratch());
         let (engine, recovered) = Engine::open(disk.as_ref(), identity.store, &health, &spill)?;
         let snapshot = snapshot_store::newest(disk.as_ref(), identity.store)?;
@@ -136,7 +157,7 @@ impl Storage {
             health,
             journal,
             spill,
-            capacity: disk.capacity(),
+            space: Mutex::new(Space::open(disk.as_ref())),
             owner: Mutex::new(Some(owner)),
         };
         Ok((Arc::new(storage), stores))
@@ -146,9 +167,35 @@ impl Storage {
         &self.path
     }
 
-    /// The size in bytes that the directory could reach when it was opened, if it is known.
-    pub fn capacity(&self) -> Option<u64> {
-        self.capacity
+    /// The space as of the last survey, if it is known.
+    pub fn space(&self) -> Option<Space> {
+        *lock(&self.space)
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.space().is_some_and(Space::is_full)
+    }
+
+    /// Measures the space in the background, and fails the storage if its files are gone. A node would go on with
+    /// files that it has open, and lose everything at its next start.
+    pub(crate) fn survey(self: &Arc<Self>) -> Option<JoinHandle<()>> {
+        let owner = self.take_owner().ok().filter(|owner| owner.disk.pace() == Pace::Blocking)?;
+        // Without the lock of the directory, so that a start need not wait for this.
+        let (this, disk, store) = (self.clone(), owner.disk.clone(), owner.store);
+        Some(tokio::task::spawn_blocking(move || {
+            let is_gone = |error: std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+            let is_another = |found: Option<(Identity, u32)>| {
+                found.is_none_or(|(identity, _)| identity.store != store)
+            };
+            if disk.open(LOG, Open::Existing).is_err_and(is_gone)
+                || Identity::read(disk.as_ref()).is_ok_and(is_another)
+            {
+                let problem = "the data directory was deleted or replaced while its node ran";
+                this.health.fail(Error::Storage { path: disk.path(""), problem: problem.into() });
+            }
+            let space = this.space().map(|space| space.measured(disk.as_ref()));
+            *lock(&this.space) = space;
+        }))
     }
 
     pub(crate) fn spill(&self) -> &Spill {
@@ -246,6 +293,7 @@ fn is_ours(name: &str) -> bool {
     name == IDENTITY
         || name == LOG
         || name == seal::SEAL
+        || name == marks::RESET
         || format5::is_old(name)
         || name.starts_with(SNAPSHOT)
         || name.starts_with(blobs::BLOB)
@@ -255,7 +303,7 @@ fn is_ours(name: &str) -> bool {
 /// Refuses a folder with other files in it, which was probably given by mistake. Nothing in it is changed.
 fn check_names(disk: &dyn Disk) -> Result<()> {
     let names = disk.names().map_err(|error| failed(disk, "", &error))?;
-    if names.iter().any(|name| name == IDENTITY) {
+    if names.iter().any(|name| name == IDENTITY || name == marks::RESET) {
         return Ok(());
     }
     match names.iter().find(|name| !is_ours(name)) {
@@ -289,11 +337,8 @@ fn settle(disk: &dyn Disk) -> Result<Identity> {
             problem: "the file is missing".into(),
         });
     }
-    let store = u128::from(random_u64()) << 64 | u128::from(random_u64());
-    // In an envelope, 0 means "any node at this address", so no node has this id.
-    let node = hustings_core::ids::NodeId(random_u64().max(1));
-    let identity = Identity { node, store, cluster: None, incarnation: 0 };
-    Engine::create(disk, store, &Recovered::default())?;
+    let identity = Identity::fresh();
+    Engine::create(disk, identity.store, &Recovered::default())?;
     identity.write(disk).map_err(|error| failed(disk, IDENTITY, &error))?;
     Ok(identity)
 }

@@ -211,7 +211,8 @@ impl SnapshotStore {
     ) -> io::Result<T> {
         match self.pace {
             Pace::Virtual(latency) => {
-                tokio::time::sleep(latency).await;
+                let disk = self.owner()?.disk.clone();
+                self.health.simulate(disk.as_ref(), latency).await;
                 work(self)
             }
             Pace::Blocking => {

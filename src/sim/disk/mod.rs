@@ -21,6 +21,8 @@ use unsynced::{Content, Pending};
 
 /// Time of a durable write on a healthy disk.
 const QUICK: Duration = Duration::from_micros(300);
+/// Time after which a write to a hung disk is tried again.
+const STALL: Duration = Duration::from_millis(50);
 /// EIO, the same on every Unix.
 const EIO: i32 = 5;
 
@@ -43,6 +45,7 @@ struct Inner {
     full: bool,
     sync_fails: bool,
     slow: Option<Duration>,
+    hung: bool,
     /// Planted bug: syncs are reported but do not happen.
     forgets: bool,
     operations: u64,
@@ -74,7 +77,7 @@ impl SimulatedDisk {
 
     /// The disk as the node finds it at its next start.
     pub(crate) fn reopened(&self, down: Down) -> SimulatedDisk {
-        let mut left = self.lock_inner().clone();
+        let mut left = Inner { hung: false, ..self.lock_inner().clone() };
         if let Down::Power(seed) = down {
             left.lose_power(seed);
         }
@@ -118,10 +121,25 @@ impl SimulatedDisk {
         self.lock_inner().slow = slow;
     }
 
+    /// While a disk hangs, no durable write returns.
+    pub(crate) fn set_hung(&self, hung: bool) {
+        self.lock_inner().hung = hung;
+    }
+
+    pub(crate) fn is_hung(&self) -> bool {
+        self.lock_inner().hung
+    }
+
+    /// True if it has no fault.
+    pub(crate) fn is_sound(&self) -> bool {
+        let inner = self.lock_inner();
+        !inner.full && !inner.sync_fails && !inner.hung && inner.slow.is_none()
+    }
+
     /// Ends all faults that can be repaired.
     pub(crate) fn repair(&self) {
         let mut inner = self.lock_inner();
-        (inner.full, inner.sync_fails, inner.slow) = (false, false, None);
+        (inner.full, inner.sync_fails, inner.hung, inner.slow) = (false, false, false, None);
     }
 
     // Every change is complete before anything can panic, so a poisoned lock is harmless.
@@ -240,6 +258,10 @@ impl Disk for SimulatedDisk {
 
     fn pace(&self) -> Pace {
         Pace::Virtual(self.lock_inner().slow.unwrap_or(QUICK) * STRETCH)
+    }
+
+    fn stall(&self) -> Option<Duration> {
+        self.is_hung().then_some(STALL * STRETCH)
     }
 }
 

@@ -1,27 +1,27 @@
 //! G2: scores do not affect votes: a candidate with an older log gets none, and a leader always has a majority.
 
 use super::{Fact, Promise};
-use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// All votes, and all groups of voters so far.
 pub(crate) struct ScoreIsAdvice {
-    groups: BTreeMap<LogIndex, Vec<BTreeSet<NodeId>>>,
+    groups: BTreeSet<Vec<BTreeSet<NodeId>>>,
     votes: BTreeMap<(Term, NodeId), BTreeSet<NodeId>>,
 }
 
 impl ScoreIsAdvice {
     /// `voters` is the first group.
     pub(crate) fn new(voters: BTreeSet<NodeId>) -> Self {
-        ScoreIsAdvice { groups: BTreeMap::from([(0, vec![voters])]), votes: BTreeMap::new() }
+        ScoreIsAdvice { groups: BTreeSet::from([vec![voters]]), votes: BTreeMap::new() }
     }
 
     /// True if `votes` are a majority of any group that was ever in the log. A candidate may not know the newest one.
     fn suffice(&self, votes: &BTreeSet<NodeId>) -> bool {
         let majority =
             |voters: &BTreeSet<NodeId>| voters.intersection(votes).count() > voters.len() / 2;
-        self.groups.values().any(|sets| sets.iter().all(majority))
+        self.groups.iter().any(|sets| sets.iter().all(majority))
     }
 }
 
@@ -32,8 +32,8 @@ impl Promise for ScoreIsAdvice {
 
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         match fact {
-            Fact::Grouped { index, voters, .. } => {
-                self.groups.insert(*index, voters.clone());
+            Fact::Grouped { voters, .. } | Fact::Appended(voters) => {
+                self.groups.insert(voters.clone());
                 None
             }
             Fact::Voted { voter, term, candidate, logs } => {

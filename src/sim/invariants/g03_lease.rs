@@ -38,7 +38,7 @@ impl Promise for Lease {
                 self.answered.insert((*leader, *voter), at);
                 None
             }
-            Fact::Grouped { voters, .. } => {
+            Fact::Grouped { voters, .. } | Fact::Appended(voters) => {
                 self.groups.extend(voters.iter().cloned());
                 self.groups.dedup();
                 None

@@ -27,11 +27,13 @@ pub enum ValueFact {
 pub(crate) struct Values {
     /// `limits.blobs_bytes`.
     limit: u64,
+    /// True after a recovery. The copies of a majority were lost then.
+    may_lack: bool,
 }
 
 impl Values {
-    pub(crate) fn new(limit: u64) -> Self {
-        Values { limit }
+    pub(crate) fn new(limit: u64, may_lack: bool) -> Self {
+        Values { limit, may_lack }
     }
 }
 
@@ -43,6 +45,7 @@ impl Promise for Values {
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Value(fact) = fact else { return None };
         match *fact {
+            ValueFact::Needed { .. } | ValueFact::Gone { .. } if self.may_lack => None,
             ValueFact::Needed { value, without, voters } => {
                 (voters - without <= voters / 2).then(|| {
                     format!("the log needs {value}, and {without} of {voters} voters lack it")
@@ -66,7 +69,9 @@ impl Promise for Values {
     fn read(&mut self, entry: &LogEntry<'_>) -> Option<String> {
         entry.changes.iter().find_map(|change| match change {
             Change::Finished { finished, .. } => match &finished.outcome {
-                Outcome::Failure(failure) if failure.type_name == "TaskLostError" => {
+                Outcome::Failure(failure)
+                    if failure.type_name == "TaskLostError" && !self.may_lack =>
+                {
                     Some(format!("{} fails: {}", finished.task, failure.message))
                 }
                 _ => None,

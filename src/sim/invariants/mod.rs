@@ -22,18 +22,21 @@ mod g19_values;
 pub(crate) mod g20_journals;
 mod g21_paper;
 mod g22_leadership;
+mod replay;
 mod task_facts;
 
 pub(crate) use g19_values::ValueFact;
 pub(crate) use g21_paper::PaperFact;
 pub(crate) use task_facts::TaskFact;
 
+use crate::recovery::Cut;
 use crate::world::NetworkModel;
 use hustings_core::config::Config;
-use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::ids::{LogIndex, NodeId, TaskId, Term};
 use hustings_core::messages::Change;
 use hustings_core::round_trips::Limit;
 use hustings_core::state::command::Batch;
+use replay::{Past, Replay};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -72,6 +75,8 @@ pub enum Fact {
         /// One set, or two during a joint change.
         voters: Vec<BTreeSet<NodeId>>,
     },
+    /// The log of a leader has these voters, which may not be committed yet.
+    Appended(Vec<BTreeSet<NodeId>>),
     /// A client was told that its write is committed.
     Acknowledged {
         /// Index of the entry.
@@ -145,6 +150,12 @@ pub struct Observer {
     promises: Vec<Box<dyn Promise>>,
     violations: Vec<Violation>,
     facts: u64,
+    config: Config,
+    /// The longest lease of a leader.
+    lease: Duration,
+    /// `None` if the cluster is never recovered.
+    replay: Option<Replay>,
+    has_true_clocks: bool,
 }
 
 impl Observer {
@@ -158,6 +169,22 @@ impl Observer {
         // Nodes measure round trips and add a margin for their variation.
         let trip = (ways.longest_trip() + fault * 2) * if ways.loss > 0.0 { 10 } else { 3 };
         let lease = Limit::LEASE.at_least(config.election.dispatch_lease()).of(trip);
+        let mut observer = Observer {
+            promises: Vec::new(),
+            violations: Vec::new(),
+            facts: 0,
+            config: config.clone(),
+            lease,
+            replay: None,
+            has_true_clocks: true,
+        };
+        observer.begin(voters, false);
+        observer
+    }
+
+    /// Starts all promises anew.
+    fn begin(&mut self, voters: BTreeSet<NodeId>, is_recovered: bool) {
+        let (config, lease) = (&self.config, self.lease);
         let mut promises: Vec<Box<dyn Promise>> = vec![
             Box::<g01_election_safety::ElectionSafety>::default(),
             Box::new(g02_score_is_advice::ScoreIsAdvice::new(voters.clone())),
@@ -175,22 +202,58 @@ impl Observer {
             Box::<g16_calm::Calm>::default(),
             Box::<g17_schedules::Schedules>::default(),
             Box::<g18_inputs::Inputs>::default(),
-            Box::new(g19_values::Values::new(config.limits.blobs_bytes)),
+            Box::new(g19_values::Values::new(config.limits.blobs_bytes, is_recovered)),
             Box::<g22_leadership::OneLeadership>::default(),
         ];
         if config.election.plain {
             promises.push(Box::new(g21_paper::Paper::new(&config.election)));
         }
-        Observer { promises, violations: Vec::new(), facts: 0 }
+        self.promises = promises;
+    }
+
+    /// Keeps what [`Observer::rewind`] needs. Only with true clocks do tokens grow across a recovery.
+    pub(crate) fn expect_recoveries(&mut self, has_true_clocks: bool) {
+        (self.replay, self.has_true_clocks) = (Some(Replay::default()), has_true_clocks);
+    }
+
+    /// A recovery has cut the history off. From here on, the promises hold for what the continued log has. Returns the
+    /// tasks of which it lacks something.
+    pub(crate) fn rewind(&mut self, now: Duration, cut: &Cut) -> BTreeSet<TaskId> {
+        self.begin(cut.voters.clone(), true);
+        let Some(replay) = &mut self.replay else { return BTreeSet::new() };
+        let touched = replay.cut(cut);
+        for promise in &mut self.promises {
+            // Whatever is wrong with these facts was reported when they were new.
+            for (at, past) in &replay.past {
+                match past {
+                    Past::Fact(fact) => promise.look(*at, fact),
+                    Past::Entry { index, wall_ms, batch, changes } => {
+                        promise.read(&LogEntry { index: *index, wall_ms: *wall_ms, batch, changes })
+                    }
+                };
+            }
+        }
+        self.note(now, &Fact::Disturbed);
+        self.note(now, &Fact::Task(TaskFact::Faulted));
+        touched
     }
 
     /// Checks a fact against all promises.
     pub fn note(&mut self, at: Duration, fact: &Fact) {
+        if let Some(replay) = &mut self.replay {
+            if !replay.note(at, fact) {
+                return;
+            }
+            if let Some(problem) = replay.check_token(fact).filter(|_| self.has_true_clocks) {
+                self.broken("G8", at, problem);
+            }
+        }
         self.check(at, |promise| promise.look(at, fact));
     }
 
     /// Checks an entry of the log against all promises.
     pub fn read(&mut self, at: Duration, entry: &LogEntry<'_>) {
+        self.replay.iter_mut().for_each(|replay| replay.read(at, entry));
         self.check(at, |promise| promise.read(entry));
     }
 

@@ -195,9 +195,11 @@ def test_a_frozen_workers_tasks_run_elsewhere_and_its_late_word_is_refused(gate:
     with hs.Cluster.local(3, isolated=True, name="frozen", config=config) as made:
         leader = made.wait_leader()
         eventually(lambda: sum(m.alive for m in made.members()) == 3)
-        jobs = [made.submit(sample_tasks.pass_gate, gate.path, i) for i in range(12)]
         victim = next(n for n in made.nodes if n.name != leader.name)
-        eventually(lambda: any(t["node"] == victim.id for t in made.tasks("assigned")))
+        entered = Path(f"{gate.path}.{victim.pid}")
+        jobs = [made.submit(sample_tasks.enter_and_pass_gate, gate.path, i) for i in range(12)]
+        # An attempt that has not ended when its node returns is killed, and says nothing.
+        eventually(entered.exists, 60)
         made.freeze(victim)
         eventually(lambda: all(t["node"] != victim.id for t in made.tasks("assigned")), 60)
         gate.open()

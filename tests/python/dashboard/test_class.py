@@ -147,16 +147,15 @@ def test_a_connection_has_no_buttons(broken: hs.Cluster) -> None:
             client.serve_page()
 
 
-def test_the_last_majority_in_memory_cannot_be_killed() -> None:
+def test_a_majority_in_memory_can_be_killed_and_healed() -> None:
     with hs.Cluster.local(3, name="memory", slots=1, config=hs.Config.ci()) as cluster:
         controls = Controls(cluster)
         leader = cluster.wait_leader().name
         controls.act("kill", leader)
         second = cluster.wait_leader().name
-        with pytest.raises(hs.ConfigError, match="no majority would be left"):
-            controls.act("kill", second)
-        controls.act("freeze", second)  # this can be healed
+        controls.act("kill", second)
         assert "healed" in controls.act("heal", None)
+        assert cluster.submit(abs, -1).result(60) == 1
         assert eventually(lambda: sum(m.alive and m.voter for m in cluster.members()) == 3)
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually
+from harness import SUPPORT, eventually, whole
 from processes import free_ports
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="platform: needs LD_PRELOAD")
@@ -158,3 +158,17 @@ def test_slow_disks_delay_work_and_change_no_leader(voters: Voters) -> None:
         work(client, 40)
         after = client.wait_leader()
         assert (after.id, after.term) == (before.id, before.term)
+
+
+def test_a_leader_whose_disk_hangs_hands_over_and_large_arguments_are_accepted(voters):
+    with hs.Cluster.connect(*voters.places, timeout=60) as client:
+        work(client, 20)
+        eventually(lambda: whole(client))
+        sick = client.wait_leader().name
+        voters.strike(int(sick[1:]) - 1, "slow 600000")
+        assert client.submit("sample_tasks.square", 3).result(60) == 9
+        eventually(lambda: len(client.events.filter("disk_changed", node=sick)))
+        eventually(lambda: client.wait_leader().name != sick)
+        large = client.options(delay="1h").submit("sample_tasks.square", bytes(1 << 20))
+        large.accepted(60)
+        assert large.state == "accepted"

@@ -167,17 +167,16 @@ def test_a_rolling_restart_in_memory_keeps_the_accepted_tasks(is_crash):
         assert future.result(60) == -1
 
 
-def test_a_group_whose_majority_came_back_empty_says_so_and_ends(capsys):
+def test_a_group_whose_only_logs_are_dead_says_so_and_ends(capsys):
     with start() as nodes:
         nodes.register("sleep", "time:sleep")
         nodes.submit("sleep", 600)
         nodes.cluster.flush()
-        for name in "ab":
+        for name in "abc":
             nodes.kill(name)
         for name in "ab":
             nodes.restart(name)
-        nodes.kill("c")
-        with pytest.raises(hs.WaitTimeoutError, match="come back empty"):
+        with pytest.raises(hs.WaitTimeoutError, match="Too many voters are down"):
             nodes.wait_leader(0)
     assert "majority of its voters is gone" in capsys.readouterr().err
 

@@ -299,6 +299,22 @@ impl ClientService for Service {
         Ok(Response::new(DrainResponse { handed_back: 3 }))
     }
 
+    type BackupStream = futures::stream::Empty<Result<BackupRecord, Status>>;
+
+    async fn backup(
+        &self,
+        _: Request<BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        Err(Status::unimplemented("backup"))
+    }
+
+    async fn force_new_cluster(
+        &self,
+        _: Request<ForceNewClusterRequest>,
+    ) -> Result<Response<ForceNewClusterResponse>, Status> {
+        Err(Status::unimplemented("force_new_cluster"))
+    }
+
     async fn undrain(
         &self,
         _: Request<UndrainRequest>,

@@ -22,7 +22,7 @@ async fn run(disk: &Arc<dyn Disk>, name: &str, entry: Entry) -> Result<Arc<Node>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_cannot_come_back() {
+async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_loses_its_vote() {
     let fakes = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
     let disks = fakes.clone().map(|disk| Arc::new(disk) as Arc<dyn Disk>);
     let cluster = start(&fakes, &anywhere()).await;
@@ -45,7 +45,7 @@ async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_cannot_come_
     assert_eq!(after.voters.keys().collect::<Vec<_>>(), [&before.node]);
     assert!(
         after.term > before.term
-            && after.last == before.last + 1
+            && after.last == before.last + 2
             && after.cluster != before.cluster
     );
     assert!(force(kept, before.cluster).is_err(), "what has happened does not happen again");
@@ -59,11 +59,18 @@ async fn the_only_voter_left_goes_on_with_every_task_and_an_old_one_cannot_come_
     assert_eq!(ClusterId::from_bytes(&status.cluster_id), Some(after.cluster));
 
     let join = Entry { join: vec![node.address().to_owned()], voter: true, ..Entry::default() };
-    let refused = run(old, "old", join.clone()).await.err().unwrap();
-    assert!(matches!(refused, Error::InvalidPeers { .. }), "{refused}");
     let theirs = for_condition("the lock", async || examine(old).ok()).await;
-    assert_eq!(theirs.cluster, before.cluster);
-    assert_eq!(node.status().await.unwrap().voters, 1);
+    let is_ahead = (theirs.term, theirs.last) > (before.term, before.last);
+    match run(old, "old", join.clone()).await {
+        Ok(returned) => {
+            assert!(!is_ahead && returned.id() != leader);
+            cluster.nodes.push(returned);
+        }
+        Err(refused) => {
+            assert!(is_ahead && matches!(refused, Error::Diverged { .. }), "{refused}");
+            assert_eq!(for_condition("the lock", async || examine(old).ok()).await, theirs);
+        }
+    }
     let fresh = Arc::new(SimulatedDisk::default()) as Arc<dyn Disk>;
     let fresh = run(&fresh, "n4", join).await.unwrap();
     cluster.nodes.push(fresh);

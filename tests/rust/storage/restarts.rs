@@ -278,7 +278,7 @@ async fn closing_amid_a_snapshot_and_a_blob_leaves_no_unfinished_file_and_no_loc
     let unfinished = || disk.names().unwrap().iter().filter(|n| n.ends_with(UNFINISHED)).count();
     let (storage, stores) = Storage::open(disk.clone()).unwrap();
     let _snapshot = stores.snapshots.receive().await.unwrap();
-    assert_eq!(unfinished(), 1);
+    assert_eq!(unfinished(), 2, "the snapshot and the reserve");
     let blob = hustings_node::content::naming::name(b"content");
     // The write goes on in another thread.
     storage.write_blob(blob.id, "content".into()).now_or_never();

@@ -30,15 +30,14 @@ fn a_lease_is_looked_at_once_in_a_while_and_still_ends_on_time() {
     let mut bench = Bench::new(3);
     let lease_ms = Config::default().limits.worker_lease.as_millis() as u64;
     let lost = |bench: &Bench| bench.leader().workers().values().filter(|p| p.lost).count();
-    bench.cluster.now = bench.cluster.now.after(Duration::from_millis(lease_ms - 1));
+    bench.hear_nothing(lease_ms - 1);
     bench.hear(NodeId(2), ToLeader::Status(Box::default()));
     bench.tell(Event::TimerFired);
     assert_eq!((lost(&bench), bench.leader().workers().len()), (0, 3));
     bench.cluster.now = bench.cluster.now.after(Duration::from_millis(1));
     bench.tell(Event::TimerFired);
     assert_eq!(bench.leader().workers().len(), 2, "the third was not heard of");
-    bench.cluster.now = bench.cluster.now.after(Duration::from_millis(lease_ms - 2));
-    bench.tell(Event::TimerFired);
+    bench.hear_nothing(lease_ms - 2);
     assert_eq!(bench.leader().workers().len(), 2);
     bench.cluster.now = bench.cluster.now.after(Duration::from_millis(1));
     bench.tell(Event::TimerFired);

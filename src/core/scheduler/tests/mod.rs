@@ -9,6 +9,8 @@ mod limits;
 mod needs;
 mod pauses;
 mod registries;
+mod room;
+mod silence;
 mod steals;
 mod stories;
 mod time_left;
@@ -40,6 +42,9 @@ const SESSION: SessionId = SessionId(1);
 const HOUR_MS: u64 = 3_600_000;
 /// The wall clock at the start of the first leader.
 const NOON_MS: u64 = 1_800_000_000_000;
+
+/// A leader that runs is called at least this often.
+const TICK_MS: u64 = 100;
 
 const LEADER: NodeId = NodeId(1);
 
@@ -177,6 +182,18 @@ impl Bench {
             let message = ToLeader::Status(Box::new(status));
             self.cluster.handle(LEADER, Event::FromWorker { node, message });
         }
+        self.tell(Event::TimerFired);
+    }
+
+    /// Lets time pass in which the leader runs and hears nobody.
+    fn hear_nothing(&mut self, ms: u64) {
+        (0..ms / TICK_MS).for_each(|_| self.skip(TICK_MS));
+        self.skip(ms % TICK_MS);
+    }
+
+    /// Lets time pass in which the leader does not run.
+    fn skip(&mut self, ms: u64) {
+        self.cluster.now = self.cluster.now.after(Duration::from_millis(ms));
         self.tell(Event::TimerFired);
     }
 

@@ -6,6 +6,9 @@ use super::*;
 fn a_queue_timeout_goes_on_under_the_next_leader_however_wrong_its_clock() {
     for wall_ms in [NOON_MS, NOON_MS + HOUR_MS, NOON_MS - HOUR_MS] {
         let mut bench = Bench::new(0);
+        // Its admission tells the leader that it has seen the log since its start.
+        bench.join(LEADER);
+        bench.commit(vec![Command::Remove { node: LEADER }]);
         bench.submit(with_terms(1, 0, 5_000, 0));
         bench.pass(3_000);
         bench.elect(wall_ms);
@@ -25,6 +28,23 @@ fn after_all_were_down_the_wall_clock_says_how_long() {
     bench.elect(NOON_MS + 2 * HOUR_MS);
     bench.pass(1);
     assert_eq!(bench.outcome(1), Some(Outcome::PastDeadline(HOUR_MS)));
+}
+
+#[test]
+fn a_step_of_the_wall_clock_ends_no_deadline_early_also_after_a_restart() {
+    for step_ms in [8 * HOUR_MS as i64, -8 * HOUR_MS as i64] {
+        let mut bench = Bench::new(0);
+        let (now, wall_ms) = (bench.cluster.now, NOON_MS.saturating_add_signed(step_ms));
+        bench.submit(with_terms(1, 0, 0, HOUR_MS));
+        bench.cluster.node_mut(LEADER).process.set_wall_ms(now, wall_ms);
+        bench.pass(1_000);
+        bench.restart();
+        bench.elect(wall_ms + HOUR_MS - 1_000);
+        bench.pass(500);
+        assert_eq!(bench.outcome(1), None, "{step_ms}");
+        bench.pass(1_000);
+        assert_eq!(bench.outcome(1), Some(Outcome::PastDeadline(HOUR_MS)), "{step_ms}");
+    }
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(super) struct ChildTask {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kept {
+pub(in crate::state) enum Kept {
     Journal(TaskId),
     Outcome(TaskId),
 }
@@ -231,7 +231,7 @@ impl Journals {
     }
 
     /// What must be dropped next to stay within `limit` bytes.
-    pub(super) fn excess(&self, limit: u64) -> Option<Kept> {
+    pub(in crate::state) fn excess(&self, limit: u64) -> Option<Kept> {
         let (&(.., first), ()) = self.kept.first_key_value()?;
         (self.kept_bytes > limit).then_some(first)
     }

@@ -131,8 +131,9 @@ function findTroublesOfNodes(model, { about, broken, leaderless_since, may_act }
   if (lacking) {
     const { parts, gone, cut } = lacking;
     const first = cut ? `${heal} ` : gone.length === 0 ? "Look at the network between them. " : "";
-    add(2, parts, `${first}Until then no task is accepted or started. What was accepted is not lost.${
-      first ? "" : missing}`, start(gone));
+    const running = "Voters without a data directory come back empty; then hustings status says what to do.";
+    add(2, parts, `${first}Until then no task is accepted or started. ${
+      first ? "What was accepted is not lost." : running + missing}`, start(gone));
   } else if (!model.leader) {
     const voters = `${status.voters_reachable} of ${plural(status.voters, "voter")}`;
     const though = status.voters_reachable >= need ? `, though ${voters} answer` : "";

@@ -102,7 +102,7 @@ fn leader_metrics(task_loop: &TaskLoop) -> LeaderMetrics {
         granted: steals.granted(),
         refused: steals.refused().collect(),
         blocked: state.blocked(),
-        store: store_status(&state),
+        store: store_status(leader, &state),
         schedules,
     }
 }

@@ -5,6 +5,7 @@ use crate::net::succession::LeaderHint;
 use crate::net::wire;
 use hustings_core::messages::NodeStatus;
 use hustings_core::proto as pb;
+use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::pending_steals::PendingSteals;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Member;
@@ -74,6 +75,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             load: Some(wire::load_out(&worker.status.load)),
             draining: worker.status.draining,
             missing_copies: worker.status.values.missing,
+            is_disk_full: worker.status.values.room.is_some_and(|room| room.is_full),
             synthetic: worker.status.load.synthetic,
             assignments: worker.assignments,
             certificate_expires_s: worker.status.certificate_expires_s,
@@ -106,7 +108,9 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
             idle_ms: if task_loop.engine.worker().is_idle() { idle.as_millis() as u64 } else { 0 },
-            store: state.rules().map(|_| store_status(&state)),
+            store: state.rules().map(|_| store_status(scheduler, &state)),
+            recovery: state.recoveries().last().map(|recovery| recovery.to_proto()),
+            is_gathering: scheduler.is_gathering(task_loop.host.clock.now(), &state),
             ..Default::default()
         },
         leader: heard_leader(task_loop),
@@ -114,9 +118,12 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
     }
 }
 
-pub(crate) fn store_status(state: &ClusterState) -> pb::StoreStatus {
-    let (table, limit) = (state.blobs(), state.rules().map_or(0, |rules| rules.blobs_bytes));
-    pb::StoreStatus { values: table.len() as u64, bytes: table.bytes(), limit, lost: table.lost() }
+pub(crate) fn store_status(scheduler: &Scheduler, state: &ClusterState) -> pb::StoreStatus {
+    let (table, is_overfull) = (state.blobs(), scheduler.is_overfull());
+    let logged = state.rules().map_or(0, |rules| rules.blobs_bytes);
+    let limit = if is_overfull { scheduler.limits().blobs_bytes } else { logged };
+    let (values, bytes, lost) = (table.len() as u64, table.bytes(), table.lost());
+    pb::StoreStatus { values, bytes, limit, lost, is_overfull }
 }
 
 fn waiting_out((function_name, tasks): (String, usize)) -> pb::WaitingTasks {

@@ -35,3 +35,8 @@ pub(crate) fn discard(file: &File, offset: u64, length: u64) {
 pub(crate) fn free_space(path: &Path) -> Option<u64> {
     fs4::available_space(path).ok()
 }
+
+/// Takes `bytes` of disk space for `file`.
+pub(crate) fn allocate(file: &File, bytes: u64) -> std::io::Result<()> {
+    fs4::FileExt::allocate(file, bytes)
+}

@@ -106,6 +106,11 @@ impl Sampler {
         sampler
     }
 
+    /// The argument of [`Sampler::new`].
+    pub(crate) fn is_for_own_process(&self) -> bool {
+        self.own.is_some()
+    }
+
     /// A sampler that reads the kernel files below `root`.
     fn rooted(root: &Path, now: Duration) -> Self {
         Sampler {

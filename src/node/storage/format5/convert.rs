@@ -421,6 +421,8 @@ pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::Snap
         paused: Vec::new(),
         node_requests: None,
         lease: None,
+        last_token: 0,
+        notes: None,
         level: 1,
         applied: state.applied,
         clock_ms: state.clock_ms,

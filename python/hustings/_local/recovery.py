@@ -1,0 +1,136 @@
+"""Continues a cluster of this process's nodes after a majority of its voters has lost its logs.
+
+It does what an operator does with ``hustings force-new-cluster``. The script that has killed a node
+knows that the node is dead, so nobody has to be asked.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+import weakref
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from .. import _core
+from ..errors import HustingsError
+
+_POLL_S = 0.1
+_CONNECT_S = 1.0
+FOUNDING_S = 15.0
+"""How long voters that all run without a log may take to found a cluster."""
+
+
+@dataclass(frozen=True)
+class KnownNode:
+    """What the owner of a node knows without asking it."""
+
+    name: str
+    address: str
+    """For clients."""
+    state: str
+    votes: bool
+    has_disk: bool
+
+
+class RecoverableNodes(Protocol):
+    """The nodes of a local cluster or of a group."""
+
+    def known_nodes(self) -> list[KnownNode]:
+        """Return all of them, in whatever state."""
+
+    def note_ids(self, ids: Mapping[str, str]) -> None:
+        """Take the present ids by address. A node gets a new one when it joins again."""
+
+
+class Recovery:
+    """Watches a cluster from the restart of a node until all running nodes follow one leader."""
+
+    def __init__(self, owner: RecoverableNodes) -> None:
+        # A weak reference, since nodes that nobody refers to end.
+        self._owner = weakref.ref(owner)
+        self._lock = threading.Lock()
+        self._thread: threading.Thread | None = None
+        self._stopped = threading.Event()
+        self._restarts = 0
+        self._restarted_at = 0.0
+        self.is_stuck = False
+        """True if the running voters cannot have a leader until further ones are restarted."""
+
+    def watch(self) -> None:
+        """Begin to watch, because a node has been restarted."""
+        with self._lock:
+            self._restarts += 1
+            self._restarted_at, self.is_stuck = time.monotonic(), False
+            if self._thread is None:
+                self._stopped = threading.Event()
+                self._thread = threading.Thread(
+                    target=self._run, args=(self._stopped,), name="hustings-recovery", daemon=True
+                )
+                self._thread.start()
+
+    def stop(self) -> None:
+        """End the watch, and wait for that."""
+        with self._lock:
+            thread, self._thread = self._thread, None
+            self._stopped.set()
+        if thread is not None:
+            thread.join()
+
+    def _run(self, stopped: threading.Event) -> None:
+        while not stopped.wait(_POLL_S):
+            restarts, is_done, is_stuck = self._restarts, False, False
+            # A node may be killed at any moment, and the next round sees that.
+            with contextlib.suppress(HustingsError):
+                is_done, is_stuck = self._look()
+            with self._lock:
+                if restarts != self._restarts or stopped.is_set():
+                    continue
+                self.is_stuck = is_stuck
+                if is_done:
+                    self._thread = None
+                    return
+
+    def _look(self) -> tuple[bool, bool]:
+        """Recover the cluster if it needs that. Return whether the watch is over, and whether the
+        cluster is stuck."""
+        if (owner := self._owner()) is None:
+            return True, False
+        restarts, nodes = self._restarts, owner.known_nodes()
+        voters = [node for node in nodes if node.votes]
+        running = [node for node in nodes if node.state == "running"]
+        if any(node.state == "frozen" for node in nodes):
+            return False, False
+        if 2 * sum(node.votes for node in running) <= len(voters):
+            return True, False
+        # A dead voter with a data directory may return with a later log than all others have.
+        lost = [node.name for node in voters if node not in running and not node.has_disk]
+        addresses = [node.address for node in running]
+        client = _core.Client(addresses, timeout=_CONNECT_S)
+        try:
+            survey = client.survey(lost)
+            names = {node["name"] for node in survey["nodes"]}
+            is_own = names <= {node.name for node in nodes}
+            if survey["diagnosis"] == "force" and is_own:
+                client.survey(lost, force=True)
+        finally:
+            client.close()
+        # The answer of a node that has been replaced meanwhile must not name its successor.
+        if restarts == self._restarts and nodes == owner.known_nodes():
+            owner.note_ids({node["address"]: node["id"] for node in survey["nodes"]})
+        is_complete = all(node in running for node in voters)
+        return _is_settled(survey, running), is_own and self._is_stuck(survey, is_complete)
+
+    def _is_stuck(self, survey: Mapping[str, Any], is_complete: bool) -> bool:
+        if survey["diagnosis"] == "empty":
+            return not is_complete or time.monotonic() > self._restarted_at + FOUNDING_S
+        return survey["diagnosis"] in ("waiting", "unrelated") and not is_complete
+
+
+def _is_settled(survey: Mapping[str, Any], running: list[KnownNode]) -> bool:
+    answers = {node["name"]: node for node in survey["nodes"]}
+    return len({node["cluster_id"] for node in answers.values()}) == 1 and all(
+        node.name in answers and answers[node.name]["has_leader"] for node in running
+    )

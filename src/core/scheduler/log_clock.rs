@@ -1,0 +1,93 @@
+//! The clock of the log, which all times of tasks follow.
+//!
+//! It continues when the leader changes. Each leader advances it by its own monotonic clock, which includes time spent
+//! suspended. Wall clocks may be stepped, so they only give the start value and the time for which all voters were
+//! down. For the latter, the log has the offset between both clocks.
+
+use crate::MonotonicTime;
+use crate::state::ClusterState;
+use std::time::Duration;
+
+/// The wall clock may move this far against the clock of the log before that is noted, in milliseconds.
+const WALL_TOLERANCE_MS: u64 = 250;
+
+/// Converts between this node's monotonic clock, the clock of the log and the wall clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogClock {
+    /// The time and the offset that this node last saw in the log.
+    logged: (u64, i64),
+    /// The clock of the log showed at least this time at this moment.
+    estimate: (u64, MonotonicTime),
+    /// While this node leads: the clock of the log showed `log_ms` at this moment.
+    since: MonotonicTime,
+    log_ms: u64,
+    /// The wall clock minus the clock of the log: as this leader measured it, and as the log has it or soon will.
+    offset_ms: i64,
+    noted_ms: i64,
+}
+
+impl LogClock {
+    /// Notes the time of the log. A follower does so too, since it may lead next.
+    pub(super) fn see(&mut self, now: MonotonicTime, state: &ClusterState) {
+        let logged = (state.clock_ms(), state.wall_offset_ms());
+        if logged == self.logged {
+            return;
+        }
+        // An entry may be seen long after it was written, for example after a suspend, and the earlier estimate is
+        // better then. It is given up as the log advances, so that a fast clock gains nothing for long, and at once if
+        // the offset shows that the leader counts time differently.
+        let progress = logged.0.saturating_sub(self.logged.0);
+        let is_comparable = self.logged.0 > 0 && logged.1 == self.logged.1;
+        let earlier = if is_comparable { self.estimated(now).saturating_sub(progress) } else { 0 };
+        (self.logged, self.estimate) = (logged, (logged.0.max(earlier), now));
+    }
+
+    fn estimated(&self, now: MonotonicTime) -> u64 {
+        self.estimate.0.saturating_add(now.since(self.estimate.1).as_millis() as u64)
+    }
+
+    /// This node starts to lead. `followed`: it has seen an entry that was written after its start, so it knows how
+    /// much time has passed.
+    pub(super) fn begin(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        (wall_ms, followed): (u64, bool),
+    ) {
+        self.see(now, state);
+        self.noted_ms = state.wall_offset_ms();
+        self.log_ms = match followed && state.clock_ms() > 0 {
+            true => self.estimated(now),
+            false => state.clock_ms().max(wall_ms.saturating_add_signed(-self.noted_ms)),
+        };
+        (self.since, self.offset_ms) = (now, wall_ms as i64 - self.log_ms as i64);
+    }
+
+    /// The leader reads the wall clock. Returns the offset if the log must get a new one.
+    pub(super) fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64) -> Option<i64> {
+        let offset_ms = wall_ms as i64 - self.log_ms(now) as i64;
+        if offset_ms.abs_diff(self.noted_ms) <= WALL_TOLERANCE_MS {
+            return None;
+        }
+        (self.offset_ms, self.noted_ms) = (offset_ms, offset_ms);
+        Some(offset_ms)
+    }
+
+    pub fn log_ms(&self, now: MonotonicTime) -> u64 {
+        self.log_ms.saturating_add(now.since(self.since).as_millis() as u64)
+    }
+
+    pub(super) fn wall_ms(&self, now: MonotonicTime) -> u64 {
+        self.on_the_wall(self.log_ms(now))
+    }
+
+    /// When the clock of the log reaches `at_ms`; `now` if it already has.
+    pub(super) fn moment(&self, now: MonotonicTime, at_ms: u64) -> MonotonicTime {
+        now.after(Duration::from_millis(at_ms.saturating_sub(self.log_ms(now))))
+    }
+
+    /// Converts a time of the log to the wall clock, for people and user code.
+    pub fn on_the_wall(&self, at_ms: u64) -> u64 {
+        at_ms.saturating_add_signed(self.offset_ms)
+    }
+}

@@ -1,0 +1,122 @@
+//! Notes in the log: facts for later leaders and for people. They change no task, so a node of an earlier release may
+//! skip them, and they need no feature level.
+
+use super::ClusterState;
+use crate::ids::{ClusterId, LogIndex, Term};
+use crate::proto as pb;
+
+/// Recoveries that are remembered. Nodes of earlier clusters are refused like any stranger.
+const MAX_RECOVERIES: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// The wall clock is this many milliseconds ahead of the clock of the log.
+    WallOffset(i64),
+    Recovered(Recovery),
+}
+
+/// A cluster was continued from one log or from a backup. What was accepted after `last_log` is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    /// The id that the cluster had before.
+    pub former: ClusterId,
+    /// (term, index) of the last entry that was kept.
+    pub last_log: (Term, LogIndex),
+    /// When it was recovered, in milliseconds since 1970.
+    pub wall_ms: u64,
+}
+
+/// What the notes so far amount to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Notes {
+    wall_offset_ms: i64,
+    /// Oldest first.
+    recoveries: Vec<Recovery>,
+    /// No node was admitted since the last recovery.
+    pub(super) is_recovering: bool,
+}
+
+impl Notes {
+    pub(super) fn apply(&mut self, note: Note) {
+        match note {
+            Note::WallOffset(offset_ms) => self.wall_offset_ms = offset_ms,
+            Note::Recovered(recovery) => {
+                self.recoveries.push(recovery);
+                self.recoveries.drain(..self.recoveries.len().saturating_sub(MAX_RECOVERIES));
+                self.is_recovering = true;
+            }
+        }
+    }
+
+    pub(super) fn to_proto(&self) -> Option<pb::Notes> {
+        (*self != Notes::default()).then(|| pb::Notes {
+            wall_offset_ms: self.wall_offset_ms,
+            recoveries: self.recoveries.iter().map(|recovery| recovery.to_proto()).collect(),
+            is_recovering: self.is_recovering,
+        })
+    }
+
+    pub(super) fn from_proto(notes: pb::Notes) -> Result<Self, String> {
+        let recoveries = notes.recoveries.iter().map(Recovery::from_proto);
+        Ok(Notes {
+            wall_offset_ms: notes.wall_offset_ms,
+            recoveries: recoveries.collect::<Result<_, _>>()?,
+            is_recovering: notes.is_recovering,
+        })
+    }
+}
+
+impl Note {
+    pub(super) fn to_proto(self) -> pb::offer::Note {
+        match self {
+            Note::WallOffset(offset_ms) => pb::offer::Note::WallOffsetMs(offset_ms),
+            Note::Recovered(recovery) => pb::offer::Note::Recovered(recovery.to_proto()),
+        }
+    }
+
+    pub(super) fn from_proto(note: pb::offer::Note) -> Result<Self, String> {
+        Ok(match note {
+            pb::offer::Note::WallOffsetMs(offset_ms) => Note::WallOffset(offset_ms),
+            pb::offer::Note::Recovered(recovery) => {
+                Note::Recovered(Recovery::from_proto(&recovery)?)
+            }
+        })
+    }
+}
+
+impl Recovery {
+    pub fn to_proto(self) -> pb::Recovery {
+        pb::Recovery {
+            former_cluster_id: self.former.to_bytes().to_vec().into(),
+            last_log_term: self.last_log.0,
+            last_log_index: self.last_log.1,
+            wall_ms: self.wall_ms,
+        }
+    }
+
+    pub fn from_proto(recovery: &pb::Recovery) -> Result<Self, String> {
+        let former = ClusterId::from_bytes(&recovery.former_cluster_id);
+        Ok(Recovery {
+            former: former.ok_or("recovery.former_cluster_id: it must be 16 bytes")?,
+            last_log: (recovery.last_log_term, recovery.last_log_index),
+            wall_ms: recovery.wall_ms,
+        })
+    }
+}
+
+impl ClusterState {
+    /// By how many milliseconds the wall clock of the last leader was ahead of the clock of the log.
+    pub fn wall_offset_ms(&self) -> i64 {
+        self.notes.wall_offset_ms
+    }
+
+    /// The latest recoveries, oldest first.
+    pub fn recoveries(&self) -> &[Recovery] {
+        &self.notes.recoveries
+    }
+
+    /// The last recovery, while all members are still those of the former cluster.
+    pub(crate) fn open_recovery(&self) -> Option<&Recovery> {
+        self.notes.recoveries.last().filter(|_| self.notes.is_recovering)
+    }
+}

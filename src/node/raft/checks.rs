@@ -1,0 +1,67 @@
+//! Checks appends before openraft sees them, and notices when this voter's log does not fit its cluster's.
+//!
+//! openraft 0.10.0-alpha.37 can send an append that skips purged entries, and one whose commit is of a later term than
+//! its vote. A follower would get a hole in its log, or apply an entry that was overwritten.
+
+use super::Consensus;
+use crate::storage::raft_types::{LogId, TypeConfig, Vote, position};
+use hustings_core::election::recovery::contradicts;
+use hustings_core::ids::{LogIndex, NodeId, Term};
+use openraft::LogIdOptionExt;
+use openraft::raft::AppendEntriesRequest;
+
+/// Why a voter must take no further part in its cluster under its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inconsistency {
+    /// It lacks the entry at `index`, which it has confirmed to the leader.
+    RolledBack { index: LogIndex },
+    /// The log of `leader` contradicts the entry (term, index) that this voter knows to be committed.
+    Contradicted { leader: NodeId, committed: (Term, LogIndex) },
+}
+
+/// Returns why no follower may take `request`.
+pub(super) fn check_append(request: &AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
+    let mut expected = request.prev_log_id.next_index()..;
+    if let Some(entry) = request.entries.iter().find(|e| Some(e.log_id.index()) != expected.next())
+    {
+        return Err(format!("the append leaves a gap before entry {}", entry.log_id.index()));
+    }
+    let (term, commit) = (request.vote.leader_id().term, position(request.leader_commit.as_ref()));
+    if commit.0 > term {
+        return Err(format!("an append of term {term} has a commit of term {}", commit.0));
+    }
+    Ok(())
+}
+
+impl Consensus {
+    /// True if openraft may see this append.
+    pub(super) fn admits(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let entries = request.entries.iter().map(|entry| &entry.log_id);
+        let ids = request.prev_log_id.iter().chain(entries);
+        check_append(request).is_ok() && self.fits_log(&request.vote, ids)
+    }
+
+    /// True if the entries `ids` of the leader with this `vote` fit what this voter knows to be committed.
+    pub(super) fn fits_log<'a>(
+        &self,
+        vote: &Vote,
+        mut ids: impl Iterator<Item = &'a LogId>,
+    ) -> bool {
+        let log = &self.stores.log;
+        let committed = position(log.committed().as_ref());
+        // A leader of an earlier term may have entries that were replaced since. Raft refuses it.
+        let term = vote.leader_id().term;
+        let is_current =
+            || term >= committed.0 && log.vote().is_none_or(|own| term >= own.leader_id().term);
+        if ids.any(|id| contradicts(position(Some(id)), committed)) && is_current() {
+            let leader = NodeId(vote.leader_id().voted_for);
+            self.inconsistency.set(Inconsistency::Contradicted { leader, committed });
+        }
+        self.inconsistency.get().is_none()
+    }
+
+    /// Waits until this voter finds that its log does not fit its cluster's. It takes no entries from then on.
+    pub async fn inconsistency(&self) -> Inconsistency {
+        self.inconsistency.wait().await
+    }
+}

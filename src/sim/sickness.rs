@@ -1,0 +1,155 @@
+//! Faults of whole machines: a suspend, a disk that hangs, and a disk that is rolled back. Each checks G23: time spent
+//! suspended counts, and a leader whose disk hangs hands over.
+
+use crate::bugs::Bug;
+use crate::disk::{Down, SimulatedDisk};
+use crate::script::Director;
+use crate::world::{SimVoter, World};
+use hustings_core::ids::{NodeId, Term};
+use hustings_core::record::{Cause, Record};
+use hustings_node::driver::Request;
+use hustings_node::net::faults::LinkFault;
+use hustings_node::platform::spawn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Over a suspend, the clock of the log may lose or gain this many milliseconds.
+const CLOCK_TOLERANCE_MS: i64 = 1_000;
+/// After a suspend, its effect on the clock of the log is checked if there is a leader within so many looks.
+const LOOKS_AFTER_SUSPEND: u32 = 20;
+/// Beyond the disk's timeout, a leader has this long to hand over.
+const HANDOVER: Duration = Duration::from_secs(7);
+
+/// A copy of a voter's disk.
+pub(super) struct Image {
+    node: NodeId,
+    term: Term,
+    disk: SimulatedDisk,
+}
+
+impl Director {
+    /// Pauses all nodes for `length`, as on one machine that is suspended.
+    pub(super) async fn suspend(self, length: Duration) {
+        let world = self.world();
+        let was_well = world.posts().iter().all(|(_, post)| is_well(world, post));
+        let lag = log_lag_ms(world).await.filter(|_| was_well);
+        if world.is_repaired.load(SeqCst) {
+            return;
+        }
+        let faults = world.faults();
+        world.record_fault(
+            NodeId(0),
+            NodeId(0),
+            Record::fault(Cause::SUSPENDED),
+            length.as_secs_f64(),
+        );
+        let mut asleep = world.names();
+        asleep.retain(|name| self.nodes.freeze(name));
+        world.clock.sleep(length).await;
+        for name in &asleep {
+            if let (Some(Bug::SuspendNotCounted), Some((.., clock))) = (world.bug, world.soul(name))
+            {
+                clock.resume_unaware();
+            }
+            self.nodes.resume(name);
+        }
+        let own_faults = 1 + 2 * asleep.len() as u64;
+        for _ in 0..LOOKS_AFTER_SUSPEND {
+            world.clock.sleep(LOOK_EVERY).await;
+            let (Some(before), Some(after)) = (lag, log_lag_ms(world).await) else { continue };
+            if world.faults() == faults + own_faults && (after - before).abs() > CLOCK_TOLERANCE_MS
+            {
+                let lost = after - before;
+                world.broken("G23", format!("the log lost {lost} ms over a suspend of {length:?}"));
+            }
+            return;
+        }
+    }
+
+    /// Lets all writes to the disk of `name` hang until it is repaired.
+    pub(super) fn hang_disk(&self, name: &str) {
+        let Some((id, disk)) = self.nodes.disk(name) else { return };
+        disk.set_hung(true);
+        self.world().record_fault(id, id, Record::fault(Cause::HUNG_DISK), 0.0);
+        let limit = self.nodes.config.limits.disk_timeout + HANDOVER;
+        if let Some(post) = self.world().post(name) {
+            spawn(expect_handover(self.world().clone(), post, disk, limit));
+        }
+    }
+
+    /// Copies the disk of `name`, as a snapshot of its machine does.
+    pub(super) fn take_image(&self, name: &str) -> Option<Image> {
+        let (post, (node, disk)) = (self.world().post(name)?, self.nodes.disk(name)?);
+        Some(Image { node, term: post.consensus.view().term, disk: disk.reopened(Down::Process) })
+    }
+
+    /// Restarts a follower with an earlier copy of its disk, if its leader can detect that: the term is the same, and
+    /// all voters are well. Other rollbacks break Raft's assumptions.
+    pub(super) async fn roll_back(&self, name: &Arc<str>, image: Image) {
+        let world = self.world();
+        let posts = world.posts();
+        let is_steady = |(_, post): &(Arc<str>, SimVoter)| {
+            let view = post.consensus.view();
+            let has_leader = view.leader.is_some_and(|leader| leader != image.node);
+            is_well(world, post) && view.term == image.term && has_leader
+        };
+        let is_same = world.post(name).is_some_and(|post| post.id == image.node);
+        if world.is_repaired.load(SeqCst)
+            || posts.len() < 3
+            || !is_same
+            || !posts.iter().all(is_steady)
+        {
+            return;
+        }
+        self.nodes.kill(name).await;
+        self.nodes.replace_disk(name, image.disk);
+        world.record_fault(image.node, image.node, Record::fault(Cause::ROLLED_BACK), 0.0);
+        // A node that cannot start is detected later, because it never catches up.
+        let _ = self.nodes.restart(name).await;
+    }
+}
+
+/// True if the voter has its seat and its large values, and neither it nor its links have a fault.
+fn is_well(world: &World, post: &SimVoter) -> bool {
+    let is_whole = |(_, other): &(Arc<str>, SimVoter)| {
+        [(post.id, other.id), (other.id, post.id)]
+            .iter()
+            .all(|(from, to)| world.table.fault(*from, *to) == LinkFault::default())
+    };
+    !post.life.has_ended()
+        && !post.life.is_frozen()
+        && !post.clock.is_wrong()
+        && post.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
+        && post.consensus.voters().contains_key(&post.id)
+        && world.place_of(post.id).is_none_or(|place| place.has_caught_up())
+        && world.posts().iter().all(is_whole)
+}
+
+/// How far the leader's clock of the log is behind the true time.
+async fn log_lag_ms(world: &World) -> Option<i64> {
+    let leader = world.places().into_iter().find(|it| it.leads() && !it.life.is_frozen())?;
+    let log_ms = leader.driver.ask(Request::LogTime).await.ok()?;
+    Some((world.clock.today_us() / 1_000) as i64 - log_ms as i64)
+}
+
+async fn expect_handover(world: Arc<World>, post: SimVoter, disk: SimulatedDisk, limit: Duration) {
+    let Some((_, storage)) = &post.disk else { return };
+    let mut stayed = Duration::ZERO;
+    while disk.is_hung() && !post.life.has_ended() {
+        world.clock.sleep(LOOK_EVERY).await;
+        let posts = world.posts();
+        let mut others = posts.iter().filter(|(_, other)| other.id != post.id);
+        let could_hand_over = post.consensus.view().ready
+            && !post.life.is_frozen()
+            && !post.clock.is_wrong()
+            && storage.health().oldest_operation().is_some()
+            && posts.len() >= 3
+            && others.all(|(_, other)| is_well(&world, other));
+        stayed = if could_hand_over { stayed + LOOK_EVERY } else { Duration::ZERO };
+        if stayed > limit {
+            return world.broken("G23", format!("{} leads {stayed:?} with a hung disk", post.id));
+        }
+    }
+}

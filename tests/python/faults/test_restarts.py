@@ -1,0 +1,345 @@
+"""A cluster comes back after restarts of most or all of its voters, and no second history goes
+unnoticed."""
+
+import json
+import shlex
+import shutil
+
+import pytest
+
+import fault_tasks
+import hustings as hs
+from harness import SUPPORT, eventually, run_command
+from processes import Group, NodeProcess, Spec, free_ports
+from restart_orders import ORDERS, follow_status, is_whole, try_orders
+
+
+def spec(folder, **options):
+    return Spec(folder, **{"tasks": ["fault_tasks"], "slots": 1, "cwd": SUPPORT, **options})
+
+
+def connect(*places):
+    return hs.Cluster.connect(*places, timeout=60, close_timeout=1)
+
+
+def accept_delayed(client):
+    future = client.options(delay="1h").submit("fault_tasks.echo", "later")
+    future.accepted(60)
+    return future
+
+
+def pending(client):
+    return {task["task_id"] for task in client.tasks("pending", timeout=60)}
+
+
+def echo(client, times=1):
+    for n in range(times):
+        assert client.submit("fault_tasks.echo", str(n)).result(60) == str(n)
+
+
+def await_applied(client, *nodes):
+    """Wait until these nodes have applied all that was accepted so far."""
+    accepted = client.metrics()["accepted"]
+    for node in nodes:
+        place = getattr(node, "place", None) or node.address
+        eventually(lambda at=place: client._client.status(at)["counters"]["accepted"] >= accepted)
+
+
+def force(group, *options):
+    return run_command("force-new-cluster", "--connect", ",".join(group.places), *options)
+
+
+@pytest.mark.parametrize("disk", [False, True], ids=["memory", "disk"])
+def test_three_voters_work_after_a_sample_of_all_orders_of_stops_and_starts(tmp_path, disk):
+    seen = try_orders(tmp_path, ORDERS[2::13], disk=disk)
+    if disk:
+        assert set(seen) == {("by itself", "kept")}
+    else:
+        assert ("by itself", "lost") in seen, "founders that all came back empty"
+
+
+def test_status_prints_the_command_that_continues_from_the_surviving_log(tmp_path):
+    with Group(spec(tmp_path, disk=False, workers=1)) as group, connect(*group.places) as client:
+        eventually(lambda: sum(member.alive for member in client.members()) == 4)
+        gate = tmp_path / "gate"
+        running = client.submit("fault_tasks.wait_here", str(gate))
+        kept = accept_delayed(client)
+        await_applied(client, *group.voters)
+        assert "has a leader" in force(group).stderr
+        group.kill(group.nodes[:2])
+        group.start(group.nodes[:1])
+        refused = eventually(lambda: "does not answer" in (told := force(group).stderr) and told)
+        assert f"n2 at {group.places[1]}" in refused
+        group.start(group.nodes[1:2])
+        told = run_command("status", "--connect", group.places[0] + "," + group.places[2])
+        (line,) = [x.strip() for x in told.stdout.splitlines() if "force-new-cluster" in x]
+        assert (told.returncode, "start " in told.stdout) == (1, False), told.stdout
+        done = run_command(*shlex.split(line)[1:])
+        assert (done.returncode, "log of n3" in done.stdout) == (0, True), done
+        eventually(lambda: is_whole(client) and sum(m.alive for m in client.members()) == 4)
+        gate.touch()
+        assert running.result(60) > 0
+        assert kept.task_id in pending(client)
+        assert "may be lost" in run_command("status", "--connect", group.places[0]).stdout
+        eventually(lambda: len(client.events.filter("recovered")))
+
+
+def test_voters_that_are_named_as_lost_are_not_waited_for_and_tokens_grow(tmp_path):
+    with Group(spec(tmp_path)) as group, connect(*group.places) as client:
+        eventually(lambda: is_whole(client))
+        kept = accept_delayed(client)
+        await_applied(client, group["n3"])
+        group["n3"].kill()
+        before = client.submit("fault_tasks.token").result(60)
+        forgotten = accept_delayed(client)
+        group.kill()
+        group["n3"].start()
+        assert force(group, "--lost", "n1").returncode == 1
+        assert force(group, "--lost", "n1,n2").returncode == 0
+        assert before < client.submit("fault_tasks.token").result(60) < 2**63
+        assert isinstance(forgotten.exception(60), hs.TaskLostError)
+        assert pending(client) == {kept.task_id}
+        # It has accepted work that the new cluster lacks.
+        group["n1"].start()
+        assert group["n1"].wait() != 0
+        assert "is kept" in group["n1"].last_words()
+        assert run_command("force-new-cluster", str(group["n1"].data_dir)).returncode == 0
+        echo(client)
+
+
+def grown_cluster(folder, **options):
+    """A first voter that was started without --join, and two that joined it."""
+    group = Group(spec(folder, voters=1, **options))
+    first = group.nodes[0].command
+    for option in ("--voters", "--join"):
+        del first[first.index(option) : first.index(option) + 2]
+    group.add_voter()
+    group.add_voter()
+    return group
+
+
+@pytest.mark.parametrize("has_accepted", [False, True])
+def test_a_first_voter_that_lost_its_disk_yields_to_its_cluster(tmp_path, has_accepted):
+    with grown_cluster(tmp_path) as group, connect(*group.places[1:]) as client:
+        eventually(lambda: is_whole(client))
+        kept, first = accept_delayed(client), group["n1"]
+        first.kill()
+        shutil.rmtree(first.data_dir)
+        for other in group.nodes[1:] if has_accepted else ():
+            other.freeze()
+        first.start()
+        if has_accepted:
+            with connect(first.place) as alone:
+                accept_delayed(alone)
+            for other in group.nodes[1:]:
+                other.resume()
+            assert first.wait() != 0
+            assert "accepted 1 tasks" in first.last_words()
+            assert any(first.data_dir.iterdir())
+        else:
+            eventually(lambda: is_whole(client), 60)
+        assert pending(client) == {kept.task_id}
+
+
+def test_a_voter_that_joined_the_emptied_first_one_yields_with_it(tmp_path):
+    with grown_cluster(tmp_path, disk=False) as group, connect(group.places[2]) as client:
+        eventually(lambda: is_whole(client))
+        kept = accept_delayed(client)
+        await_applied(client, group["n3"])
+        group["n3"].freeze()
+        group.kill(group.nodes[:2])
+        group.start(group.nodes[:2])
+        with connect(group.places[0]) as second:
+            eventually(lambda: second._client.status(group.places[1])["seated"])
+        group["n3"].resume()
+        eventually(lambda: follow_status(group), 60)
+        eventually(lambda: is_whole(client))
+        assert pending(client) == {kept.task_id}
+
+
+def test_a_follower_that_was_rolled_back_joins_under_a_new_id(tmp_path):
+    with Group(spec(tmp_path)) as group, connect(*group.places) as client:
+        eventually(lambda: is_whole(client))
+        leader = client.wait_leader().name
+        rolled, other = (node for node in group if node.name != leader)
+        rolled.freeze()
+        shutil.copytree(rolled.data_dir, tmp_path / "copy")
+        rolled.resume()
+        kept = accept_delayed(client)
+        await_applied(client, rolled)
+        echo(client, 10)
+        rolled.kill()
+        shutil.rmtree(rolled.data_dir)
+        (tmp_path / "copy").rename(rolled.data_dir)
+        rolled.start()
+        eventually(lambda: is_whole(client) and rolled.id not in {m.id for m in client.members()})
+        other.kill()
+        assert pending(client) == {kept.task_id}
+
+
+def test_a_voter_whose_committed_entries_the_leader_lacks_stops_and_keeps_them(tmp_path):
+    with Group(spec(tmp_path)) as group, connect(*group.places) as client:
+        eventually(lambda: is_whole(client))
+        for node in group.nodes[:2]:
+            node.freeze()
+            shutil.copytree(node.data_dir, tmp_path / f"{node.name}.copy")
+            node.resume()
+        lost = accept_delayed(client)
+        echo(client, 10)
+        await_applied(client, group["n3"])
+        group["n3"].freeze()
+        group.kill(group.nodes[:2])
+        for node in group.nodes[:2]:
+            shutil.rmtree(node.data_dir)
+            (tmp_path / f"{node.name}.copy").rename(node.data_dir)
+        group.start(group.nodes[:2])
+        with connect(*group.places[:2]) as second:
+            # Its term must be the later one, or the voter with the complete log just takes over.
+            known = max(row["term"] for row in client.events)
+            while second.wait_leader(60).term <= known + 1:
+                second.handover(timeout=60)
+            group["n3"].resume()
+            assert group["n3"].wait() != 0
+            assert "was committed" in group["n3"].last_words()
+            assert lost.task_id not in pending(second)
+        with pytest.raises(RuntimeError, match="is kept"):
+            group["n3"].start()
+
+
+def test_a_client_that_follows_a_new_cluster_warns(tmp_path, caplog):
+    with Group(spec(tmp_path, voters=1, disk=False)) as group, connect(*group.places) as client:
+        lost = accept_delayed(client)
+        group.kill()
+        group.start()
+        assert isinstance(lost.exception(60), hs.TaskLostError)
+        eventually(lambda: "a new cluster" in caplog.text)
+        echo(client)
+
+
+def test_a_client_that_starts_with_new_nodes_can_use_every_option(tmp_path):
+    for turn in range(3):
+        with Group(spec(tmp_path / str(turn))) as group, connect(*group.places) as client:
+            assert client.options(keep="1h").submit("fault_tasks.echo", "x").result(60) == "x"
+
+
+def test_founders_that_share_a_name_are_refused(tmp_path):
+    places = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    twins = [NodeProcess(spec(tmp_path, disk=False), "pi", place, places) for place in places[:2]]
+    try:
+        for twin in twins:
+            twin.launch()
+        eventually(lambda: not all(twin.alive for twin in twins))
+        assert '"pi"' in twins[0].last_words()
+    finally:
+        for twin in twins:
+            twin.kill()
+
+
+def test_a_deleted_data_directory_ends_its_node(tmp_path):
+    with Group(spec(tmp_path, voters=1)) as group:
+        shutil.rmtree(group["n1"].data_dir)
+        assert group["n1"].wait() == 1
+        assert str(group["n1"].data_dir) in group["n1"].last_words()
+
+
+def test_no_command_prints_the_control_characters_of_a_task(tmp_path):
+    text = "row \x1b[2J\x07"
+    with Group(spec(tmp_path, voters=1, disk=False)) as group, connect(*group.places) as client:
+        failed = client.options(key=text[:3]).submit("fault_tasks.refuse", text)
+        assert failed.exception(60)
+        for words in (
+            ["why", failed.task_id],
+            ["failed", failed.task_id],
+            ["result", failed.task_id],
+            ["output", failed.task_id],
+            ["submit", "fault_tasks.refuse", json.dumps([text])],
+            ["failed"],
+            ["tasks"],
+            ["events", "--all"],
+        ):
+            told = run_command(*words, "--connect", group.places[0])
+            assert "\x1b" not in told.stdout + told.stderr, words
+            assert words[0] == "events" or r"\x1b[2J" in told.stdout + told.stderr, words
+
+
+# --- nodes of this process
+
+
+def local(n, **options):
+    return hs.Cluster.local(n, slots=1, config=hs.Config.ci(), on_exit="cancel", **options)
+
+
+def accept_delayed_call(cluster):
+    future = cluster.options(delay="1h").submit(fault_tasks.echo, "later")
+    future.accepted(60)
+    return future
+
+
+@pytest.mark.parametrize("isolated", [False, True])
+def test_a_local_cluster_continues_from_its_last_log_and_then_from_none(isolated):
+    with local(4, voters=3, isolated=isolated) as cluster:
+        kept = accept_delayed_call(cluster)
+        await_applied(cluster, cluster.nodes[2])
+        for killed, is_kept in ((["n1", "n2"], True), (["n1", "n2", "n3"], False)):
+            for name in killed:
+                cluster.kill(name)
+            for name in killed:
+                cluster.restart(name)
+            assert cluster.submit(fault_tasks.echo, "now").result(60) == "now"
+            assert (kept.task_id in pending(cluster)) == is_kept
+            eventually(lambda: is_whole(cluster))
+            eventually(lambda: {x.id for x in cluster.nodes} == {x.id for x in cluster.members()})
+        assert isinstance(kept.exception(60), hs.TaskLostError)
+
+
+def test_a_rolling_restart_of_a_local_cluster_in_memory_loses_nothing():
+    with local(3) as cluster:
+        kept = accept_delayed_call(cluster)
+        addresses = [node.address for node in cluster.nodes]
+        for name in ("n1", "n2", "n3") * 2:
+            cluster.kill(name)
+            cluster.restart(name)
+        assert pending(cluster) == {kept.task_id}
+        assert [node.address for node in cluster.nodes] == addresses
+        assert cluster._client.status()["recovery"] is None
+
+
+def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
+    local(3, data_dir=tmp_path).close()
+    with pytest.raises(hs.ConfigError, match="also has the voters n2, n3"):
+        local(1, data_dir=tmp_path)
+
+
+def test_a_group_continues_when_its_killed_nodes_are_restarted():
+    nodes = (hs.Node(name, tasks=["fault_tasks"], slots=1, config=hs.Config.ci()) for name in "abc")
+    with hs.Node.start_all(nodes) as group:
+        with group[group.wait_leader()].leadership(30) as lead:
+            before = lead.token
+        group.kill("a")
+        group.kill("b")
+        group.restart("a")
+        group["b"].start()
+        assert group.submit("fault_tasks.echo", "now").result(60) == "now"
+        with group[group.wait_leader()].leadership(30) as lead:
+            assert before < lead.token < 2**63
+
+
+def test_the_first_voter_may_die_as_soon_as_the_third_counts_as_one():
+    for _ in range(10):
+        with hs.Node.start_all([hs.Node("a", slots=0, config=hs.Config.ci())]) as group:
+            for name in "bc":
+                group.add_node(name, voter=True)
+            group.kill("a")
+            assert group.wait_leader().name in "bc"
+
+
+@pytest.mark.parametrize(("killed", "restarted"), [(2, 0), (3, 2)])
+def test_a_script_that_has_killed_the_majority_of_its_cluster_ends(killed, restarted):
+    with hs.Cluster.local(3, slots=1, config=hs.Config.ci()) as cluster:
+        future = cluster.submit(fault_tasks.breathe, 3600)
+        future.accepted(60)
+        for node in cluster.nodes[:killed]:
+            cluster.kill(node)
+        for node in cluster.nodes[:restarted]:
+            cluster.restart(node)
+    assert future.cancelled()
