@@ -60,3 +60,16 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: The node's log says why it was not renewed.
+      - alert: HustingsDiskSick
+        expr: hustings_disk_full == 1 or hustings_disk_hung == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is full or hangs
+      - alert: HustingsLimitsExceeded
+        expr: hustings_limits_exceeded == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: A voter has too little free disk space, so work that needs more room is refused
+          description: "`hustings_disk_free_bytes` shows which one."
