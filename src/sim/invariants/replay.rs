@@ -108,6 +108,11 @@ impl Replay {
             }
             Past::Fact(_) => true,
         });
+        // The id of a lost task is free again, also for a task with other inputs.
+        self.past.retain(|(_, past)| match past {
+            Past::Fact(Fact::Task(TaskFact::Waits { task, .. })) => !self.lost.contains(task),
+            _ => true,
+        });
         touched
     }
 }
