@@ -277,7 +277,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             with contextlib.ExitStack() as on_failure:
                 client = _core.Client(local.addresses(), allow_pickle=True)
                 on_failure.callback(client.close)
-                wait_admitted(client, set(names))
+                wait_admitted(client, set(names), set(names[:voting]))
                 on_failure.pop_all()
         except BaseException:
             local.close()
@@ -1279,9 +1279,13 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
             streamed = sum(not future.done() for future in self._streamed)
             left = max(self._unfinished(delayed=True) or 0, self._client.pending()) - streamed
-            if left > 0:
-                fate = "cancelled" if self._data_dir is None else f"kept in {self._data_dir}"
-                _say(f"cluster {self.name!r} ends ({why}): {left} unfinished tasks are {fate}")
+            # A disk keeps only what the cluster has accepted.
+            unsent = 0 if self._data_dir is None else self._client.unanswered()
+            fate = "cancelled" if self._data_dir is None else f"kept in {self._data_dir}"
+            told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
+            told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
+            if told:
+                _say(f"cluster {self.name!r} ends ({why}): {'; '.join(told)}")
         self._close(cancel=bool(why) and self._data_dir is None)
 
     def _finish(self, limit_s: float = math.inf) -> str:

@@ -40,7 +40,7 @@ START_TIMEOUT_S = 60.0
 """How long a node's process may take until it listens, and a cluster until it is complete."""
 RELEASE_TIMEOUT_S = 2.0
 """How long a killed node may take to release its port and its data directory."""
-_FIRST_LOOK_S = 5.0
+FIRST_LOOK_S = 5.0
 """After this time without a leader, a starting cluster is asked whether it can have one."""
 POLL_S = 0.005
 """Polling interval while a cluster starts."""
@@ -105,16 +105,18 @@ def node_dir(folder: str | None, name: str) -> str | None:
     return os.path.join(folder, name)
 
 
-def wait_admitted(client: _core.Client, names: set[str]) -> None:
-    """Blocks until a leader has admitted all ``names``. Raises ``WaitTimeoutError``."""
+def wait_admitted(client: _core.Client, names: set[str], voters: set[str]) -> None:
+    """Blocks until a leader has admitted all ``names``, and ``voters`` vote. Raises
+    ``WaitTimeoutError``."""
     end = time.monotonic() + START_TIMEOUT_S
     try:
-        client.wait_leader(_FIRST_LOOK_S)
+        client.wait_leader(FIRST_LOOK_S)
     except errors.NoQuorumError:
-        _refuse_incomplete(client, names)
+        refuse_incomplete(client, names)
     while True:
         status = client.wait_leader(max(0.0, end - time.monotonic()))
-        admitted = {m["name"] for m in status["members"] if m["alive"]}
+        alive = (m for m in status["members"] if m["alive"])
+        admitted = {m["name"] for m in alive if m["voter"] or m["name"] not in voters}
         if names <= admitted:
             return
         if time.monotonic() >= end:
@@ -125,7 +127,7 @@ def wait_admitted(client: _core.Client, names: set[str]) -> None:
         time.sleep(POLL_S)
 
 
-def _refuse_incomplete(client: _core.Client, names: set[str]) -> None:
+def refuse_incomplete(client: _core.Client, names: set[str]) -> None:
     """Raise ``ConfigError`` if the data directories of these nodes can never elect a leader."""
     survey = client.survey()
     absent = sorted(name for name, _ in survey["silent"] if name not in names)
@@ -134,7 +136,7 @@ def _refuse_incomplete(client: _core.Client, names: set[str]) -> None:
         why = f"also has the voters {', '.join(absent)}" if absent else "has lost most of its logs"
         raise ConfigError(
             f"data_dir: the cluster that is stored there {why}, so {', '.join(sorted(names))} are "
-            "no majority. Start it with all its voters (n= and voters=), or continue from one "
+            "no majority. Start it with all its voters, or continue from one "
             f"folder, the latest of these being {max(logs)[1]}: hustings force-new-cluster FOLDER"
         )
 

@@ -15,7 +15,7 @@ from typing import Any
 from .. import _core
 from .._launch.node_options import free_ports
 from .._launch.records import state_dir as state_dir
-from .._local.nodes import node_dir, plan_voters
+from .._local.nodes import FIRST_LOOK_S, node_dir, plan_voters, refuse_incomplete
 from .._local.runners import package_env, runner_argv
 from .._platform.processes import start_time
 from ..config import Config
@@ -164,7 +164,7 @@ _children: dict[int, subprocess.Popen[bytes]] = {}
 
 
 def _await_leader(state: dict[str, Any], timeout: float) -> str:
-    end = time.monotonic() + timeout
+    end, look_at = time.monotonic() + timeout, time.monotonic() + FIRST_LOOK_S
     while True:
         for node in state["nodes"]:
             if not _alive(node["pid"]):
@@ -182,6 +182,9 @@ def _await_leader(state: dict[str, Any], timeout: float) -> str:
         except HustingsError:
             if time.monotonic() >= end:
                 raise
+            # In memory the nodes must go on running, so that `status` can name the command.
+            if time.monotonic() >= look_at and state.get("made", {}).get("data_dir"):
+                refuse_incomplete(client, {node["name"] for node in state["nodes"]})
         finally:
             client.close()
 

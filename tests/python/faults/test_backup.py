@@ -136,11 +136,18 @@ def test_a_backup_that_is_restored_on_every_voter_goes_on_as_one_cluster(tmp_pat
             assert client.metrics()["succeeded"] == 1
 
 
-def test_a_restored_directory_is_not_taken_for_that_of_a_local_cluster(tmp_path, backup_bytes):
+def test_a_local_cluster_takes_a_restored_directory_only_as_that_of_one_node(
+    tmp_path, backup_bytes
+):
     (tmp_path / "backup").write_bytes(backup_bytes)
     assert main(["restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "d")]) == 0
     with pytest.raises(hs.ConfigError, match="data directory of one node"):
         hs.Cluster.local(3, data_dir=tmp_path / "d")
+    assert main(["restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "e/n1")]) == 0
+    with hs.Cluster.local(3, data_dir=tmp_path / "e", slots=1) as cluster:
+        cluster.kill("n1")
+        assert cluster.metrics()["succeeded"] == 1
+        assert cluster.submit(abs, -1).result(60) == 1
 
 
 def test_inside_tls_only_admins_back_up_and_a_restored_node_gets_voters(tmp_path, backup_bytes):

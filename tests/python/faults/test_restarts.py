@@ -310,6 +310,16 @@ def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
         local(1, data_dir=tmp_path)
 
 
+def test_tasks_that_were_not_accepted_are_not_reported_as_kept(tmp_path, capsys):
+    with hs.Cluster.local(3, slots=1, config=hs.Config.ci(), data_dir=tmp_path) as cluster:
+        accept_delayed_call(cluster)
+        for node in cluster.nodes:
+            cluster.kill(node)
+        cluster.submit(fault_tasks.echo, "never")
+    told = capsys.readouterr().err
+    assert f"1 unfinished tasks are kept in {tmp_path}; 1 tasks were not accepted" in told
+
+
 def test_a_group_continues_when_its_killed_nodes_are_restarted():
     nodes = (hs.Node(name, tasks=["fault_tasks"], slots=1, config=hs.Config.ci()) for name in "abc")
     with hs.Node.start_all(nodes) as group:
