@@ -232,7 +232,7 @@ def test_the_end_of_a_certificate_is_told_in_time(start, tls, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_worker_ends_when_its_cluster_is_founded_anew(start):
+def test_a_worker_joins_a_cluster_that_is_founded_anew_only_at_a_given_address(start):
     voter, gate = addresses(2)
     head = start("a", "--listen", voter)
     worker = start("w", "--listen", "127.0.0.1:0", "--join", voter)
@@ -246,4 +246,7 @@ def test_a_worker_ends_when_its_cluster_is_founded_anew(start):
     head.kill()
     head.wait()
     start("a", "--listen", voter)
-    assert (worker.wait(60), late.wait(60)) == (1, 1)
+    assert late.wait(60) == 1
+    with hs.Cluster.connect(voter, timeout=30) as cluster:
+        wait_until("the worker", lambda: "w" in alive(cluster))
+    assert worker.poll() is None
