@@ -57,6 +57,7 @@ __all__ = [
     "note_wait",
     "read_traceparent",
     "resolve_config",
+    "restore",
     "run_hours",
     "run_runner",
     "run_shop",
