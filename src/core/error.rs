@@ -164,7 +164,7 @@ pub enum Error {
     /// This node has entries that its cluster lacks. It stops, and keeps them.
     #[error("{problem}")]
     Diverged {
-        /// What was found, and the remedy.
+        /// The finding and the remedy.
         problem: String,
     },
 

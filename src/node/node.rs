@@ -102,7 +102,7 @@ impl Life {
 
 pub struct Node {
     life: Mutex<Arc<Life>>,
-    /// What no restart changes.
+    /// The options for every restart within the process.
     options: NodeOptions,
     address: String,
     client_address: String,

@@ -99,7 +99,7 @@ pub(crate) struct Parts {
     pub options: NodeOptions,
 }
 
-/// What a node keeps when it restarts within its process.
+/// The functions, history and log that a node keeps across a restart within its process.
 #[derive(Clone)]
 pub(crate) struct Inherited {
     functions: Arc<OwnFunctions>,

@@ -25,7 +25,7 @@ FOUNDING_S = 15.0
 
 @dataclass(frozen=True)
 class KnownNode:
-    """What the owner of a node knows without asking it."""
+    """The name, address and state of a node, as its owner has recorded them."""
 
     name: str
     address: str

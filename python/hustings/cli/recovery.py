@@ -23,7 +23,7 @@ _POLL_S = 0.1
 
 
 class Need(NamedTuple):
-    """What a cluster without a leader needs."""
+    """The remedy for a cluster without a leader."""
 
     text: str
     command: str = ""

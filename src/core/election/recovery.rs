@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The voters of one Raft configuration.
 pub type VoterSet = BTreeMap<NodeId, VoterInfo>;
 
-/// What a running node reports about itself.
+/// The identity, cluster and log position of a running node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     pub node: NodeId,

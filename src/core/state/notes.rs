@@ -26,7 +26,7 @@ pub struct Recovery {
     pub wall_ms: u64,
 }
 
-/// What the notes so far amount to.
+/// The state that results from all applied notes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Notes {
     wall_offset_ms: i64,

@@ -144,7 +144,7 @@ impl Consensus {
         self.voter_set().sets
     }
 
-    /// What this voter knows of the questions of a recovery. The caller adds its name and its cluster.
+    /// The log position and the voters, for the diagnosis of a recovery. The caller adds the name and the cluster.
     pub fn standing(&self) -> Standing {
         let VoterSet { voters, sets, .. } = self.voter_set();
         let seat = |node: &NodeId| {
