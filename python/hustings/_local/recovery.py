@@ -108,7 +108,7 @@ class Recovery:
         # A dead voter with a data directory may return with a later log than all others have.
         lost = [node.name for node in voters if node not in running and not node.has_disk]
         addresses = [node.address for node in running]
-        client = _core.Client(addresses, timeout=_CONNECT_S)
+        client = _core.Client(addresses, timeout=_CONNECT_S, watch=False)
         try:
             survey = client.survey(lost)
             names = {node["name"] for node in survey["nodes"]}
