@@ -60,7 +60,6 @@ test: $(VENV)/.installed  ## the tests of Python and of Rust, with at least one 
 	$(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(ALL_LARGE_SAMPLE) || failed=1; \
 	wait $$compiler || failed=1; \
 	$(call rust_tests,$(patsubst %,--skip %,$(SLOW_RUST_TESTS) $(NEEDS_VALGRIND))); \
-	$(CARGO) test --locked --quiet --manifest-path patches/base2histogram/Cargo.toml --target-dir target || failed=1; \
 	$(if $(NEEDS_VALGRIND),echo "SKIPPED $(NEEDS_VALGRIND): valgrind is missing; install the package valgrind";) \
 	exit $$failed
 

@@ -20,7 +20,7 @@ TOOLS := $(abspath target/tools)
 export PATH := $(PATH):$(TOOLS)/bin:/usr/sbin
 
 BIN := $(VENV)/bin
-SOURCES := Cargo.toml Cargo.lock build.rs pyproject.toml $(shell find src proto patches -type f)
+SOURCES := Cargo.toml Cargo.lock build.rs pyproject.toml $(shell find src proto -type f)
 # maturin and pip must see our environment, whichever one is active.
 IN_VENV := env -u CONDA_PREFIX -u PYTHONHOME -u PYTHONPATH VIRTUAL_ENV=$(abspath $(VENV)) PATH="$(abspath $(BIN)):$$PATH"
 PIP_INSTALL := $(BIN)/python -m pip install --quiet

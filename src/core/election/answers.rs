@@ -1,4 +1,4 @@
-//! A leader's own record of what its voters have answered. The lease and the confirmation of reads rely on it.
+//! A leader's own record of what its voters have answered. Its lease relies on it.
 
 use crate::MonotonicTime;
 use crate::ids::{LogIndex, NodeId, Term};

@@ -1,7 +1,7 @@
 //! Checks appends before openraft sees them, and notices when this voter's log does not fit its cluster's.
 //!
-//! openraft 0.10.0-alpha.37 can send an append that skips purged entries, and one whose commit is of a later term than
-//! its vote. A follower would get a hole in its log, or apply an entry that was overwritten.
+//! A leader of release `c6d17e6` or earlier can send an append that skips purged entries, and one whose commit is of a
+//! later term than its vote. A follower would get a hole in its log, or apply an entry that was overwritten.
 
 use super::Consensus;
 use crate::storage::raft_types::{LogId, TypeConfig, Vote, position};
@@ -19,18 +19,11 @@ pub enum Inconsistency {
     Contradicted { leader: NodeId, committed: (Term, LogIndex) },
 }
 
-/// Returns why no follower may take `request`.
-pub(super) fn check_append(request: &AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
-    let mut expected = request.prev_log_id.next_index()..;
-    if let Some(entry) = request.entries.iter().find(|e| Some(e.log_id.index()) != expected.next())
-    {
-        return Err(format!("the append leaves a gap before entry {}", entry.log_id.index()));
-    }
-    let (term, commit) = (request.vote.leader_id().term, position(request.leader_commit.as_ref()));
-    if commit.0 > term {
-        return Err(format!("an append of term {term} has a commit of term {}", commit.0));
-    }
-    Ok(())
+/// True if `request` leaves no gap, and has no commit of a later term than its own.
+fn is_well_formed(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut entries = request.entries.iter().zip(request.prev_log_id.next_index()..);
+    entries.all(|(entry, index)| entry.log_id.index() == index)
+        && position(request.leader_commit.as_ref()).0 <= request.vote.leader_id().term
 }
 
 impl Consensus {
@@ -38,7 +31,7 @@ impl Consensus {
     pub(super) fn admits(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let entries = request.entries.iter().map(|entry| &entry.log_id);
         let ids = request.prev_log_id.iter().chain(entries);
-        check_append(request).is_ok() && self.fits_log(&request.vote, ids)
+        is_well_formed(request) && self.fits_log(&request.vote, ids)
     }
 
     /// True if the entries `ids` of the leader with this `vote` fit what this voter knows to be committed.

@@ -159,7 +159,6 @@ impl Consensus {
             }
             ElectionEffect::EnableLibraryElections(on) => {
                 self.raft.runtime_config().elect(on);
-                self.raft.runtime_config().tick(on);
                 Ok(())
             }
             ElectionEffect::Record(record) => {

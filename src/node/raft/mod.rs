@@ -401,7 +401,7 @@ fn settings(config: &Config, clock: &Clock) -> Result<openraft::Config> {
         election_timeout_min: ms(patience).min(ms(lease).saturating_sub(1)),
         election_timeout_max: ms(lease),
         enable_elect: false,
-        // openraft's timer wakes five times per heartbeat, on followers too. Our heartbeats run on the leader only.
+        // Our own loop triggers the heartbeats, since a leader without a quorum must fall silent.
         enable_tick: false,
         enable_pre_vote: Some(false),
         enable_leader_restore: Some(false),

@@ -1,9 +1,8 @@
 //! Implements openraft's network on top of `RaftTransport`.
 
-use super::checks::check_append;
 use super::matched::Matched;
 use crate::clock::Clock;
-use crate::net::raft_transport::{Lane, RaftTransport, Target};
+use crate::net::raft_transport::{AppendReplies, Lane, RaftTransport, Target};
 use crate::platform::lock;
 use crate::storage::leader_id::NOBODY;
 use crate::storage::log_store::LogStore;
@@ -23,8 +22,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{LogIdOptionExt, OptionalSend, RaftNetworkFactory};
 use std::collections::VecDeque;
@@ -32,7 +31,7 @@ use std::future::Future;
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -99,73 +98,78 @@ impl Link {
         self.target.clone()
     }
 
-    /// Repeats a heartbeat until it is answered. openraft sends the next heartbeat only after the answer to the last
-    /// one, which is too rare for distant voters. Raft allows repeated messages.
+    /// Repeats a heartbeat of `term` while this node is in that term. openraft sends the next heartbeat only after the
+    /// answer to the last one, which is too rare for distant voters. Raft allows repeated messages.
     async fn repeat(
         &self,
+        term: Term,
         mut requests: BoxStream<'static, pb::AppendEntries>,
     ) -> BoxStream<'static, pb::AppendEntries> {
         let Some(heartbeat) = requests.next().await else { return requests };
-        let every = {
-            let elector = self.network.elector.lock();
-            elector.unwrap_or_else(PoisonError::into_inner).heartbeat(self.target.node)
-        };
-        let (clock, is_mute) = (self.network.clock.clone(), self.network.is_mute.clone());
-        let again = stream::unfold(heartbeat.clone(), move |heartbeat| {
-            let (clock, is_mute) = (clock.clone(), is_mute.clone());
-            async move {
+        let every = lock(&self.network.elector).heartbeat(self.target.node);
+        let Network { clock, is_mute, log, .. } = &self.network;
+        let state = (heartbeat.clone(), clock.clone(), is_mute.clone(), log.clone());
+        let again = stream::unfold(state, move |state| async move {
+            let (heartbeat, clock, is_mute, log) = &state;
+            clock.sleep(every).await;
+            while is_mute.load(Ordering::Acquire) {
                 clock.sleep(every).await;
-                while is_mute.load(Ordering::Acquire) {
-                    clock.sleep(every).await;
-                }
-                Some((heartbeat.clone(), heartbeat))
             }
+            log.vote().filter(|vote| vote.leader_id().term == term)?;
+            Some((heartbeat.clone(), state))
         });
         stream::once(future::ready(heartbeat)).chain(again).boxed()
     }
+
+    /// Sends `requests` and returns the answers.
+    async fn open(
+        &mut self,
+        requests: BoxStream<'static, pb::AppendEntries>,
+    ) -> Reply<AppendReplies> {
+        let target = self.locate();
+        let answers = self.network.peers.append(&target, self.lane, requests).await;
+        if answers.is_err() {
+            // openraft waits for the backoff only before it sends a request. If the stream never opened, no request was
+            // sent, and a dead peer would be dialled in a busy loop without this pause.
+            tokio::time::sleep(self.backoff).await;
+        }
+        answers.map_err(unreachable)
+    }
+
+    /// Returns only the first answer to `heartbeats`. openraft would wait for it without a limit.
+    async fn first_answer(
+        &mut self,
+        heartbeats: BoxStream<'static, pb::AppendEntries>,
+        ttl: Duration,
+    ) -> Reply<AppendReplies> {
+        let first = async { Ok(stream::iter(self.open(heartbeats).await?.next().await).boxed()) };
+        tokio::time::timeout(ttl, first).await.map_err(unreachable)?
+    }
 }
 
-/// One stream of appends: checks its requests, and records its answers.
+/// Records the answers to one stream of appends.
 struct AppendStream {
     network: Network,
     target: NodeId,
-    lane: Lane,
     term: Term,
     /// When the requests without an answer were sent. Each gets one answer, in order.
     sent: Mutex<VecDeque<MonotonicTime>>,
-    /// Why the requests were cut off.
-    flaw: Mutex<Option<String>>,
 }
 
 impl AppendStream {
-    /// True if `request` may be sent.
-    fn check(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        // openraft would go on for ever with empty requests in place of the purged entries.
-        let is_purged = self.lane == Lane::Replication
-            && request.entries.is_empty()
-            && request.prev_log_id.next_index() < self.network.log.purged().next_index();
-        let purged = is_purged.then(|| "the next entries were purged".to_owned());
-        let Some(flaw) = check_append(request).err().or(purged) else { return true };
-        *lock(&self.flaw) = Some(flaw);
-        false
-    }
-
-    fn note(
-        &self,
-        result: StreamAppendResult<TypeConfig>,
-    ) -> Reply<StreamAppendResult<TypeConfig>> {
+    fn note(&self, result: AppendResult<TypeConfig>) -> Reply<AppendResult<TypeConfig>> {
         let Some(sent) = lock(&self.sent).pop_front() else { return Ok(result) };
         let mut answers = lock(&self.network.answers);
         let matching = match &result {
             Ok(matching) => matching.index(),
-            Err(StreamAppendError::HigherVote(_)) => return Ok(result),
+            Err(AppendError::HigherVote(_)) => return Ok(result),
             // The voter has lost entries. It finds that itself at the next heartbeat; openraft would panic.
-            Err(StreamAppendError::Conflict(at))
+            Err(AppendError::Conflict { log_id: at, .. })
                 if answers.has_confirmed(self.target, self.term, at.index()) =>
             {
                 return Err(unreachable(io::Error::other("the voter has lost confirmed entries")));
             }
-            Err(StreamAppendError::Conflict(_)) => None,
+            Err(AppendError::Conflict { .. }) => None,
         };
         answers.on_answer(self.target, (self.term, sent), matching);
         Ok(result)
@@ -201,8 +205,8 @@ impl NetStreamAppend<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, Reply<BoxStream<'s, Reply<StreamAppendResult<TypeConfig>>>>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, Reply<BoxStream<'s, Reply<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -210,45 +214,31 @@ impl NetStreamAppend<TypeConfig> for Link {
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let Network { log, matched, .. } = &self.network;
-            let stream = Arc::new(AppendStream {
-                network: self.network.clone(),
-                target: self.target.node,
-                lane: self.lane,
-                term: first.vote.leader_id().term,
-                sent: Mutex::default(),
-                flaw: Mutex::default(),
-            });
             if let Some(last) = matched.answer(self.target.node, &first, log) {
                 return Ok(stream::once(future::ready(Ok(Ok(Some(last))))).boxed());
             }
-            if !stream.check(&first) {
-                tokio::time::sleep(self.backoff).await;
-                return Err(unreachable(io::Error::other("the append was not sent")));
-            }
-            let (checking, sending) = (stream.clone(), stream.clone());
-            let later = input.take_while(move |request| future::ready(checking.check(request)));
-            let requests = stream::once(future::ready(first)).chain(worth_sending(later));
+            let (network, term) = (self.network.clone(), first.vote.leader_id().term);
+            let stream = Arc::new(AppendStream {
+                network,
+                target: self.target.node,
+                term,
+                sent: Mutex::default(),
+            });
+            let sending = stream.clone();
+            let requests = stream::once(future::ready(first)).chain(worth_sending(input));
             let requests = requests.map(move |request| {
                 lock(&sending.sent).push_back(sending.network.clock.now());
                 request.to_proto()
             });
-            // A heartbeat gets one answer; a stream of entries gets one answer for each message.
-            let (requests, expected) = match self.lane {
-                Lane::Heartbeat => (self.repeat(requests.boxed()).await, 1),
-                Lane::Replication => (requests.boxed(), usize::MAX),
-            };
-            let (target, peers) = (self.locate(), &self.network.peers);
-            let answers = match peers.append(&target, self.lane, requests).await {
-                Ok(answers) => answers,
-                Err(error) => {
-                    // openraft waits for the backoff only before it sends a request. If the stream never opened, no
-                    // request was sent, and a dead peer would be dialled in a busy loop without this pause.
-                    tokio::time::sleep(self.backoff).await;
-                    return Err(unreachable(error));
+            let answers = match self.lane {
+                Lane::Heartbeat => {
+                    let heartbeats = self.repeat(term, requests.boxed()).await;
+                    self.first_answer(heartbeats, option.hard_ttl()).await?
                 }
+                Lane::Replication => self.open(requests.boxed()).await?,
             };
-            let (news, ended) = (self.network.news.clone(), stream.clone());
-            let results = answers.take(expected).map(move |answer| {
+            let news = self.network.news.clone();
+            let results = answers.map(move |answer| {
                 let mut answer = answer.map_err(unreachable)?;
                 if answer.has_news {
                     news.notify_one();
@@ -258,10 +248,7 @@ impl NetStreamAppend<TypeConfig> for Link {
                 }
                 stream.note(append_answer(&answer))
             });
-            // Only after an error does openraft plan anew, and send a snapshot if the entries were purged.
-            let flaw = stream::once(async move { lock(&ended.flaw).take() });
-            let flaw = flaw.filter_map(future::ready).map(io::Error::other).map(unreachable);
-            Ok(Box::pin(results.chain(flaw.map(Err))) as BoxStream<'s, _>)
+            Ok(Box::pin(results) as BoxStream<'s, _>)
         })
     }
 }

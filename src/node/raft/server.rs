@@ -15,7 +15,8 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
 use std::sync::atomic::AtomicU64;
@@ -33,9 +34,10 @@ fn stranger(node: NodeId) -> Error {
 
 impl Consensus {
     /// RequestVote. Only Raft's rules decide. A voter that suspects the leader, or runs plain Raft, does not wait for
-    /// the end of the lease; openraft has a flag for this, meant for leadership transfers.
+    /// the end of the lease.
     pub async fn on_request_vote(&self, request: pb::VoteRequest) -> Result<pb::VoteResponse> {
-        let mut request = VoteRequest::<TypeConfig>::from_proto(request)?;
+        let is_transfer = request.leadership_transfer;
+        let request = VoteRequest::<TypeConfig>::from_proto(request)?;
         let leader_id = *request.vote.leader_id();
         let its_log = position(request.last_log_id.as_ref());
         if self.is_stranger(NodeId(*leader_id.node_id()), its_log) {
@@ -43,8 +45,10 @@ impl Consensus {
         }
         self.observe_raft();
         let ignores_lease = self.elector().ignores_lease(self.clock.now());
-        request.leadership_transfer |= ignores_lease;
-        let mut response = self.raft.vote(request).await.map_err(stopped)?;
+        let mut response = match is_transfer || ignores_lease {
+            true => self.vote_despite_lease(request).await?,
+            false => self.raft.vote(request).await.map_err(stopped)?,
+        };
         let (candidate, term) = (NodeId(*leader_id.node_id()), leader_id.term);
         // openraft keeps its term when it refuses a candidate with an older log.
         if ignores_lease && response.vote.leader_id().term < term {
@@ -68,8 +72,23 @@ impl Consensus {
         // Every log of an earlier term ends before this.
         let last_log_id = Some(LogId::new(LeaderId::new(term, NOBODY).to_committed(), 0));
         let vote = Vote::new(term, NOBODY);
-        let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
-        Ok(self.raft.vote(request).await.map_err(stopped)?.vote)
+        Ok(self.vote_despite_lease(VoteRequest::new(vote, last_log_id)).await?.vote)
+    }
+
+    /// openraft ignores the lease only for a transfer from the leader that this voter follows at that moment.
+    async fn vote_despite_lease(
+        &self,
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>> {
+        let mut own = self.raft.server_metrics().value().vote;
+        loop {
+            let request = VoteRequest { leadership_transfer_from: Some(own), ..request };
+            let response = self.raft.vote(request).await.map_err(stopped)?;
+            if response.vote_granted || response.vote == own {
+                return Ok(response);
+            }
+            own = response.vote;
+        }
     }
 
     /// Handles a stream of appends and returns the answers in order.
@@ -117,19 +136,19 @@ impl Consensus {
     fn answer_heartbeats(
         self: &Arc<Self>,
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
-    ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>>> + Send + 'static {
+    ) -> impl Stream<Item = Result<AppendResult<TypeConfig>>> + Send + 'static {
         let this = self.clone();
         let answers = requests.map(move |request| {
             let (this, previous) = (this.clone(), request.prev_log_id);
             async move {
                 let answer = this.raft.append_entries(request).await.map_err(stopped)?;
                 // A heartbeat names the last entry that this voter has confirmed to its sender.
-                if answer.is_conflict() {
+                if matches!(answer, Err(AppendError::Conflict { .. })) {
                     let index = position(previous.as_ref()).1;
                     this.inconsistency.set(Inconsistency::RolledBack { index });
                     return Err(stopped(format!("this voter has lost entry {index}")));
                 }
-                Ok(answer.into_stream_result(previous, previous))
+                Ok(answer)
             }
         });
         // Later heartbeats are noticed while the first one waits, for example for a slow disk.

@@ -19,10 +19,6 @@ use openraft::{ReadPolicy, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
-
-/// Time between two checks whether a quorum has confirmed a read.
-const CONFIRMATION_CHECK: Duration = Duration::from_millis(1);
 
 /// The Raft group as this node sees it at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -206,16 +202,8 @@ impl Consensus {
     /// Confirms with a quorum that this node still leads, and waits until everything committed so far is applied here
     /// (Raft's ReadIndex). Reads never rely on a lease.
     pub async fn confirm(&self) -> Result<()> {
-        let (term, asked) = (self.raft_view().term, self.clock.now());
-        self.matched.close(term);
-        let read = async {
-            let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
-            // openraft may credit an old answer with the time of a later request, so our own record must agree.
-            while read.is_ok() && self.last_quorum_ack().is_none_or(|at| at < asked) {
-                self.clock.sleep(CONFIRMATION_CHECK).await;
-            }
-            read
-        };
+        self.matched.close(self.raft_view().term);
+        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         let most = self.elector().quorum_limit(Limit::CONFIRMATION);
         let problem = match tokio::time::timeout(self.clock.stretch(most), read).await {
             Ok(Ok(_)) => return Ok(()),

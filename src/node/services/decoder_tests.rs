@@ -82,7 +82,7 @@ fn raft_samples() -> Vec<(&'static str, Vec<u8>)> {
     let vote = VoteRequest::<TypeConfig> {
         vote: Vote::new(3, 9),
         last_log_id: last,
-        leadership_transfer: false,
+        leadership_transfer_from: None,
     };
     let meta = SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() };
     let head = pb::SnapshotHead {

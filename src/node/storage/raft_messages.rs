@@ -10,8 +10,8 @@ use hustings_core::error::Error;
 use hustings_core::proto as pb;
 use hustings_core::state::messages::LEVEL;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,7 +164,7 @@ impl ToProto for VoteRequest<TypeConfig> {
         pb::VoteRequest {
             vote: Some(self.vote.to_proto()),
             last_log: self.last_log_id.map(|id| id.to_proto()),
-            leadership_transfer: self.leadership_transfer,
+            leadership_transfer: self.leadership_transfer_from.is_some(),
         }
     }
 }
@@ -174,7 +174,8 @@ impl FromProto for VoteRequest<TypeConfig> {
         Ok(VoteRequest {
             vote: vote_in(needed(request.vote, "vote")?),
             last_log_id: request.last_log.map(log_id_in),
-            leadership_transfer: request.leadership_transfer,
+            // The message names no leader, so its receiver fills in the one that it follows.
+            leadership_transfer_from: None,
         })
     }
 }
@@ -227,27 +228,24 @@ impl FromProto for AppendEntriesRequest<TypeConfig> {
 }
 
 /// Converts openraft's answer to one append. `has_news` is true if this voter has a new score.
-pub(crate) fn append_result(
-    result: StreamAppendResult<TypeConfig>,
-    has_news: bool,
-) -> pb::AppendResult {
+pub(crate) fn append_result(result: AppendResult<TypeConfig>, has_news: bool) -> pb::AppendResult {
     let told = pb::AppendResult { has_news, ..pb::AppendResult::default() };
     match result {
         Ok(matching) => pb::AppendResult { matching: matching.map(|id| id.to_proto()), ..told },
-        Err(StreamAppendError::Conflict(id)) => {
+        Err(AppendError::Conflict { log_id: id, .. }) => {
             pb::AppendResult { conflict: Some(id.to_proto()), ..told }
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             pb::AppendResult { higher_vote: Some(vote.to_proto()), ..told }
         }
     }
 }
 
 /// Converts an append's result back to openraft's type.
-pub(crate) fn append_answer(result: &pb::AppendResult) -> StreamAppendResult<TypeConfig> {
+pub(crate) fn append_answer(result: &pb::AppendResult) -> AppendResult<TypeConfig> {
     match (result.higher_vote, result.conflict) {
-        (Some(vote), _) => Err(StreamAppendError::HigherVote(vote_in(vote))),
-        (None, Some(id)) => Err(StreamAppendError::Conflict(log_id_in(id))),
+        (Some(vote), _) => Err(AppendError::HigherVote(vote_in(vote))),
+        (None, Some(id)) => Err(AppendError::Conflict { log_id: log_id_in(id), hint: None }),
         (None, None) => Ok(result.matching.map(log_id_in)),
     }
 }

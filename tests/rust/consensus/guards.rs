@@ -1,4 +1,4 @@
-//! Provokes the three safety bugs of the pinned openraft, against which our layer guards.
+//! Provokes the three safety bugs of openraft before 0.10.2, which leaders of earlier releases still have.
 
 use super::{Group, OPEN, PATIENCE, task};
 use futures::{StreamExt, stream};
@@ -96,7 +96,7 @@ fn answers_to_requests_from_before_a_read_do_not_confirm_it() {
     }
     let mut read = Box::pin(node.consensus.confirm());
     assert!(runtime.block_on(async { futures::poll!(&mut read) }).is_pending());
-    // The first commit causes a request without entries, whose time openraft gives to the second answer.
+    // The first commit causes a request without entries, whose time must not count for the second answer.
     for id in 1..=2 {
         for follower in &followers {
             follower.answers.fetch_add(1, SeqCst);
