@@ -59,7 +59,7 @@ from ._local.nodes import (
     wait_admitted,
 )
 from ._local.runners import pack_initializer, runner_env, runner_settings
-from ._local.single import SEAT_TIMEOUT_S
+from ._local.seats import wait_seat
 from ._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from ._portable import refuse_import
 from ._runner.limits import DOOR
@@ -963,18 +963,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """Start a killed or stopped node again. Without a data directory it starts empty, under a
         new id; a voter then returns when it votes again, unless faults prevent that."""
         fresh = super().restart(node)
-        end = time.monotonic() + SEAT_TIMEOUT_S
-        # If the next voter were killed before that, the cluster would lose its majority.
-        while self._may_get_seat(fresh) and time.monotonic() < end:
-            with contextlib.suppress(HustingsError):
-                if self._is_seated(fresh):
-                    break
-            time.sleep(_POLL_S)
+        wait_seat(fresh.name, lambda: self._may_get_seat(fresh) and not self._is_seated(fresh))
         return fresh
 
     def _is_seated(self, node: LocalNode) -> bool:
         """Return True if the node votes and has the large values, so that another voter may die."""
-        status = self._client.status(node.address, _STATUS_TIMEOUT_S)
+        try:
+            status = self._client.status(node.address, _STATUS_TIMEOUT_S)
+        except HustingsError:  # it is asked again
+            return False
         return bool(status["seated"] and status["leader_node"])
 
     def _may_get_seat(self, node: LocalNode) -> bool:
@@ -988,9 +985,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             members = {m.id: m for m in self.members()}
             found = members.get(node.id)
             is_member = found is not None and found.alive and (found.voter or not node.voter)
-            with contextlib.suppress(HustingsError):  # it is asked again
-                if is_member and (not node.voter or self._is_seated(node)):
-                    return
+            if is_member and (not node.voter or self._is_seated(node)):
+                return
             if node.state != "running":
                 raise StoppedError(f"node {node.name} is {node.state} before it was a member")
             problem = self._problem(node)

@@ -31,7 +31,8 @@ from ._local.arguments import cores as cores
 from ._local.group import NodeGroup
 from ._local.injector import check_live
 from ._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
-from ._local.single import DOWN, ENDED, NAMES, SEAT_TIMEOUT_S, SingleNode
+from ._local.seats import wait_seat
+from ._local.single import DOWN, ENDED, NAMES, SingleNode
 from ._platform import require_processes
 from ._portable import refuse_import
 from .config import Config
@@ -529,7 +530,7 @@ class Node:
 
     def _wait_seat(self, timeout: float) -> None:
         if self._founders:
-            self._single.wait_seat(min(timeout, SEAT_TIMEOUT_S))
+            wait_seat(self.name, self._single.awaits_seat, timeout)
 
     def stop(self, grace: float = 30.0) -> bool:
         """Waits up to 5 s for the callbacks of its leadership, hands over, finishes running tasks

@@ -363,8 +363,7 @@ fn services(
         admission: admission.clone(),
         leader: leader.clone(),
         history: parts.history.clone(),
-        clock: parts.joiner.clock.clone(),
-        began_empty: parts.stores.last_log().is_none().then(|| parts.joiner.clock.now()),
+        began_empty: parts.stores.last_log().is_none(),
         reported: Default::default(),
     });
     if let Some(consensus) = view.consensus.clone() {

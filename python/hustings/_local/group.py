@@ -26,7 +26,8 @@ from ..tasks import Task, task
 from .controller import FaultController, FaultMethods
 from .faults import AnyNode, LinkFaults
 from .group_access import GroupAccess
-from .single import NAMES, SEAT_TIMEOUT_S
+from .seats import wait_seat
+from .single import NAMES
 
 if TYPE_CHECKING:
     from ..cluster import Cluster
@@ -193,7 +194,8 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         new id; a voter then returns when it votes again, unless faults prevent that."""
         fresh = super().restart(node)
         if fresh._votes and not self._faults.links:
-            fresh._single.wait_seat(SEAT_TIMEOUT_S, self._access.has_majority)
+            single = fresh._single
+            wait_seat(fresh.name, lambda: self._access.has_majority() and single.awaits_seat())
         return fresh
 
     def add_node(

@@ -22,8 +22,6 @@ RELEASE_TIMEOUT_S = 5.0
 """How long a node of this process may take to release its port and its data directory."""
 SETTLE_S = 0.7
 """Founders that are replaced within this time of each other found a new cluster together."""
-SEAT_TIMEOUT_S = 10.0
-"""How long the start of a voter that came back empty waits until it votes again."""
 _RETRY_S = 0.01
 _SLICE_S = 0.2
 DOWN = ("killed", "frozen")
@@ -185,14 +183,9 @@ class SingleNode:
         """Whether it votes and has the large values, so that another voter may die."""
         return bool(self.status().get("seated"))
 
-    def wait_seat(self, timeout: float, is_possible: Callable[[], bool] = lambda: True) -> None:
-        """Wait until a voter that came back empty votes again, since the next one that stops
-        before that may end the majority. Return after ``timeout`` in any case."""
-        end = time.monotonic() + timeout
-        while self.state == "running" and time.monotonic() < end and is_possible():
-            if self.core.failure is not None or self.has_seat:
-                return
-            time.sleep(_RETRY_S)
+    def awaits_seat(self) -> bool:
+        """Return True if it runs and does not vote yet."""
+        return self.state == "running" and self.core.failure is None and not self.has_seat
 
     def keep(self) -> None:
         """Let it run until it is stopped."""

@@ -12,6 +12,7 @@ use super::notes::Notes;
 use super::requests::NodeRequests;
 use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
+use crate::election::outline::LogOutline;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
@@ -69,6 +70,8 @@ pub struct ClusterState {
     /// The greatest token that was given from [`FencingToken::CLOCK_LEVEL`] on.
     pub(super) last_token: FencingToken,
     pub(super) notes: Notes,
+    /// Set only on the way into and out of a snapshot, since the state sees no terms.
+    pub outline: LogOutline,
 }
 
 impl ClusterState {

@@ -9,6 +9,7 @@ use super::messages::{Keep, LEVEL};
 use super::notes::Notes;
 use super::requests::NodeRequests;
 use super::schedules::Scheduled;
+use crate::election::outline::LogOutline;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
@@ -143,6 +144,7 @@ impl ClusterState {
             lease: (self.lease.token > 0).then(|| self.lease.to_proto()),
             last_token: self.last_token.0,
             notes: self.notes.to_proto(),
+            outline: self.outline.to_proto(),
         }
     }
 
@@ -166,6 +168,7 @@ impl ClusterState {
             lease: head.lease.map(LeaseRecord::from_proto).unwrap_or_default(),
             last_token: FencingToken(head.last_token),
             notes: Notes::from_proto(head.notes.unwrap_or_default())?,
+            outline: head.outline.map(LogOutline::from_proto).unwrap_or_default(),
             ..ClusterState::default()
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);

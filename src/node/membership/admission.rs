@@ -10,6 +10,7 @@ use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
 use crate::tls::verify::A_VOTER;
 use hustings_core::election::founding::Introduction;
+use hustings_core::election::rivals::{Twin, judge_twin};
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::state::notes::Recovery;
@@ -208,22 +209,20 @@ impl AdmissionCalls {
         })
     }
 
-    /// The node at `address` is of another cluster, which began with `recovery`. If this node alone continues the same
-    /// cluster, both would run the same tasks. The one with the greater address stops.
+    /// The node at `address` is of another cluster, which began with `recovery`.
     fn yield_to_twin(&self, address: &str, recovery: &Recovery) {
-        let is_twin = self.view.recoveries().last().is_some_and(|it| it.former == recovery.former);
-        if !is_twin || self.view.voters().len() > 1 {
-            return;
-        }
-        let (me, former) = (&self.view.me, recovery.former);
+        let (me, former, voters) = (&self.view.me, recovery.former, self.view.voters().len());
+        let judge = |own| judge_twin((own, &me.address), voters, (recovery, address));
+        let recoveries = self.view.recoveries();
+        let Some(twin) = recoveries.last().and_then(judge) else { return };
         let problem = format!(
             "node {} and the node at {address} both continue the cluster {former}, as two clusters that run the same \
              tasks. Restore or force on one node only; the others join it with empty directories",
             me.name
         );
-        match me.address.as_str() > address {
-            true => self.lifecycle.fatal.set(Error::Diverged { problem }),
-            false => tracing::warn!("{problem}"),
+        match twin {
+            Twin::Stop => self.lifecycle.fatal.set(Error::Diverged { problem }),
+            Twin::Warn => tracing::warn!("{problem}"),
         }
     }
 

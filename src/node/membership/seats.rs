@@ -3,32 +3,27 @@
 
 use super::admission::AdmissionCalls;
 use super::lifecycle::{Reason, Restart};
-use crate::clock::Clock;
 use crate::driver::leadership::LeaderTracker;
 use crate::log::history::History;
 use crate::platform::lock;
 use crate::raft::Consensus;
-use hustings_core::MonotonicTime;
+use hustings_core::election::rivals::Listed;
 use hustings_core::ids::ClusterId;
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 /// Maximum number of other clusters that are reported.
 const MAX_REPORTED: usize = 16;
-/// Running voters call a node that took a seat's address well within this time.
-const YOUNG: Duration = Duration::from_secs(30);
 
 pub(crate) struct Seats {
     pub admission: Arc<AdmissionCalls>,
     pub leader: Arc<LeaderTracker>,
     pub history: Arc<History>,
-    pub clock: Clock,
-    /// When this node started, if it had no log then.
-    pub began_empty: Option<MonotonicTime>,
+    /// This node had no log when it started.
+    pub began_empty: bool,
     pub reported: Mutex<BTreeSet<ClusterId>>,
 }
 
@@ -41,25 +36,6 @@ impl Seats {
             // The answers do not matter here. One that names a recovery restarts this node.
             futures::future::join_all(calls).await;
         }
-    }
-
-    /// True if this node gives its cluster up for one that lists it. A node that founded alone does while it is alone.
-    /// Others may have joined it before the first call, so they all do for a while; those that joined, only if nothing
-    /// was accepted.
-    fn must_yield(&self, consensus: &Consensus) -> bool {
-        let view = &self.admission.view;
-        let is_alone = consensus.voters().len() == 1;
-        let is_young = self.began_empty.is_some_and(|at| self.clock.now().since(at) < YOUNG);
-        let state = consensus.state();
-        let state = state.lock();
-        // The note of a recovery comes before the admission of this node.
-        let is_original =
-            state.members().contains_key(&view.me.id) && state.recoveries().is_empty();
-        is_original
-            && match view.founds_alone.load(Ordering::Acquire) {
-                true => is_young || (is_alone && self.leader.leads()),
-                false => is_young && state.counters().accepted == 0,
-            }
     }
 
     /// The voter `caller` of the cluster `theirs` lists a voter of this node's name at this node's address.
@@ -76,7 +52,13 @@ impl Seats {
         }
         let Some(consensus) = view.consensus.as_ref().filter(|it| it.is_founded()) else { return };
         let (name, address) = (caller.name.clone(), caller.address.clone());
-        if self.must_yield(consensus) {
+        let listed = Listed {
+            node: view.me.id,
+            founds_alone: view.founds_alone.load(Ordering::Acquire),
+            began_empty: self.began_empty,
+            leads_alone: consensus.voters().len() == 1 && self.leader.leads(),
+        };
+        if listed.must_yield(&consensus.state().lock()) {
             return lifecycle
                 .restart
                 .set(Restart::Rejoin(Reason::ListedElsewhere { name, address }));

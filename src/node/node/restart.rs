@@ -12,6 +12,7 @@ use crate::startup::{Inherited, KeptLog, Parts};
 use crate::storage::raft_types::position;
 use crate::storage::{alone, marks};
 use hustings_core::election::recovery::keeps_log;
+use hustings_core::election::rivals::accepted_work;
 use hustings_core::error::{Error, Result};
 use hustings_core::record::{Cause, Record, RecordKind};
 use std::sync::atomic::Ordering::SeqCst;
@@ -168,10 +169,7 @@ fn loss_by_rejoining(parts: &Parts, reason: &Reason) -> Option<String> {
         Reason::ListedElsewhere { name, address } => {
             // Nothing is reported as accepted before it is applied.
             let state = parts.view.consensus.as_ref()?.state();
-            let state = state.lock();
-            let tasks = state.counters().accepted;
-            let given =
-                state.schedules().values().filter(|it| it.schedule.declared_ms == 0).count();
+            let (tasks, given) = accepted_work(&state.lock());
             (tasks > 0 || given > 0).then(|| {
                 format!(
                     "it founded a cluster of its own and has accepted {tasks} tasks and {given} schedules there, but \
@@ -268,19 +266,22 @@ async fn find_end(parts: &Parts) -> End {
                 return End::Fail(failure.unwrap_or(error));
             }
         };
-        match inconsistency {
+        let (leader, finding) = match inconsistency {
             Inconsistency::RolledBack { index } => {
-                End::Restart(Restart::Rejoin(Reason::RolledBack { index }))
+                return End::Restart(Restart::Rejoin(Reason::RolledBack { index }));
             }
             Inconsistency::Contradicted { leader, committed: (term, index) } => {
-                let name = view.voters().get(&leader).map(|voter| voter.name.clone());
-                End::Diverge(format!(
-                    "the leader {} lacks entry {index} of term {term}, which was committed; a majority of the voters \
-                     has lost accepted work, as by a rollback of their disks",
-                    name.unwrap_or_else(|| leader.to_string())
-                ))
+                (leader, format!("lacks entry {index} of term {term}, which was committed"))
             }
-        }
+            Inconsistency::Forked { leader, first: (term, index) } => {
+                (leader, format!("has another history from entry {index} of term {term} on"))
+            }
+        };
+        let name = view.voters().get(&leader).map_or(leader.to_string(), |it| it.name.clone());
+        End::Diverge(format!(
+            "the leader {name} {finding}; a majority of the voters has lost accepted work, as by a rollback of their \
+             disks"
+        ))
     };
     tokio::select! {
         biased;

@@ -5,8 +5,10 @@
 
 use super::Consensus;
 use crate::storage::raft_types::{LogId, TypeConfig, Vote, position};
+use hustings_core::election::outline::LogOutline;
 use hustings_core::election::recovery::contradicts;
 use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::proto as pb;
 use openraft::LogIdOptionExt;
 use openraft::raft::AppendEntriesRequest;
 
@@ -17,6 +19,8 @@ pub enum Inconsistency {
     RolledBack { index: LogIndex },
     /// The log of `leader` contradicts the entry (term, index) that this voter knows to be committed.
     Contradicted { leader: NodeId, committed: (Term, LogIndex) },
+    /// The term that begins with the entry `first` here had another leader in the log of `leader`.
+    Forked { leader: NodeId, first: (Term, LogIndex) },
 }
 
 /// True if `request` leaves no gap, and has no commit of a later term than its own.
@@ -28,17 +32,22 @@ fn is_well_formed(request: &AppendEntriesRequest<TypeConfig>) -> bool {
 
 impl Consensus {
     /// True if openraft may see this append.
-    pub(super) fn admits(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    pub(super) fn admits(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+        outline: Option<pb::LogOutline>,
+    ) -> bool {
         let entries = request.entries.iter().map(|entry| &entry.log_id);
         let ids = request.prev_log_id.iter().chain(entries);
-        is_well_formed(request) && self.fits_log(&request.vote, ids)
+        is_well_formed(request) && self.fits_log(&request.vote, ids, outline)
     }
 
-    /// True if the entries `ids` of the leader with this `vote` fit what this voter knows to be committed.
+    /// True if the entries `ids` and the `outline` of the leader with this `vote` fit this voter's log.
     pub(super) fn fits_log<'a>(
         &self,
         vote: &Vote,
         mut ids: impl Iterator<Item = &'a LogId>,
+        outline: Option<pb::LogOutline>,
     ) -> bool {
         let log = &self.stores.log;
         let committed = position(log.committed().as_ref());
@@ -46,9 +55,18 @@ impl Consensus {
         let term = vote.leader_id().term;
         let is_current =
             || term >= committed.0 && log.vote().is_none_or(|own| term >= own.leader_id().term);
-        if ids.any(|id| contradicts(position(Some(id)), committed)) && is_current() {
-            let leader = NodeId(vote.leader_id().voted_for);
-            self.inconsistency.set(Inconsistency::Contradicted { leader, committed });
+        let (leader, outline) =
+            (NodeId(vote.leader_id().voted_for), outline.map(LogOutline::from_proto));
+        let lacks_committed = ids.any(|id| contradicts(position(Some(id)), committed))
+            || outline.as_ref().is_some_and(|its| its.excludes(committed));
+        let found = match lacks_committed {
+            true => Some(Inconsistency::Contradicted { leader, committed }),
+            false => outline
+                .and_then(|its| self.progress.outline(log).fork_from(&its))
+                .map(|first| Inconsistency::Forked { leader, first }),
+        };
+        if let Some(found) = found.filter(|_| is_current()) {
+            self.inconsistency.set(found);
         }
         self.inconsistency.get().is_none()
     }

@@ -202,6 +202,7 @@ impl Consensus {
             elector: elector.clone(),
             news: news.clone(),
             log: options.stores.log.clone(),
+            progress: progress.clone(),
             matched: matched.clone(),
             is_mute: is_mute.clone(),
         };

@@ -1,6 +1,7 @@
 //! Implements openraft's network on top of `RaftTransport`.
 
 use super::matched::Matched;
+use super::state_machine::Progress;
 use crate::clock::Clock;
 use crate::net::raft_transport::{AppendReplies, Lane, RaftTransport, Target};
 use crate::platform::lock;
@@ -54,6 +55,7 @@ pub(crate) struct Network {
     /// Notified when a voter has a new score to report.
     pub news: Arc<Notify>,
     pub log: LogStore,
+    pub progress: Arc<Progress>,
     /// How far the other voters' logs match this one.
     pub(crate) matched: Arc<Matched>,
     pub(crate) answers: Arc<Mutex<Answers>>,
@@ -224,11 +226,17 @@ impl NetStreamAppend<TypeConfig> for Link {
                 term,
                 sent: Mutex::default(),
             });
-            let sending = stream.clone();
+            let (sending, mut needs_outline) = (stream.clone(), self.lane == Lane::Replication);
             let requests = stream::once(future::ready(first)).chain(worth_sending(input));
             let requests = requests.map(move |request| {
                 lock(&sending.sent).push_back(sending.network.clock.now());
-                request.to_proto()
+                let mut message = request.to_proto();
+                if needs_outline {
+                    let outline = sending.network.progress.outline(&sending.network.log);
+                    (message.outline, needs_outline) =
+                        (outline.to_proto(), !outline.is_complete_for(term));
+                }
+                message
             });
             let answers = match self.lane {
                 Lane::Heartbeat => {
@@ -294,6 +302,7 @@ impl NetSnapshot<TypeConfig> for Link {
             meta: Some(snapshot.meta.to_proto()),
             size: snapshot.snapshot.size(),
             checksum: snapshot.snapshot.checksum(),
+            outline: self.network.progress.outline(&self.network.log).to_proto(),
         };
         let (sent, covered) = (self.network.clock.now(), snapshot.meta.last_log_id.index());
         let pieces = snapshot.snapshot.pieces();

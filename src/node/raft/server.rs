@@ -100,9 +100,10 @@ impl Consensus {
         let this = self.clone();
         let sender = AtomicU64::new(0);
         let requests = requests.map(move |message| match message {
-            Ok(message) => {
+            Ok(mut message) => {
+                let outline = message.outline.take();
                 let request = AppendEntriesRequest::<TypeConfig>::from_proto(message).ok()?;
-                if !this.admits(&request) {
+                if !this.admits(&request, outline) {
                     return None;
                 }
                 // An empty append on the replication lane only carries the commit index. It depends on the load, so it
@@ -176,12 +177,12 @@ impl Consensus {
         head: pb::SnapshotHead,
         mut pieces: BoxStream<'static, Result<Bytes>>,
     ) -> Result<pb::Vote> {
-        let pb::SnapshotHead { vote, meta, size, checksum } = head;
+        let pb::SnapshotHead { vote, meta, size, checksum, outline } = head;
         let (Some(vote), Some(meta)) = (vote, meta) else {
             return Err(stopped("a snapshot's head lacks its vote, or what it covers"));
         };
         let meta = SnapshotMeta::from_proto(meta)?;
-        if !self.fits_log(&vote_in(vote), meta.last_log_id.iter()) {
+        if !self.fits_log(&vote_in(vote), meta.last_log_id.iter(), outline) {
             return Err(stopped("this voter's log does not fit the leader's"));
         }
         if size > MAX_SNAPSHOT_BYTES {

@@ -3,13 +3,14 @@
 use super::replica::Replica;
 use crate::platform::background::{aside, let_go};
 use crate::platform::lock;
-use crate::storage::log_store::size_of_entry;
+use crate::storage::log_store::{LogStore, size_of_entry};
 use crate::storage::raft_types::{
-    Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, batch_of, position,
 };
 use crate::storage::snapshots::{SnapshotData, Snapshots};
 use crate::storage::spill::Spill;
 use futures::{Stream, TryStreamExt};
+use hustings_core::election::outline::LogOutline;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, Term};
 use hustings_core::messages::Change;
@@ -32,6 +33,8 @@ pub type State = ClusterState;
 #[derive(Debug, Default)]
 pub struct Progress {
     applied: Mutex<(Term, LogIndex)>,
+    /// Of the applied entries.
+    outline: Mutex<LogOutline>,
     /// Notified when the term of the last applied entry changes.
     pub(crate) new_term: Notify,
     grown_entries: AtomicU64,
@@ -46,6 +49,13 @@ impl Progress {
     /// (term, index) of the last applied entry.
     pub fn applied(&self) -> (Term, LogIndex) {
         *self.applied.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The outline of the applied entries, and of the entries after them in `log`.
+    pub(super) fn outline(&self, log: &LogStore) -> LogOutline {
+        let mut outline = lock(&self.outline).clone();
+        log.extend_outline(&mut outline);
+        outline
     }
 
     /// Entries applied since the last snapshot was taken, and their bytes.
@@ -126,20 +136,23 @@ impl StateMachine {
         self.progress.clone()
     }
 
-    fn restore(&self, meta: &SnapshotMeta, state: State) {
+    fn restore(&self, meta: &SnapshotMeta, mut state: State) {
+        let last = position(meta.last_log_id.as_ref());
+        *lock(&self.progress.outline) = std::mem::take(&mut state.outline).ending_at(last);
         let replaced = std::mem::replace(&mut *self.state.lock(), state);
         let_go(replaced);
         let mut covered = lock(&self.covered);
         covered.last = meta.last_log_id;
         covered.membership = meta.last_membership.clone();
         drop(covered);
-        self.progress.advance(crate::storage::raft_types::position(meta.last_log_id.as_ref()));
+        self.progress.advance(last);
     }
 
     /// Applies one entry. An error stops this node, since its state would lack the entry from then on.
     fn apply_entry(&self, entry: Entry) -> io::Result<LogIndex> {
         let id = entry.log_id;
         self.progress.grow(size_of_entry(&entry));
+        lock(&self.progress.outline).push(position(Some(&id)), batch_of(&entry));
         let changes = match entry.payload {
             EntryPayload::Blank => Vec::new(),
             EntryPayload::Normal(encoded) => {
@@ -160,7 +173,7 @@ impl StateMachine {
         lock(&self.covered).last = Some(id);
         // The send fails while the node stops; the entry is applied anyway.
         let _ = self.applied.send((id.index(), changes));
-        self.progress.advance(crate::storage::raft_types::position(Some(&id)));
+        self.progress.advance(position(Some(&id)));
         Ok(id.index())
     }
 }
@@ -215,7 +228,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         // openraft applies nothing until this returns, so `covered` and `state` match.
-        let state = aside(|| self.state.lock().clone());
+        let mut state = aside(|| self.state.lock().clone());
+        state.outline = lock(&self.progress.outline).clone();
         self.progress.restart_growth();
         let covered = lock(&self.covered);
         let meta =
@@ -232,7 +246,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let state = data.decode(move |encoded| decode_state(encoded, &spill)).await?;
         self.snapshots.keep(meta.clone(), data).await?;
         self.progress.restart_growth();
-        let index = crate::storage::raft_types::position(meta.last_log_id.as_ref()).1;
+        let index = position(meta.last_log_id.as_ref()).1;
         self.restore(meta, state);
         let _ = self.applied.send((index, vec![Change::Value(ValueChange::Replaced)]));
         Ok(())

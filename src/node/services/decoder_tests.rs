@@ -90,6 +90,7 @@ fn raft_samples() -> Vec<(&'static str, Vec<u8>)> {
         meta: Some(meta.to_proto()),
         size: 9,
         checksum: 5,
+        outline: Some(pb::LogOutline { starts: vec![pb::TermStart::default()], last: None }),
     };
     vec![
         ("raft append", append.to_proto().encode_to_vec()),

@@ -1,9 +1,10 @@
 //! The Raft log: in memory for reading and, with a data directory, on disk before anything is confirmed.
 
-use super::raft_types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, position};
+use super::raft_types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, batch_of, position};
 use crate::platform::background::let_go;
 use crate::storage::spill::{LOG_IN_MEMORY, Spill};
 use crate::storage::{Journal, Recovered};
+use hustings_core::election::outline::LogOutline;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::collections::BTreeMap;
@@ -133,6 +134,13 @@ impl LogStore {
         self.lock().entries.values().rev().take(count).map(place).collect()
     }
 
+    /// Adds the entries that follow the end of `outline`.
+    pub(crate) fn extend_outline(&self, outline: &mut LogOutline) {
+        for (_, entry) in self.lock().entries.range(outline.next_index()..) {
+            outline.push(position(Some(&entry.log_id)), batch_of(entry));
+        }
+    }
+
     /// True if the log contains the entry with this id.
     pub fn holds(&self, id: &LogId) -> bool {
         self.lock().entries.get(&id.index()).is_some_and(|entry| entry.log_id == *id)
@@ -145,10 +153,6 @@ impl LogStore {
     /// The last entry, or the last purged one.
     pub fn last(&self) -> Option<LogId> {
         self.lock().last()
-    }
-
-    pub(crate) fn purged(&self) -> Option<LogId> {
-        self.lock().purged
     }
 
     /// The last entry that is known to be committed.

@@ -211,6 +211,7 @@ impl ToProto for AppendEntriesRequest<TypeConfig> {
             previous: self.prev_log_id.map(|id| id.to_proto()),
             committed: self.leader_commit.map(|id| id.to_proto()),
             entries: self.entries.iter().map(ToProto::to_proto).collect(),
+            outline: None,
         }
     }
 }

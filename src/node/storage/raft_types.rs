@@ -5,7 +5,7 @@ use bytes::Bytes;
 use hustings_core::ids::{LogIndex, Term};
 use hustings_core::state::command::Batch;
 use hustings_core::state::messages::LEVEL;
-use openraft::alias;
+use openraft::{EntryPayload, alias};
 use std::fmt;
 
 /// A batch of commands in encoded form, as it is sent and stored. The proposer encodes it once; it is decoded when it
@@ -91,4 +91,12 @@ pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, super::snapshots::Snaps
 /// (term, index) of `id`, (0, 0) before the first entry.
 pub fn position(id: Option<&LogId>) -> (Term, LogIndex) {
     id.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()))
+}
+
+/// The encoded batch of `entry`, if it has one.
+pub(crate) fn batch_of(entry: &Entry) -> Option<&[u8]> {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => Some(&batch.bytes),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
 }

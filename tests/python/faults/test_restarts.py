@@ -206,6 +206,41 @@ def test_a_voter_whose_committed_entries_the_leader_lacks_stops_and_keeps_them(t
             group["n3"].start()
 
 
+@pytest.mark.parametrize(("lost", "new"), [(1, 1), (1, 400), (400, 1)])
+def test_a_voter_stops_if_old_copies_of_the_others_reuse_its_term(tmp_path, monkeypatch, lost, new):
+    # With 400 tasks, the entries at which the histories part are in a snapshot.
+    monkeypatch.setenv("HUSTINGS_LIMITS__LOG_ENTRIES", "100")
+    with Group(spec(tmp_path)) as group:
+        with connect(*group.places) as client:
+            eventually(lambda: is_whole(client))
+        group.kill()
+        for node in group.nodes[:2]:
+            shutil.copytree(node.data_dir, tmp_path / f"{node.name}.copy")
+        group.start()
+        with connect(*group.places) as client:
+            echo(client, lost)
+            await_applied(client, group["n3"])
+            term = client.wait_leader(60).term
+        group["n3"].kill()
+        group.kill()
+        for node in group.nodes[:2]:
+            shutil.rmtree(node.data_dir)
+            (tmp_path / f"{node.name}.copy").rename(node.data_dir)
+            # Two starts, since the third voter has seen one and would refuse an earlier one.
+            node.start()
+            node.kill()
+        group.start(group.nodes[:2])
+        with connect(*group.places[:2]) as client:
+            while client.wait_leader(60).term < term:
+                client.handover(timeout=60)
+            echo(client, new)
+            group["n3"].launch()
+            assert group["n3"].wait() != 0
+            assert "has lost accepted work" in group["n3"].last_words()
+            echo(client)
+        assert run_command("force-new-cluster", str(group["n3"].data_dir)).returncode == 0
+
+
 def test_a_client_that_follows_a_new_cluster_warns(tmp_path, caplog):
     with Group(spec(tmp_path, voters=1, disk=False)) as group, connect(*group.places) as client:
         lost = accept_delayed(client)
@@ -237,7 +272,9 @@ def test_founders_that_share_a_name_are_refused(tmp_path):
 
 def test_a_deleted_data_directory_ends_its_node(tmp_path):
     with Group(spec(tmp_path, voters=1)) as group:
-        shutil.rmtree(group["n1"].data_dir)
+        folder = group["n1"].data_dir
+        # A node that is starting may create a file while the others are deleted.
+        eventually(lambda: shutil.rmtree(folder, ignore_errors=True) or not folder.exists())
         assert group["n1"].wait() == 1
         assert str(group["n1"].data_dir) in group["n1"].last_words()
 

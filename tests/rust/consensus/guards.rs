@@ -47,6 +47,7 @@ fn a_follower_takes_no_append_that_leaves_a_gap() {
     let append = |steps: &[u64]| pb::AppendEntries {
         vote: Some(vote),
         previous: Some(last),
+        outline: None,
         committed: Some(last),
         entries: steps.iter().map(|step| blank(last.term, last.index + step)).collect(),
     };
@@ -66,6 +67,7 @@ fn a_follower_applies_no_entry_for_the_commit_of_a_later_term() {
     let append = |committed| pb::AppendEntries {
         vote: Some(vote),
         previous: Some(last),
+        outline: None,
         committed: Some(committed),
         entries: vec![blank(next.term, next.index)],
     };

@@ -423,6 +423,7 @@ pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::Snap
         lease: None,
         last_token: 0,
         notes: None,
+        outline: None,
         level: 1,
         applied: state.applied,
         clock_ms: state.clock_ms,

@@ -1,0 +1,107 @@
+//! Decides which node gives way when two clusters claim the same seat, or continue the same log.
+
+use crate::ids::NodeId;
+use crate::state::ClusterState;
+use crate::state::notes::Recovery;
+
+/// A voter that a voter of another cluster lists by its name and address.
+#[derive(Clone, Copy, Debug)]
+pub struct Listed {
+    pub node: NodeId,
+    /// It was started without the address of any other node.
+    pub founds_alone: bool,
+    /// It had no log when it started.
+    pub began_empty: bool,
+    /// It leads as the only voter.
+    pub leads_alone: bool,
+}
+
+impl Listed {
+    /// True if it gives up its cluster, whose state is `state`, because that may have been founded by mistake. A
+    /// recovery is no mistake.
+    pub fn must_yield(self, state: &ClusterState) -> bool {
+        // The note of a recovery comes before the admission of this node.
+        let is_original = state.members().contains_key(&self.node) && state.recoveries().is_empty();
+        is_original
+            && match self.founds_alone {
+                true => self.began_empty || self.leads_alone,
+                false => self.began_empty && accepted_work(state) == (0, 0),
+            }
+    }
+}
+
+/// The numbers of tasks and of schedules that clients have given to a cluster. A node that yields stops if there are
+/// any, and otherwise joins the other cluster.
+pub fn accepted_work(state: &ClusterState) -> (u64, usize) {
+    let given = state.schedules().values().filter(|it| it.schedule.declared_ms == 0);
+    (state.counters().accepted, given.count())
+}
+
+/// The reaction of a node to a second cluster that continues the same log, and so runs the same tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Twin {
+    Stop,
+    Warn,
+}
+
+/// Compares the last recovery and the address of this node, whose cluster has `voters`, with those of another node.
+/// Of two only voters, the one with the greater address stops.
+pub fn judge_twin(own: (&Recovery, &str), voters: usize, other: (&Recovery, &str)) -> Option<Twin> {
+    let is_twin = own.0.former == other.0.former && voters <= 1;
+    is_twin.then_some(if own.1 > other.1 { Twin::Stop } else { Twin::Warn })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::ClusterId;
+    use crate::scheduler::durations::tests::spec;
+    use crate::state::command::{Batch, Command, Member};
+    use crate::state::notes::Note;
+    use std::sync::Arc;
+
+    const RECOVERY: Recovery = Recovery { former: ClusterId(1), last_log: (1, 1), wall_ms: 0 };
+    const JOINED: Listed =
+        Listed { node: NodeId(1), founds_alone: false, began_empty: true, leads_alone: false };
+    const FIRST: Listed = Listed { founds_alone: true, ..JOINED };
+
+    fn state(mut commands: Vec<Command>) -> ClusterState {
+        commands.push(Command::Admit(Member { id: JOINED.node, ..Member::default() }));
+        let mut state = ClusterState::default();
+        state.apply(1, &Batch { at_ms: 1, commands });
+        state
+    }
+
+    #[test]
+    fn a_cluster_with_work_is_given_up_only_by_a_node_that_founded_it_alone() {
+        let busy = state(vec![Command::Submit { spec: Arc::new(spec("f", 0)), to: None }]);
+        assert_eq!(accepted_work(&busy), (1, 0));
+        assert!(FIRST.must_yield(&busy) && !JOINED.must_yield(&busy));
+        assert!(JOINED.must_yield(&state(Vec::new())));
+    }
+
+    #[test]
+    fn a_node_that_started_with_its_log_yields_only_while_it_is_alone() {
+        let (idle, restarted) = (state(Vec::new()), Listed { began_empty: false, ..FIRST });
+        assert!(Listed { leads_alone: true, ..restarted }.must_yield(&idle));
+        assert!(!restarted.must_yield(&idle));
+        assert!(!Listed { began_empty: false, ..JOINED }.must_yield(&idle));
+    }
+
+    #[test]
+    fn a_cluster_that_is_or_may_be_recovered_is_not_given_up() {
+        assert!(!FIRST.must_yield(&state(vec![Command::Note(Note::Recovered(RECOVERY))])));
+        assert!(!FIRST.must_yield(&ClusterState::default()));
+    }
+
+    #[test]
+    fn exactly_one_of_two_twins_stops() {
+        let (a, b) = ((&RECOVERY, "a:1"), (&RECOVERY, "b:1"));
+        assert_eq!(
+            (judge_twin(a, 1, b), judge_twin(b, 1, a)),
+            (Some(Twin::Warn), Some(Twin::Stop))
+        );
+        let unrelated = Recovery { former: ClusterId(2), ..RECOVERY };
+        assert_eq!((judge_twin(b, 2, a), judge_twin(b, 1, (&unrelated, "a:1"))), (None, None));
+    }
+}
