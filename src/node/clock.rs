@@ -170,7 +170,8 @@ impl Clock {
     }
 
     fn moment_of(&self, pace: &Pace) -> MonotonicTime {
-        let passed = self.read().saturating_duration_since(pace.at) / self.stretch;
+        let passed = self.read().saturating_duration_since(pace.at);
+        let passed = if self.stretch == 1 { passed } else { passed / self.stretch };
         pace.moment.after(if pace.rate == 1.0 { passed } else { passed.mul_f64(pace.rate) })
     }
 

@@ -56,7 +56,7 @@ impl DiskWatch {
 
     fn on_change(&self, is_hung: bool, is_full: bool) {
         self.storage.health().set_hung(is_hung);
-        self.consensus.iter().for_each(|consensus| consensus.set_unfit(is_hung || is_full));
+        self.consensus.iter().for_each(|consensus| consensus.set_disk_state(is_hung, is_full));
         self.driver.iter().for_each(|driver| driver.handle(Event::DiskChanged { is_hung }));
         let (path, timeout) = (self.storage.path(), self.timeout);
         let (cause, problem) = match (is_hung, is_full) {

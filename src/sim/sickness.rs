@@ -111,6 +111,15 @@ impl Director {
     }
 }
 
+impl World {
+    /// True if a disk hangs, and its voter's `limits.disk_timeout_s` has not passed yet. A leader may then have its
+    /// lease although it cannot commit.
+    pub(crate) fn has_unnoticed_hung_disk(&self) -> bool {
+        let mut disks = self.living().into_iter().filter_map(|(_, post)| post.disk);
+        disks.any(|(disk, storage)| disk.is_hung() && !storage.health().is_hung())
+    }
+}
+
 /// True if the voter has its seat and its large values, and neither it nor its links have a fault.
 fn is_well(world: &World, post: &SimVoter) -> bool {
     let is_whole = |(_, other): &(Arc<str>, SimVoter)| {

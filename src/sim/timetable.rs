@@ -72,7 +72,7 @@ pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
     loop {
         world.clock.sleep(LOOK).await;
         let leader = world.places().into_iter().find(|p| p.leads() && !p.life.is_frozen());
-        let Some(leader) = leader else {
+        let Some(leader) = leader.filter(|_| !world.has_unnoticed_hung_disk()) else {
             looks = 0;
             continue;
         };

@@ -19,6 +19,16 @@ def wait_here(path: str) -> int:
 
 
 @hs.task
+def wait_marked(path: str, folder: str) -> int:
+    """Like ``wait_here``; meanwhile ``folder`` has a file that is named after its node."""
+    mark = Path(folder, f"{os.environ['HUSTINGS_NODE_NAME']}.{os.getpid()}")
+    mark.touch()
+    wait_here(path)
+    mark.unlink()
+    return os.getpid()
+
+
+@hs.task
 def breathe(seconds: float) -> int:
     """Takes a while, and says in which process."""
     time.sleep(seconds)

@@ -138,13 +138,6 @@ pub fn keeps_log(recovery: &Recovery, last_log: (Term, LogIndex), committed: Log
     last_log <= recovery.last_log && committed <= recovery.last_log.1
 }
 
-/// True if no log has both entries, each given as (term, index): terms never decrease within a log. A leader whose
-/// entry contradicts a committed one was elected by voters that had lost what they confirmed.
-pub fn contradicts(entry: (Term, LogIndex), committed: (Term, LogIndex)) -> bool {
-    (entry.1 <= committed.1 && entry.0 > committed.0)
-        || (entry.1 >= committed.1 && entry.0 < committed.0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -220,15 +213,5 @@ mod tests {
         assert!(keeps_log(&recovery, (3, 10), 10) && keeps_log(&recovery, (2, 50), 8));
         assert!(!keeps_log(&recovery, (3, 11), 8) && !keeps_log(&recovery, (4, 9), 8));
         assert!(!keeps_log(&recovery, (2, 50), 11));
-    }
-
-    #[test]
-    fn entries_contradict_each_other_if_a_term_would_decrease() {
-        for entry in [(3, 10), (3, 4), (2, 9), (3, 11), (4, 11)] {
-            assert!(!contradicts(entry, (3, 10)), "{entry:?}");
-        }
-        for entry in [(4, 10), (4, 9), (2, 10), (2, 11)] {
-            assert!(contradicts(entry, (3, 10)), "{entry:?}");
-        }
     }
 }

@@ -197,7 +197,7 @@ pub(crate) fn remaining_us(expected_us: u64, age: Duration) -> u64 {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::ids::{FunctionHash, SessionId, TaskId};
     use crate::state::command::FunctionRef;

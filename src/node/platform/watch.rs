@@ -1,20 +1,37 @@
 //! A watch channel that wakes its waiters in first-come order. tokio's wakes them in random order, which a seeded
 //! simulation cannot repeat.
 
+use super::lock;
 use openraft_rt::watch::{self, RecvError, SendError, WatchReceiver, WatchSender};
 use openraft_rt::{OptionalSend, OptionalSync};
-use std::pin::pin;
+use std::future::poll_fn;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use tokio::sync::Notify;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::task::{Context, Poll, Waker};
 
 struct Channel<T> {
     value: RwLock<T>,
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
-    waiters: Notify,
+    waiters: Mutex<Waiters>,
+}
+
+/// The receivers that wait for the next version, each with its ticket.
+#[derive(Default)]
+struct Waiters {
+    wakers: Vec<(u64, Waker)>,
+    next_ticket: u64,
+}
+
+/// The entry of a receiver in [`Waiters`]. It outlives a cancelled wait, since openraft begins and cancels several
+/// waits for each message.
+struct Registration {
+    ticket: u64,
+    /// The entry is gone once the version is another.
+    version: u64,
+    waker: Waker,
 }
 
 impl<T> Channel<T> {
@@ -28,9 +45,20 @@ impl<T> Channel<T> {
     }
 
     fn bump(&self) {
+        let waiters = lock(&self.waiters);
         self.version.fetch_add(1, SeqCst);
-        self.waiters.notify_waiters();
+        wake_all(waiters);
     }
+}
+
+fn wake_all(mut waiters: MutexGuard<'_, Waiters>) {
+    // Mostly there is one, and the list then keeps its memory.
+    let last = waiters.wakers.pop();
+    let earlier =
+        if waiters.wakers.is_empty() { Vec::new() } else { std::mem::take(&mut waiters.wakers) };
+    // Waking may drop a task, and with it a receiver of this channel.
+    drop(waiters);
+    earlier.into_iter().chain(last).for_each(|(_, waker)| waker.wake());
 }
 
 pub struct Sender<T>(Arc<Channel<T>>);
@@ -39,6 +67,7 @@ pub struct Sender<T>(Arc<Channel<T>>);
 pub struct Receiver<T> {
     channel: Arc<Channel<T>>,
     seen: u64,
+    registration: Option<Registration>,
 }
 
 pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
@@ -47,9 +76,9 @@ pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
         version: AtomicU64::new(0),
         senders: AtomicUsize::new(1),
         receivers: AtomicUsize::new(1),
-        waiters: Notify::new(),
+        waiters: Mutex::default(),
     });
-    (Sender(channel.clone()), Receiver { channel, seen: 0 })
+    (Sender(channel.clone()), Receiver { channel, seen: 0, registration: None })
 }
 
 impl<T> Sender<T> {
@@ -65,7 +94,7 @@ impl<T> Sender<T> {
     /// A receiver that has seen the present value.
     pub fn receiver(&self) -> Receiver<T> {
         self.0.receivers.fetch_add(1, SeqCst);
-        Receiver { channel: self.0.clone(), seen: self.0.version.load(SeqCst) }
+        Receiver { channel: self.0.clone(), seen: self.0.version.load(SeqCst), registration: None }
     }
 
     pub fn value(&self) -> RwLockReadGuard<'_, T> {
@@ -80,18 +109,37 @@ impl<T> Receiver<T> {
 
     /// Waits until the value differs from the last seen one. Returns false once all senders are dropped.
     pub async fn wait(&mut self) -> bool {
-        loop {
-            let mut woken = pin!(self.channel.waiters.notified());
-            woken.as_mut().enable();
-            let version = self.channel.version.load(SeqCst);
-            if version != self.seen {
-                self.seen = version;
-                return true;
-            }
-            if self.channel.senders.load(SeqCst) == 0 {
-                return false;
-            }
-            woken.await;
+        poll_fn(|context| self.poll_change(context)).await
+    }
+
+    fn poll_change(&mut self, context: &Context<'_>) -> Poll<bool> {
+        let waker = context.waker();
+        let is_registered =
+            |it: &Registration| it.version == self.seen && it.waker.will_wake(waker);
+        let is_unchanged = self.channel.version.load(SeqCst) == self.seen;
+        if is_unchanged && !self.registration.as_ref().is_some_and(is_registered) {
+            self.register(waker);
+        }
+        // Read in this order, so that the last change of a dropped sender is not missed.
+        let is_closed = self.channel.senders.load(SeqCst) == 0;
+        let version = self.channel.version.load(SeqCst);
+        let has_changed = std::mem::replace(&mut self.seen, version) != version;
+        if has_changed || is_closed { Poll::Ready(has_changed) } else { Poll::Pending }
+    }
+
+    fn register(&mut self, waker: &Waker) {
+        self.unregister();
+        let mut waiters = lock(&self.channel.waiters);
+        let (ticket, version) = (waiters.next_ticket, self.channel.version.load(SeqCst));
+        waiters.next_ticket += 1;
+        waiters.wakers.push((ticket, waker.clone()));
+        self.registration = Some(Registration { ticket, version, waker: waker.clone() });
+    }
+
+    fn unregister(&mut self) {
+        let is_listed = |own: &Registration| own.version == self.channel.version.load(SeqCst);
+        if let Some(own) = self.registration.take().filter(is_listed) {
+            lock(&self.channel.waiters).wakers.retain(|(ticket, _)| *ticket != own.ticket);
         }
     }
 }
@@ -106,20 +154,21 @@ impl<T> Clone for Sender<T> {
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Self {
         self.channel.receivers.fetch_add(1, SeqCst);
-        Receiver { channel: self.channel.clone(), seen: self.seen }
+        Receiver { channel: self.channel.clone(), seen: self.seen, registration: None }
     }
 }
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, SeqCst) == 1 {
-            self.0.waiters.notify_waiters();
+            wake_all(lock(&self.0.waiters));
         }
     }
 }
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
+        self.unregister();
         self.channel.receivers.fetch_sub(1, SeqCst);
     }
 }
@@ -164,8 +213,10 @@ impl<T: OptionalSend + OptionalSync> WatchSender<FifoWatch, T> for Sender<T> {
 }
 
 impl<T: OptionalSend + OptionalSync> WatchReceiver<FifoWatch, T> for Receiver<T> {
-    async fn changed(&mut self) -> Result<(), RecvError> {
-        if self.wait().await { Ok(()) } else { Err(RecvError(())) }
+    fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> {
+        poll_fn(|context| {
+            self.poll_change(context).map(|is_open| is_open.then_some(()).ok_or(RecvError(())))
+        })
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
@@ -183,7 +234,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<FifoWatch, T> for Receiver<T>
 mod tests {
     use super::*;
     use crate::platform::spawn;
-    use std::sync::Mutex;
+    use futures::FutureExt;
 
     #[tokio::test]
     async fn every_change_is_seen_and_the_end_too() {
@@ -197,6 +248,20 @@ mod tests {
         assert!(!sender.modify(|_| false));
         drop(sender);
         assert!(!receiver.wait().await);
+    }
+
+    #[tokio::test]
+    async fn cancelled_waits_leave_one_entry_which_follows_its_receiver() {
+        let (sender, mut receiver) = channel(0);
+        for _ in 0..3 {
+            assert_eq!(receiver.wait().now_or_never(), None);
+            assert_eq!(receiver.clone().wait().now_or_never(), None);
+        }
+        let moved = spawn(async move { receiver.wait().await });
+        tokio::task::yield_now().await;
+        assert_eq!(lock(&sender.0.waiters).wakers.len(), 1);
+        drop(sender);
+        assert!(!moved.await.unwrap());
     }
 
     #[tokio::test]

@@ -5,10 +5,9 @@
 
 use super::Consensus;
 use crate::storage::raft_types::{LogId, TypeConfig, Vote, position};
-use hustings_core::election::outline::LogOutline;
-use hustings_core::election::recovery::contradicts;
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
+use hustings_core::state::outline::{LogOutline, contradicts};
 use openraft::LogIdOptionExt;
 use openraft::raft::AppendEntriesRequest;
 

@@ -52,6 +52,7 @@ use hustings_core::state::command::Batch;
 use matched::Matched;
 use network::Network;
 use openraft::impls::ProgressResponder;
+use openraft::metrics::RaftServerMetrics;
 use openraft::vote::RaftLeaderId;
 use openraft::{ServerState, SnapshotPolicy};
 use state_machine::{Progress, StateMachine};
@@ -111,6 +112,8 @@ pub struct Consensus {
     peers: Arc<dyn RaftTransport>,
     records: Arc<dyn Fn(Record) + Send + Sync>,
     raft: Raft,
+    /// Role, vote and voters, for reading.
+    server: watch::Receiver<RaftServerMetrics<TypeConfig>>,
     elector: Arc<Mutex<Elector>>,
     load: Mutex<Load>,
     state: Replica,
@@ -129,6 +132,7 @@ pub struct Consensus {
     inconsistency: Latch<Inconsistency>,
     /// The disk hangs or is full, so the score is 0.
     is_unfit: AtomicBool,
+    is_hung: AtomicBool,
     /// See [`Network::is_mute`].
     is_mute: Arc<AtomicBool>,
     times: Times,
@@ -220,6 +224,7 @@ impl Consensus {
             clock: options.clock,
             peers: options.peers,
             records: options.records,
+            server: raft.server_metrics(),
             raft,
             elector,
             load: Mutex::default(),
@@ -237,6 +242,7 @@ impl Consensus {
             answers,
             inconsistency: Latch::default(),
             is_unfit: AtomicBool::new(false),
+            is_hung: AtomicBool::new(false),
             is_mute,
             times: Times::default(),
             leadership: leadership::Shared::new(options.me),
@@ -274,7 +280,7 @@ impl Consensus {
                 FencingToken::MAX_PER_ENTRY
             ));
         }
-        let leads = self.raft.server_metrics().value().state == ServerState::Leader;
+        let leads = self.server.value().state == ServerState::Leader;
         if leads && !self.holds_lease() {
             return lost("no quorum has answered this leader within its lease");
         }
@@ -307,9 +313,10 @@ impl Consensus {
         *self.load.lock().unwrap_or_else(PoisonError::into_inner) = load;
     }
 
-    /// While a node is unfit, its score is 0, so that no voter prefers it.
-    pub(crate) fn set_unfit(&self, is_unfit: bool) {
-        self.is_unfit.store(is_unfit, SeqCst);
+    /// While the disk hangs or is full, the score is 0, so that no voter prefers this node.
+    pub(crate) fn set_disk_state(&self, is_hung: bool, is_full: bool) {
+        self.is_unfit.store(is_hung || is_full, SeqCst);
+        self.is_hung.store(is_hung, SeqCst);
     }
 
     /// The best other voter that could take over now.

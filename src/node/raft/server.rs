@@ -80,7 +80,7 @@ impl Consensus {
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>> {
-        let mut own = self.raft.server_metrics().value().vote;
+        let mut own = self.server.value().vote;
         loop {
             let request = VoteRequest { leadership_transfer_from: Some(own), ..request };
             let response = self.raft.vote(request).await.map_err(stopped)?;
@@ -149,6 +149,10 @@ impl Consensus {
                     this.inconsistency.set(Inconsistency::RolledBack { index });
                     return Err(stopped(format!("this voter has lost entry {index}")));
                 }
+                // A leader that cannot commit must lose its lease, so that clients are told.
+                if answer.is_ok() && this.is_hung.load(Relaxed) {
+                    return Err(stopped("the disk of this voter hangs"));
+                }
                 Ok(answer)
             }
         });
@@ -163,7 +167,7 @@ impl Consensus {
     ) -> NodeId {
         let leader_id = *request.vote.leader_id();
         let leader = NodeId(*leader_id.node_id());
-        let mine = self.raft.server_metrics().value().vote.leader_id().term;
+        let mine = self.server.value().vote.leader_id().term;
         if leader_id.term >= mine && leader != self.me {
             let now = self.clock.now();
             self.elector().on_append(now, leader, leader_id.term, is_heartbeat);
@@ -230,7 +234,7 @@ impl Consensus {
         }
         self.observe_raft();
         let now = self.clock.now();
-        let term = self.raft.server_metrics().value().vote.leader_id().term;
+        let term = self.server.value().vote.leader_id().term;
         Ok((term, self.elector().on_poll(now, question)))
     }
 

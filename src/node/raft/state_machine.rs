@@ -10,12 +10,12 @@ use crate::storage::raft_types::{
 use crate::storage::snapshots::{SnapshotData, Snapshots};
 use crate::storage::spill::Spill;
 use futures::{Stream, TryStreamExt};
-use hustings_core::election::outline::LogOutline;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, Term};
 use hustings_core::messages::Change;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Batch;
+use hustings_core::state::outline::LogOutline;
 use hustings_core::values::ValueChange;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};

@@ -117,8 +117,7 @@ impl Consensus {
 
     /// All members of the group: voters, and learners that become voters.
     pub fn members(&self) -> BTreeMap<NodeId, Voter> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.value();
+        let metrics = self.server.value();
         let nodes = metrics.membership_config.nodes();
         nodes.map(|(id, voter)| (NodeId(*id), voter.clone())).collect()
     }
@@ -129,8 +128,7 @@ impl Consensus {
 
     /// True while `node` is becoming a voter. Until that is committed, the former voters still need their own majority.
     pub(crate) fn is_being_seated(&self, node: NodeId) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.value();
+        let metrics = self.server.value();
         let former = metrics.committed_membership_config.membership().get_joint_config().first();
         former.is_some_and(|voters| !voters.contains(&node.0))
     }
@@ -176,7 +174,7 @@ impl Consensus {
     }
 
     fn voter_set(&self) -> VoterSet {
-        let configuration = self.raft.server_metrics().value().membership_config.clone();
+        let configuration = self.server.value().membership_config.clone();
         let mut known = self.voter_set.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&known.configuration, &configuration) {
             let group = configuration.nodes().map(|(id, voter)| (NodeId(*id), &*voter.address));
@@ -194,7 +192,7 @@ impl Consensus {
 
     /// True if this node leads and has its quorum's lease right now.
     pub fn may_dispatch(&self) -> bool {
-        self.raft.server_metrics().value().state == ServerState::Leader
+        self.server.value().state == ServerState::Leader
             && self.holds_lease()
             && !self.stopping.load(SeqCst)
     }
@@ -228,8 +226,7 @@ impl Consensus {
     /// The state of Raft that the elector needs.
     pub(super) fn raft_view(&self) -> RaftView {
         let voters = self.voter_set().ids;
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.value();
+        let metrics = self.server.value();
         let term = metrics.vote.leader_id().term;
         let role = match metrics.state {
             ServerState::Leader => RaftRole::Leader,
@@ -254,16 +251,17 @@ impl Consensus {
     }
 
     fn voted_for(&self, term: Term) -> Option<NodeId> {
-        let metrics = self.raft.server_metrics();
-        let leader_id = *metrics.value().vote.leader_id();
+        let leader_id = *self.server.value().vote.leader_id();
         let has_voted = leader_id.term == term && leader_id.voted_for != NOBODY;
         has_voted.then_some(NodeId(leader_id.voted_for))
     }
 
     pub(super) fn holds_lease(&self) -> bool {
-        let voters = self.voter_set().ids.len();
-        let (now, acked) = (self.clock.now(), self.last_quorum_ack());
-        may_dispatch(now, acked, self.elector().lease(), voters)
+        let (now, voters) = (self.clock.now(), self.voter_set());
+        let acked = self.quorum_time(now, &voters.sets);
+        let holds_for = |lease| may_dispatch(now, acked, lease, voters.ids.len());
+        // Round trips only lengthen the configured lease, so the elector is rarely needed.
+        holds_for(self.config.election.dispatch_lease()) || holds_for(self.elector().lease())
     }
 
     /// Notifies of voters' acknowledgements. Each of them may renew the quorum's lease.
@@ -278,8 +276,11 @@ impl Consensus {
 
     /// When this leader sent the last message that a quorum answered.
     pub(super) fn last_quorum_ack(&self) -> Option<MonotonicTime> {
-        let term = self.raft.server_metrics().value().vote.leader_id().term;
-        let (me, sets) = ((self.me, self.clock.now()), self.voter_sets());
-        lock(&self.answers).quorum_time(me, term, &sets)
+        self.quorum_time(self.clock.now(), &self.voter_sets())
+    }
+
+    fn quorum_time(&self, now: MonotonicTime, sets: &[Vec<NodeId>]) -> Option<MonotonicTime> {
+        let term = self.server.value().vote.leader_id().term;
+        lock(&self.answers).quorum_time((self.me, now), term, sets)
     }
 }

@@ -4,7 +4,7 @@ use super::raft_types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, batch_of, 
 use crate::platform::background::let_go;
 use crate::storage::spill::{LOG_IN_MEMORY, Spill};
 use crate::storage::{Journal, Recovered};
-use hustings_core::election::outline::LogOutline;
+use hustings_core::state::outline::LogOutline;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::collections::BTreeMap;

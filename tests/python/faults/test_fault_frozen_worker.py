@@ -14,21 +14,25 @@ TASKS = 8
 
 
 def test_a_frozen_worker_wakes_up_and_its_completions_are_refused(
-    gate: Any, record_property: Any
+    gate: Any, tmp_path: Any, record_property: Any
 ) -> None:
     config = hs.Config.ci(limits=hs.Limits(worker_lease_s=0.5))
     with hs.Cluster.local(
         3, name="frozen-worker", isolated=True, voters=1, slots=2, config=config
     ) as cluster:
         settle(cluster)
-        held = [cluster.submit(fault_tasks.wait_here, gate.path) for _ in range(TASKS)]
+        held = [
+            cluster.submit(fault_tasks.wait_marked, gate.path, str(tmp_path)) for _ in range(TASKS)
+        ]
         frozen = next(n for n in cluster.nodes if n.name == "n3")
 
         def running() -> int:
             members = cluster.snapshot().members
             return next((m.running for m in members if m.id == frozen.id and m.alive), -1)
 
-        eventually(lambda: running() == 2)
+        eventually(lambda: running() == 2 and len(list(tmp_path.glob("n3.*"))) == 2)
+        # A node that hears the leader before its runners ends their attempts without a report.
+        cluster.delay("n1", frozen.name, 0.1)
         cluster.freeze(frozen.name)
         # Its lease runs out, and what it held is others' now.
         eventually(lambda: all(t["node"] != frozen.id for t in cluster.tasks("assigned")), 60)
@@ -36,6 +40,7 @@ def test_a_frozen_worker_wakes_up_and_its_completions_are_refused(
         outcomes = [f.result(60) for f in held]
         before = cluster.metrics()
         assert before["succeeded"] == TASKS
+        eventually(lambda: not list(tmp_path.glob("n3.*")))
         cluster.resume(frozen.name)
         # It ran two of them to their end meanwhile and says so. What still waited there it may have
         # begun before it heard that it is others' now.

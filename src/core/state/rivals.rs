@@ -55,10 +55,9 @@ pub fn judge_twin(own: (&Recovery, &str), voters: usize, other: (&Recovery, &str
 mod tests {
     use super::*;
     use crate::ids::ClusterId;
-    use crate::scheduler::durations::tests::spec;
+    use crate::state::cluster_state::tests::spec;
     use crate::state::command::{Batch, Command, Member};
     use crate::state::notes::Note;
-    use std::sync::Arc;
 
     const RECOVERY: Recovery = Recovery { former: ClusterId(1), last_log: (1, 1), wall_ms: 0 };
     const JOINED: Listed =
@@ -74,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_cluster_with_work_is_given_up_only_by_a_node_that_founded_it_alone() {
-        let busy = state(vec![Command::Submit { spec: Arc::new(spec("f", 0)), to: None }]);
+        let busy = state(vec![Command::Submit { spec: spec(1, 0), to: None }]);
         assert_eq!(accepted_work(&busy), (1, 0));
         assert!(FIRST.must_yield(&busy) && !JOINED.must_yield(&busy));
         assert!(JOINED.must_yield(&state(Vec::new())));

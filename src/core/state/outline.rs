@@ -4,7 +4,6 @@
 //! rolled back can elect a second leader for a term. So a voter also compares where each term begins in its own log and
 //! in the leader's, and a digest of the term's first batch, which contains the time of its writing.
 
-use super::recovery::contradicts;
 use crate::ids::{LogIndex, Term};
 use crate::proto as pb;
 use xxhash_rust::xxh3::xxh3_64;
@@ -84,6 +83,13 @@ impl LogOutline {
     }
 }
 
+/// True if no log has both entries, each given as (term, index): terms never decrease within a log. A leader whose
+/// entry contradicts a committed one was elected by voters that had lost what they confirmed.
+pub fn contradicts(entry: (Term, LogIndex), committed: (Term, LogIndex)) -> bool {
+    (entry.1 <= committed.1 && entry.0 > committed.0)
+        || (entry.1 >= committed.1 && entry.0 < committed.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,5 +149,15 @@ mod tests {
         let sent = long.to_proto().unwrap();
         long.push((999, long.next_index() + 1), None);
         assert_eq!(long, LogOutline::from_proto(sent));
+    }
+
+    #[test]
+    fn entries_contradict_each_other_if_a_term_would_decrease() {
+        for entry in [(3, 10), (3, 4), (2, 9), (3, 11), (4, 11)] {
+            assert!(!contradicts(entry, (3, 10)), "{entry:?}");
+        }
+        for entry in [(4, 10), (4, 9), (2, 10), (2, 11)] {
+            assert!(contradicts(entry, (3, 10)), "{entry:?}");
+        }
     }
 }
