@@ -640,7 +640,7 @@ class Client:
     def schedules(self, timeout: float = 5.0) -> list[dict[str, Any]]:
         """All schedules, by name, as ``{name, function, every_ms, cron, timezone, catch_up,
         overlap, declared, undeclared, paused, next_ms, last_ms, last_run, runs, skipped,
-        call_digest}``."""
+        is_ahead, call_digest}``."""
     def journal(
         self,
         task_id: bytes,

@@ -131,6 +131,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     if listeners.is_worker() {
         options.may_vote = false;
     }
+    let has_fixed_address = !options.listen.ends_with(":0");
     listeners.pin(&mut options);
     let pinned = options.clone();
     let spans = spans::open(options.otlp.as_deref(), &options.name)?;
@@ -256,9 +257,11 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
             leader: leader.clone(),
             lifecycle: lifecycle.clone(),
             listening: Arc::new(Listening { dialler, inlet, voters: Default::default() }),
+            has_fixed_address,
             contacts: Default::default(),
         }),
         status: Arc::new(StatusService {
+            admission: admission.clone(),
             config: config.clone(),
             clock: clock.clone(),
             view: view.clone(),

@@ -46,6 +46,7 @@ pub(super) fn schedule_dict<'py>(
         "call_digest": schedule.task.as_ref().map(|task| PyBytes::new(py, &task.call_digest)),
         "declared": schedule.declared_ms > 0,
         "undeclared": told.undeclared,
+        "is_ahead": told.is_ahead,
         "paused": told.paused,
         "next_ms": told.next_ms,
         "last_ms": told.last_ms,

@@ -30,7 +30,7 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 52 782, 20 658 and 803 075 (valgrind 3.19).
+/// At most 10 % above the measured values: 53 261, 20 685 and 874 959 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
     Bound { workload: "entry", tasks: (2_560, 12_800), most: 22_700.0 },

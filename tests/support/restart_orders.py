@@ -38,20 +38,13 @@ def follow_status(group):
     return run_command(*shlex.split(needed["command"])[1:]).returncode == 0
 
 
-def try_order(group, client, order, *, is_orderly):
-    """Return how the cluster came back, and whether a task that it had accepted is still there."""
+def try_order(group, client, order, *, is_orderly, is_patient):
+    """Return how the cluster came back, and whether a task that it had accepted is still there.
+    A patient operator lets the cluster come back whenever all voters run."""
     marker = client.options(delay="1h").submit("fault_tasks.echo", "later")
     marker.accepted(60)
     leader = client.wait_leader(60).name
     voters = sorted(group, key=lambda node: node.name != leader)
-    for voter in (voters[at] for at in order):
-        if not voter.alive:
-            voter.start()
-        elif is_orderly:
-            voter.terminate()
-            voter.wait()
-        else:
-            voter.kill()
     forced = []
 
     def works():
@@ -62,6 +55,16 @@ def try_order(group, client, order, *, is_orderly):
             forced.append(follow_status(group))
         return False
 
+    for voter in (voters[at] for at in order):
+        if not voter.alive:
+            voter.start()
+            if is_patient and all(node.alive for node in group):
+                eventually(works, 60)
+        elif is_orderly:
+            voter.terminate()
+            voter.wait()
+        else:
+            voter.kill()
     eventually(works, 60)
     assert client.submit("fault_tasks.echo", "now").result(60) == "now"
     is_kept = marker.task_id in {task["task_id"] for task in client.tasks("pending")}
@@ -73,7 +76,7 @@ def try_order(group, client, order, *, is_orderly):
     return "forced" if any(forced) else "by itself", "kept" if is_kept else "lost"
 
 
-def try_orders(folder, orders, *, disk):
+def try_orders(folder, orders, *, disk, is_patient=False):
     """Try the orders on one cluster, with SIGKILL and SIGTERM in turn, and count the outcomes."""
     spec = Spec(folder, tasks=["fault_tasks"], disk=disk, slots=1, grace_s=1, cwd=SUPPORT)
     seen = Counter()
@@ -81,7 +84,8 @@ def try_orders(folder, orders, *, disk):
         eventually(lambda: is_whole(client), 60)
         for turn, order in enumerate(orders):
             try:
-                seen[try_order(group, client, order, is_orderly=turn % 2 == 1)] += 1
+                manner = {"is_orderly": turn % 2 == 1, "is_patient": is_patient}
+                seen[try_order(group, client, order, **manner)] += 1
             except Exception as error:
                 error.add_note(f"order {order}: {[node.last_words() for node in group]}")
                 raise
@@ -89,5 +93,6 @@ def try_orders(folder, orders, *, disk):
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as place:
-        print(try_orders(Path(place), ORDERS, disk=sys.argv[1] == "disk"))
+    for patient in (False, True):
+        with tempfile.TemporaryDirectory() as place:
+            print(try_orders(Path(place), ORDERS, disk=sys.argv[1] == "disk", is_patient=patient))

@@ -26,6 +26,7 @@ from ..errors import (
     StorageError,
     WaitTimeoutError,
 )
+from ..history.missing import describe_clusters
 from ..options import check_labels, check_resources
 from ..registry import declare_schedules, import_tasks, own_options
 from ..scoring import ScoreFn, keep_scoring
@@ -113,12 +114,19 @@ def wait_admitted(client: _core.Client, names: set[str], voters: set[str]) -> No
         client.wait_leader(FIRST_LOOK_S)
     except errors.NoQuorumError:
         refuse_incomplete(client, names)
+    look_at, several = time.monotonic() + FIRST_LOOK_S, ""
     while True:
         status = client.wait_leader(max(0.0, end - time.monotonic()))
         alive = (m for m in status["members"] if m["alive"])
         admitted = {m["name"] for m in alive if m["voter"] or m["name"] not in voters}
         if names <= admitted:
             return
+        if time.monotonic() >= look_at:
+            look_at = time.monotonic() + FIRST_LOOK_S
+            # A voter of a recovered cluster has its former log only for a moment.
+            before, several = several, describe_clusters(client.survey())
+            if several and several == before:
+                raise ConfigError(f"data_dir: {several}")
         if time.monotonic() >= end:
             missing = ", ".join(sorted(names - admitted))
             raise WaitTimeoutError(

@@ -495,8 +495,10 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     faults = [str(fault) for fault in cluster.faults()]
     leader = now.leader
     need = recovery.find_need(cluster, status, tls) if leader is None else recovery.Need("")
+    second = recovery.find_second_history(cluster)
     if as_json:
-        print(json.dumps({**status, "needed": need._asdict() if need.text else None}))
+        needed = need._asdict() if need.text else None
+        print(json.dumps({**status, "needed": needed, "second_history": second or None}))
         return 0 if leader is not None else 1
     print(f"leader  {'none' if leader is None else f'{in_one_line(leader.name)}, term {now.term}'}")
     if now.succession:
@@ -506,6 +508,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(_wrap("needed", need.text))
     if need.command:
         print(" " * 8 + escape(need.command))  # never wrapped, since it is copied
+    if second and second != need.text:
+        print(_wrap("warning", second))
     if status["recovery"]:
         print(_wrap("warning", recovery.describe_recovery(status["recovery"])))
     if full := [member["name"] for member in status["members"] if member["disk_full"]]:
@@ -525,6 +529,9 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(_wrap("certs", _first_expiry(dated)))
     if leader is not None and status["feature_level"] > 1 and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
+        if ahead := [x["name"] for x in cluster._client.schedules() if x["is_ahead"]]:
+            why = "runs are left out, since the clock was set back; pause and resume to end that"
+            print(_wrap("warning", f"schedule {', '.join(ahead)}: {why}"))
     if (store := status["store"]) and (store["values"] or store["overfull"]):
         print(_wrap("values", _values(store, now)))
     print("\n" + "\n".join(_member_lines(now)))

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from .. import _core
 from ..cluster import Cluster
 from ..errors import ConfigError, HustingsError
-from ..history.missing import lack_of_voters
+from ..history.missing import describe_clusters, lack_of_voters
 from ..history.ordering import natural_order
 from . import terminal
 
@@ -47,6 +47,14 @@ def find_need(cluster: Cluster, status: Mapping[str, Any], tls: str | None) -> N
     return Need("" if survey["diagnosis"] == "led" else _explain(survey))
 
 
+def find_second_history(cluster: Cluster) -> str:
+    """Return a warning if the nodes that can be found have the logs of several clusters."""
+    try:
+        return describe_clusters(cluster._client.survey())
+    except HustingsError:  # nodes of an earlier release do not tell their logs
+        return ""
+
+
 def _explain(survey: Mapping[str, Any]) -> str:
     """Say why a cluster is not to be forced."""
     diagnosis, nodes = survey["diagnosis"], survey["nodes"]
@@ -58,8 +66,7 @@ def _explain(survey: Mapping[str, Any]) -> str:
             "--lost of force-new-cluster"
         )
     if diagnosis == "unrelated":
-        logs = (f"{x['name']}: {x['cluster_id']}" for x in nodes if x["last_log"])
-        return f"the nodes have the logs of different clusters ({', '.join(logs)})"
+        return describe_clusters(survey)
     if diagnosis == "empty":
         return (
             f"none of the running nodes ({_names(nodes)}) has a log; start a voter that has one, "
@@ -177,8 +184,8 @@ def force_directory(arguments: Namespace) -> int:
         return 0
     terminal.show(
         f"{name} ({address}) IS NOW THE ONLY VOTER, of cluster {cluster}; cluster {given} is no "
-        "more\nStart it as before, and then the other nodes. A voter whose log is later than this "
-        "one stops and keeps its directory."
+        "more\nStart it as before, and then the other nodes. A voter that has work which this "
+        "log lacks stops and keeps its directory."
     )
     return 0
 

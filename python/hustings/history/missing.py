@@ -76,3 +76,20 @@ def _verb(gone: list[Member], missing: Mapping[str, Missing]) -> str:
     if all(member.id in missing and missing[member.id].refuses for member in gone):
         return "refuses connections" if one else "refuse connections"
     return "does not answer" if one else "do not answer"
+
+
+def describe_clusters(survey: Mapping[str, Any]) -> str:
+    """Name the clusters whose logs the surveyed nodes have, and the remedy; empty for just one."""
+    clusters: dict[str, list[str]] = {}
+    for node in survey["nodes"]:
+        if node["last_log"]:
+            clusters.setdefault(node["cluster_id"], []).append(
+                f"{node['name']} at {node['address']}"
+            )
+    if len(clusters) < 2:
+        return ""
+    logs = "; ".join(f"{', '.join(nodes)}: {cluster}" for cluster, nodes in clusters.items())
+    return (
+        f"the nodes have the logs of different clusters ({logs}), each with its own accepted work. "
+        "Choose one; stop the nodes of the others, and start them with empty data directories"
+    )

@@ -33,6 +33,8 @@ pub struct Standing {
     pub last_log: (Term, LogIndex),
     /// The voters in its log: one set, or two while the voters change. Empty if it has no log.
     pub voters: Vec<VoterSet>,
+    /// Addresses of voters that have listed it in another log than its own.
+    pub witnesses: Vec<String>,
 }
 
 /// Why a cluster has no leader, and what helps.
@@ -112,6 +114,7 @@ impl Standing {
             last_log_term: self.last_log.0,
             last_log_index: self.last_log.1,
             voters: self.voters.iter().map(set).collect(),
+            witnesses: self.witnesses.clone(),
         }
     }
 
@@ -128,6 +131,7 @@ impl Standing {
             has_leader: standing.has_leader,
             last_log: (standing.last_log_term, standing.last_log_index),
             voters: standing.voters.into_iter().map(set).collect(),
+            witnesses: standing.witnesses,
         }
     }
 }

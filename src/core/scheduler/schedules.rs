@@ -94,6 +94,8 @@ pub struct ScheduleRow {
     pub next_ms: u64,
     /// The schedule waits, because no connected node declares it.
     pub undeclared: bool,
+    /// The wall clock was set back, and the schedule leaves out the times that had come before.
+    pub is_ahead: bool,
     /// Milliseconds since 1970; 0: never.
     pub last_ms: u64,
 }
@@ -438,7 +440,12 @@ impl Scheduler {
                 Pace::Cron { .. } => due_ms,
             };
             let last = (scheduled.last_ms > 0).then_some(scheduled.last_ms);
+            // The clocks of two leaders may differ a little.
+            let soon =
+                self.schedules.wall.map(|(read, _)| read.after(Duration::from_millis(GRACE_MS)));
+            let first_ms = soon.and_then(|soon| self.first_due(soon, &scheduled.schedule.pace));
             ScheduleRow {
+                is_ahead: !scheduled.paused && first_ms.is_some_and(|first_ms| first_ms < due_ms),
                 next_ms,
                 undeclared: !self.is_declared(scheduled),
                 last_ms: last.map_or(0, |ms| self.log_clock.on_the_wall(ms)),

@@ -1,8 +1,7 @@
 //! Decides which node gives way when two clusters claim the same seat, or continue the same log.
 
-use crate::ids::NodeId;
+use crate::ids::{ClusterId, NodeId};
 use crate::state::ClusterState;
-use crate::state::notes::Recovery;
 
 /// A voter that a voter of another cluster lists by its name and address.
 #[derive(Clone, Copy, Debug)]
@@ -10,6 +9,8 @@ pub struct Listed {
     pub node: NodeId,
     /// It was started without the address of any other node.
     pub founds_alone: bool,
+    /// It has taken part in founding its cluster since it started.
+    pub has_founded: bool,
     /// It had no log when it started.
     pub began_empty: bool,
     /// It leads as the only voter.
@@ -21,7 +22,8 @@ impl Listed {
     /// recovery is no mistake.
     pub fn must_yield(self, state: &ClusterState) -> bool {
         // The note of a recovery comes before the admission of this node.
-        let is_original = state.members().contains_key(&self.node) && state.recoveries().is_empty();
+        let is_original = self.has_founded
+            || (state.members().contains_key(&self.node) && state.recoveries().is_empty());
         is_original
             && match self.founds_alone {
                 true => self.began_empty || self.leads_alone,
@@ -44,24 +46,39 @@ pub enum Twin {
     Warn,
 }
 
-/// Compares the last recovery and the address of this node, whose cluster has `voters`, with those of another node.
-/// Of two only voters, the one with the greater address stops.
-pub fn judge_twin(own: (&Recovery, &str), voters: usize, other: (&Recovery, &str)) -> Option<Twin> {
-    let is_twin = own.0.former == other.0.former && voters <= 1;
-    is_twin.then_some(if own.1 > other.1 { Twin::Stop } else { Twin::Warn })
+/// A voter of a recovered cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Successor<'a> {
+    /// The cluster that its own continues.
+    pub former: ClusterId,
+    pub voters: usize,
+    pub address: &'a str,
+}
+
+impl Successor<'_> {
+    /// An only voter stops if the `other` cluster has more voters, or one with a lower address.
+    pub fn judge(self, other: Successor<'_>) -> Option<Twin> {
+        let is_twin = self.former == other.former && self.voters <= 1;
+        let stops = other.voters > 1 || self.address > other.address;
+        is_twin.then_some(if stops { Twin::Stop } else { Twin::Warn })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::ClusterId;
     use crate::state::cluster_state::tests::spec;
     use crate::state::command::{Batch, Command, Member};
-    use crate::state::notes::Note;
+    use crate::state::notes::{Note, Recovery};
 
     const RECOVERY: Recovery = Recovery { former: ClusterId(1), last_log: (1, 1), wall_ms: 0 };
-    const JOINED: Listed =
-        Listed { node: NodeId(1), founds_alone: false, began_empty: true, leads_alone: false };
+    const JOINED: Listed = Listed {
+        node: NodeId(1),
+        founds_alone: false,
+        has_founded: false,
+        began_empty: true,
+        leads_alone: false,
+    };
     const FIRST: Listed = Listed { founds_alone: true, ..JOINED };
 
     fn state(mut commands: Vec<Command>) -> ClusterState {
@@ -91,16 +108,16 @@ mod tests {
     fn a_cluster_that_is_or_may_be_recovered_is_not_given_up() {
         assert!(!FIRST.must_yield(&state(vec![Command::Note(Note::Recovered(RECOVERY))])));
         assert!(!FIRST.must_yield(&ClusterState::default()));
+        assert!(Listed { has_founded: true, ..JOINED }.must_yield(&ClusterState::default()));
     }
 
     #[test]
     fn exactly_one_of_two_twins_stops() {
-        let (a, b) = ((&RECOVERY, "a:1"), (&RECOVERY, "b:1"));
-        assert_eq!(
-            (judge_twin(a, 1, b), judge_twin(b, 1, a)),
-            (Some(Twin::Warn), Some(Twin::Stop))
-        );
-        let unrelated = Recovery { former: ClusterId(2), ..RECOVERY };
-        assert_eq!((judge_twin(b, 2, a), judge_twin(b, 1, (&unrelated, "a:1"))), (None, None));
+        let a = Successor { former: ClusterId(1), voters: 1, address: "a:1" };
+        let b = Successor { address: "b:1", ..a };
+        assert_eq!((a.judge(b), b.judge(a)), (Some(Twin::Warn), Some(Twin::Stop)));
+        let grown = Successor { voters: 3, ..b };
+        assert_eq!((a.judge(grown), grown.judge(a)), (Some(Twin::Stop), None));
+        assert_eq!(b.judge(Successor { former: ClusterId(2), ..a }), None);
     }
 }

@@ -175,12 +175,14 @@ impl Peers {
         if ours.is_empty() || theirs.is_empty() || ours == theirs {
             return true;
         }
-        if known.former.contains(theirs) {
+        // A recovery was undone if the former cluster has taken the place of the leader.
+        if known.former.contains(theirs) && known.leader.as_deref() != Some(address) {
             return false;
         }
         let continues = status.standing.iter().any(|it| it.former_cluster_ids.contains(&ours));
         let is_abandoned = known.led.is_none_or(|at| self.clock.now().since(at) >= ABANDONED);
-        let replaces = is_given && status.leader_node != 0 && is_abandoned;
+        let replaces =
+            (is_given || known.former.contains(theirs)) && status.leader_node != 0 && is_abandoned;
         if !continues && !replaces {
             return false;
         }
@@ -198,8 +200,8 @@ impl Peers {
                  may be lost"
             ),
             false => tracing::warn!(
-                "a new cluster ({theirs}) runs at {address}, and this client follows it; it does not continue the \
-                 cluster {ours}, whose tasks and schedules may be lost"
+                "a new cluster ({theirs}) runs at {address}, and this client follows it; tasks and schedules of the \
+                 cluster {ours} may be lost"
             ),
         }
         true

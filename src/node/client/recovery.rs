@@ -131,6 +131,11 @@ fn voter_addresses(status: &StatusResponse) -> impl Iterator<Item = String> {
     let own = status.me.as_ref().map(|me| &me.address);
     let standing = status.standing.iter();
     let standing = standing.filter(move |it| it.me.as_ref().map(|me| &me.address) == own);
+    let witnesses = standing.clone().flat_map(|it| &it.witnesses);
     let seats = standing.flat_map(|it| &it.voters).flat_map(|set| &set.seats);
-    members.chain(seats.map(|seat| &seat.address)).filter(|address| !address.is_empty()).cloned()
+    members
+        .chain(seats.map(|seat| &seat.address))
+        .chain(witnesses)
+        .filter(|address| !address.is_empty())
+        .cloned()
 }

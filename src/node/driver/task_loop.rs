@@ -34,7 +34,9 @@ use hustings_core::state::command::{Member, Report};
 use hustings_core::values::{Stamp, ValueStatus};
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of inputs in one step.
@@ -181,16 +183,21 @@ impl TaskLoop {
     /// Runs until it is dropped.
     pub async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
         let mut batch = Vec::with_capacity(STEP);
+        // Most steps leave the deadline as it is, so one timer serves them all.
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let clock = &self.host.clock;
             let engine = self.engine.next_deadline(clock.now(), &self.host);
             let reports = self.upstream.as_ref().and_then(|upstream| upstream.due);
             let deadline = clock.instant(reports.map_or(engine, |due| due.min(engine)));
+            if timer.deadline() != deadline {
+                timer.as_mut().reset(deadline);
+            }
             tokio::select! {
                 biased;
                 // The loop has a sender itself, so the channel never closes.
                 _ = inputs.recv_many(&mut batch, STEP) => {}
-                () = tokio::time::sleep_until(deadline) => {
+                () = &mut timer => {
                     batch.push(Input::Core(Event::TimerFired));
                 }
             }

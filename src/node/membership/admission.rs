@@ -12,8 +12,7 @@ use crate::tls::verify::A_VOTER;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
-use hustings_core::state::notes::Recovery;
-use hustings_core::state::rivals::{Twin, judge_twin};
+use hustings_core::state::rivals::{Successor, Twin};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -198,23 +197,25 @@ impl AdmissionCalls {
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         call.await.map_err(|status| {
-            let Some(recovery) = envelope::recovery_in(&status) else { return status };
+            let Some((recovery, outline, voters)) = envelope::recovery_in(&status) else {
+                return status;
+            };
             if Some(recovery.former) != self.view.cluster() {
-                self.yield_to_twin(address, &recovery);
+                self.yield_to_twin(Successor { former: recovery.former, voters, address });
                 return status;
             }
-            let reason = Reason::Recovered { recovery, address: address.to_owned() };
+            let reason = Reason::Recovered { recovery, outline, address: address.to_owned() };
             self.lifecycle.restart.set(Restart::Rejoin(reason));
             Status::unavailable("the cluster was recovered")
         })
     }
 
-    /// The node at `address` is of another cluster, which began with `recovery`.
-    fn yield_to_twin(&self, address: &str, recovery: &Recovery) {
-        let (me, former, voters) = (&self.view.me, recovery.former, self.view.voters().len());
-        let judge = |own| judge_twin((own, &me.address), voters, (recovery, address));
-        let recoveries = self.view.recoveries();
-        let Some(twin) = recoveries.last().and_then(judge) else { return };
+    /// Stops this node or warns, if `other` continues the same cluster as a second one.
+    fn yield_to_twin(&self, other: Successor<'_>) {
+        let Some(former) = self.view.recoveries().last().map(|it| it.former) else { return };
+        let (me, address) = (&self.view.me, other.address);
+        let own = Successor { former, voters: self.view.voters().len(), address: &me.address };
+        let Some(twin) = own.judge(other) else { return };
         let problem = format!(
             "node {} and the node at {address} both continue the cluster {former}, as two clusters that run the same \
              tasks. Restore or force on one node only; the others join it with empty directories",

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::state::notes::Recovery;
+use hustings_core::state::outline::LogOutline;
 use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +23,12 @@ pub(crate) const STRANGER: &[u8] = b"another cluster";
 /// The metadata of such a refusal, if this cluster continues the caller's.
 const RECOVERY: &str = "hustings-recovery-bin";
 
-/// The recovery that a refusal tells of.
-pub(super) fn recovery_in(status: &Status) -> Option<Recovery> {
+/// The recovery that a refusal tells of, with the outline of its sender's log and the number of voters there.
+pub(super) fn recovery_in(status: &Status) -> Option<(Recovery, LogOutline, usize)> {
     let encoded = status.metadata().get_bin(RECOVERY)?.to_bytes().ok()?;
-    Recovery::from_proto(&pb::Recovery::decode(encoded).ok()?).ok()
+    let pb::RecoveryNotice { recovery, outline, voters } = Message::decode(encoded).ok()?;
+    let outline = outline.map(LogOutline::from_proto).unwrap_or_default();
+    Some((Recovery::from_proto(&recovery?).ok()?, outline, voters as usize))
 }
 
 /// The envelope of a call to `node`; 0 means any node at the address.
@@ -172,7 +175,12 @@ impl EnvelopeCheck {
         let recoveries = self.view.recoveries();
         let of_theirs = recoveries.iter().find(|it| Some(it.former) == theirs);
         if let Some(recovery) = of_theirs.or(recoveries.last()) {
-            let encoded = MetadataValue::from_bytes(&recovery.to_proto().encode_to_vec());
+            let notice = pb::RecoveryNotice {
+                recovery: Some(recovery.to_proto()),
+                outline: self.view.consensus.as_ref().and_then(|it| it.outline().to_proto()),
+                voters: self.view.voters().len() as u32,
+            };
+            let encoded = MetadataValue::from_bytes(&notice.encode_to_vec());
             status.metadata_mut().insert_bin(RECOVERY, encoded);
         }
         status

@@ -37,6 +37,10 @@ const MAX_TOLD: usize = 32;
 /// How long the next leader may take to open its stream before the node asks for it.
 const NEXT_LEADER: Duration = Duration::from_millis(100);
 
+/// A founder at a fixed address listens this long before it founds, so that the voters of an earlier cluster can call
+/// it first. A later call makes it yield, or is reported: see `seats.rs`.
+const LISTEN_FIRST: Duration = Duration::from_millis(300);
+
 const NO_CONTACT: &str =
     "it knows the address of no other node; to found a cluster, start it with --voters";
 const IF_NEW: &str = "; if the cluster is new, start each founder with --voters and the addresses of \
@@ -63,6 +67,8 @@ pub(crate) struct Joiner {
     pub leader: Arc<LeaderTracker>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) listening: Arc<Listening>,
+    /// Its port was given, so another log may list its address.
+    pub(crate) has_fixed_address: bool,
     /// Addresses of voters that the owner of the node has learned since the start.
     pub(crate) contacts: Mutex<Vec<String>>,
 }
@@ -94,6 +100,9 @@ impl Joiner {
                 if is_alone { vec![self.view.me.address.clone()] } else { entry.founders };
             if !founders.is_empty() {
                 self.admission.founding.lock().begin(founders, &self.view.me);
+                if self.has_fixed_address {
+                    tokio::time::sleep(LISTEN_FIRST).await;
+                }
                 if !self.found().await {
                     return;
                 }

@@ -4,6 +4,7 @@ use crate::platform::latch::Latch;
 use hustings_core::error::Error;
 use hustings_core::ids::LogIndex;
 use hustings_core::state::notes::Recovery;
+use hustings_core::state::outline::LogOutline;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::Notify;
 
@@ -37,8 +38,8 @@ pub(crate) enum Restart {
 /// Why a node gives up its id and its log.
 #[derive(Clone, Debug)]
 pub(crate) enum Reason {
-    /// Its cluster was continued by another one, which has a voter at `address`.
-    Recovered { recovery: Recovery, address: String },
+    /// Its cluster was continued by another one, which has a voter at `address` whose log has this `outline`.
+    Recovered { recovery: Recovery, outline: LogOutline, address: String },
     /// It founded a cluster alone, and the voter at `address` of another cluster lists it.
     ListedElsewhere { name: String, address: String },
     /// It lacks an entry that it has confirmed.

@@ -55,6 +55,7 @@ impl Seats {
         let listed = Listed {
             node: view.me.id,
             founds_alone: view.founds_alone.load(Ordering::Acquire),
+            has_founded: !self.admission.introduce().list.is_empty(),
             began_empty: self.began_empty,
             leads_alone: consensus.voters().len() == 1 && self.leader.leads(),
         };
@@ -63,6 +64,8 @@ impl Seats {
                 .restart
                 .set(Restart::Rejoin(Reason::ListedElsewhere { name, address }));
         }
+        // `hustings status` asks the witnesses too, and so shows both clusters.
+        founding.lock().add_witness(address.clone());
         let mut reported = lock(&self.reported);
         if self.leader.is_connected() && reported.len() < MAX_REPORTED && reported.insert(theirs) {
             let detail = format!(

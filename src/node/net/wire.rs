@@ -146,7 +146,8 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
         }
         Refusal::IdExpired => {
             let problem = "is older than what the cluster remembers (limits.id_memory_s, \
-                           limits.remembered_ids): whether it ran cannot be said any more";
+                           limits.remembered_ids): whether it ran cannot be said any more. If it is new, the \
+                           clocks of this client and of the leader differ";
             (pb::Refusal::IdExpired, format!("task {task} {problem}"))
         }
         Refusal::OutcomeDropped => {

@@ -154,11 +154,18 @@ impl Node {
 /// Says what would be lost if this halted node gave up its log.
 fn loss_by_rejoining(parts: &Parts, reason: &Reason) -> Option<String> {
     match reason {
-        Reason::Recovered { recovery, .. } => {
+        Reason::Recovered { recovery, outline, .. } => {
             let (last, committed) = (parts.stores.last_log(), parts.stores.log.committed());
-            let (last, committed) = (position(last.as_ref()), position(committed.as_ref()).1);
+            let (last, committed) = (position(last.as_ref()), position(committed.as_ref()));
             let (term, index) = recovery.last_log;
-            (!keeps_log(recovery, last, committed)).then(|| {
+            let own = parts.view.consensus.as_ref().map(|it| it.outline()).unwrap_or_default();
+            let is_kept = keeps_log(recovery, last, committed.1);
+            if is_kept && (outline.excludes(committed) || own.fork_from(outline).is_some()) {
+                return Some(
+                    "its cluster was continued from a log with another history".to_owned(),
+                );
+            }
+            (!is_kept).then(|| {
                 format!(
                     "its cluster was continued from entry {index} of term {term}, and its own log reaches entry {} of \
                      term {}; accepted work in between is lost to the cluster",

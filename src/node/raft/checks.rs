@@ -61,13 +61,17 @@ impl Consensus {
         let found = match lacks_committed {
             true => Some(Inconsistency::Contradicted { leader, committed }),
             false => outline
-                .and_then(|its| self.progress.outline(log).fork_from(&its))
+                .and_then(|its| self.outline().fork_from(&its))
                 .map(|first| Inconsistency::Forked { leader, first }),
         };
         if let Some(found) = found.filter(|_| is_current()) {
             self.inconsistency.set(found);
         }
         self.inconsistency.get().is_none()
+    }
+
+    pub(crate) fn outline(&self) -> LogOutline {
+        self.progress.outline(&self.stores.log)
     }
 
     /// Waits until this voter finds that its log does not fit its cluster's. It takes no entries from then on.

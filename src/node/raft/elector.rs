@@ -28,6 +28,8 @@ const MEASURED: (Duration, Duration) = (Duration::from_millis(50), Duration::fro
 const MEASURED_WITHIN: Duration = Duration::from_secs(3);
 /// First and longest pause before a broken tether is opened again; it doubles each time.
 const RETIE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// The longest pause while this voter hears no leader. Founders that come back empty must be called before they found.
+const RETIE_LEADERLESS: Duration = Duration::from_millis(100);
 /// A dying process may still accept connections for a moment, so its port is dialled more than once.
 const DIALS: u32 = 5;
 const DIAL_EVERY: Duration = Duration::from_millis(1);
@@ -303,7 +305,9 @@ impl Consensus {
             }
             let held = ended.is_ok();
             self.doubt(target).await;
-            wait = if held { RETIE.0 } else { (wait * 2).min(RETIE.1) };
+            let has_leader = self.may_dispatch() || self.heard_leader().is_some();
+            let longest = if has_leader { RETIE.1 } else { RETIE_LEADERLESS };
+            wait = if held { RETIE.0 } else { (wait * 2).min(longest) };
             self.clock.sleep(wait).await;
         }
     }

@@ -107,7 +107,7 @@ fn is_written(change: &ScheduleChange) -> Box<dyn Fn(&ClusterState) -> bool + Se
 /// Converts schedules for the answer to a client.
 pub fn rows_out(rows: Vec<ScheduleRow>) -> pb::ListSchedulesResponse {
     let row = |row: ScheduleRow| {
-        let ScheduleRow { scheduled, next_ms, undeclared, last_ms } = row;
+        let ScheduleRow { scheduled, next_ms, undeclared, is_ahead, last_ms } = row;
         let mut schedule = scheduled.schedule.to_proto();
         if let Some(task) = &mut schedule.task {
             task.payload.clear();
@@ -121,6 +121,7 @@ pub fn rows_out(rows: Vec<ScheduleRow>) -> pb::ListSchedulesResponse {
             runs: scheduled.runs,
             skipped: scheduled.skipped,
             undeclared,
+            is_ahead,
         }
     };
     pb::ListSchedulesResponse { schedules: rows.into_iter().map(row).collect() }

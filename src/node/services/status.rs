@@ -7,6 +7,7 @@ use crate::clock::{Clock, START};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
 use crate::log::history::Stamped;
+use crate::membership::admission::AdmissionCalls;
 use crate::membership::envelope::Refusals;
 use crate::membership::{ClusterView, Lifecycle, Restart};
 use crate::net::succession::LeaderHint;
@@ -33,6 +34,7 @@ const ANSWER_FIRST: Duration = Duration::from_millis(100);
 
 /// Assembles the status of this node.
 pub struct StatusService {
+    pub(crate) admission: Arc<AdmissionCalls>,
     pub config: Arc<Config>,
     pub clock: Clock,
     pub view: Arc<ClusterView>,
@@ -159,6 +161,7 @@ impl StatusService {
             info: VoterInfo { name: me.name.clone(), address: me.address.clone() },
             cluster: self.view.cluster(),
             has_leader: has_leader || of_raft.has_leader,
+            witnesses: self.admission.founding.lock().witnesses().iter().cloned().collect(),
             ..of_raft
         }
     }

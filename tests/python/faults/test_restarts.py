@@ -157,6 +157,55 @@ def test_a_voter_that_joined_the_emptied_first_one_yields_with_it(tmp_path):
         assert pending(client) == {kept.task_id}
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+def test_status_at_empty_founders_finds_the_voters_that_joined_later(tmp_path, is_late):
+    group = Group(spec(tmp_path, disk=False))
+    founders, later = list(group.nodes), [group.add_voter(), group.add_voter()]
+
+    def status():
+        told = run_command("status", "--connect", ",".join(group.places[:3]), "--json")
+        return json.loads(told.stdout or "{}")
+
+    with group:
+        with connect(*group.places) as client:
+            eventually(lambda: all(client._client.status(x.place)["seated"] for x in later))
+            kept = accept_delayed(client)
+            await_applied(client, *later)
+        if is_late:
+            for node in later:
+                node.freeze()
+            group.kill(founders)
+            group.start(founders)
+            with connect(*group.places[:3]) as second:
+                accept_delayed(second)
+                await_applied(second, *founders)
+            for node in later:
+                node.resume()
+            eventually(lambda: f"n4 at {later[0].place}" in str(status().get("second_history")))
+        group.kill(founders)
+        group.start(founders)
+        command = eventually(lambda: (status().get("needed") or {}).get("command"), 60)
+        assert run_command(*shlex.split(command)[1:]).returncode == 0
+        with connect(*group.places) as client:
+            assert pending(client) == {kept.task_id}
+
+
+def test_a_client_follows_its_former_cluster_when_a_restore_is_undone(tmp_path):
+    with Group(spec(tmp_path, voters=1)) as group, connect(*group.places) as client:
+        folder, file = group["n1"].data_dir, str(tmp_path / "backup")
+        assert run_command("backup", file, "--connect", group.places[0]).returncode == 0
+        group.kill()
+        folder.rename(tmp_path / "original")
+        assert run_command("restore", file, "--data-dir", str(folder)).returncode == 0
+        group.start()
+        echo(client)
+        group.kill()
+        shutil.rmtree(folder)
+        (tmp_path / "original").rename(folder)
+        group.start()
+        echo(client)
+
+
 def test_a_follower_that_was_rolled_back_joins_under_a_new_id(tmp_path):
     with Group(spec(tmp_path)) as group, connect(*group.places) as client:
         eventually(lambda: is_whole(client))
@@ -238,7 +287,14 @@ def test_a_voter_stops_if_old_copies_of_the_others_reuse_its_term(tmp_path, monk
             assert group["n3"].wait() != 0
             assert "has lost accepted work" in group["n3"].last_words()
             echo(client)
-        assert run_command("force-new-cluster", str(group["n3"].data_dir)).returncode == 0
+        # Whichever log ends later, the others do not give up theirs for that of the third.
+        command = ("force-new-cluster", str(group["n3"].data_dir))
+        former = json.loads(run_command(*command, "--json").stdout)["cluster"]
+        assert run_command(*command, "--cluster", former).returncode == 0
+        group["n3"].start()
+        for node in group.nodes[:2]:
+            assert node.wait() != 0
+            assert "is kept" in node.last_words()
 
 
 def test_a_client_that_follows_a_new_cluster_warns(tmp_path, caplog):
@@ -345,6 +401,15 @@ def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
     local(3, data_dir=tmp_path).close()
     with pytest.raises(hs.ConfigError, match="also has the voters n2, n3"):
         local(1, data_dir=tmp_path)
+
+
+def test_a_local_cluster_on_the_directories_of_two_clusters_says_so(tmp_path):
+    for name in "ab":
+        local(3, data_dir=tmp_path / name).close()
+    shutil.rmtree(tmp_path / "a" / "n3")
+    (tmp_path / "b" / "n3").rename(tmp_path / "a" / "n3")
+    with pytest.raises(hs.ConfigError, match="logs of different clusters"):
+        local(3, data_dir=tmp_path / "a")
 
 
 def test_tasks_that_were_not_accepted_are_not_reported_as_kept(tmp_path, capsys):

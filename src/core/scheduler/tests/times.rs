@@ -1,6 +1,7 @@
 //! Tests when tasks start, expire and are given up, under one leader and the next, with wrong wall clocks.
 
 use super::*;
+use crate::state::schedules::{CatchUp, Overlap, Pace, Schedule};
 
 #[test]
 fn a_queue_timeout_goes_on_under_the_next_leader_however_wrong_its_clock() {
@@ -114,4 +115,25 @@ fn a_delayed_start_and_a_back_off_survive_a_change_of_leader() {
     assert_eq!((bench.holder(1), bench.holder(2)), (None, Some(NodeId(1))));
     bench.pass(1_500);
     assert_eq!(bench.holder(1), Some(NodeId(1)));
+}
+
+#[test]
+fn a_cron_schedule_tells_that_it_waits_for_a_clock_that_was_set_back() {
+    let mut bench = Bench::new(1);
+    let schedule = Arc::new(Schedule {
+        name: "hourly".into(),
+        task: Arc::new(spec(1)),
+        pace: Pace::Cron { pattern: "0 * * * *".into(), timezone: String::new() },
+        catch_up: CatchUp::Once,
+        overlap: Overlap::Skip,
+        declared_ms: 0,
+        module: String::new(),
+    });
+    bench.commit(vec![Command::PutSchedule { schedule, due_ms: NOON_MS + HOUR_MS }]);
+    for (back_ms, is_ahead) in [(0, false), (30_000, false), (72 * HOUR_MS, true)] {
+        let now = bench.cluster.now;
+        bench.cluster.node_mut(LEADER).process.set_wall_ms(now, NOON_MS - back_ms);
+        bench.pass(1_000);
+        assert_eq!(bench.leader().schedule_rows(bench.state())[0].is_ahead, is_ahead, "{back_ms}");
+    }
 }
