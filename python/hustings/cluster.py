@@ -277,7 +277,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             with contextlib.ExitStack() as on_failure:
                 client = _core.Client(local.addresses(), allow_pickle=True)
                 on_failure.callback(client.close)
-                wait_admitted(client, set(names), set(names[:voting]))
+                wait_admitted(client, nodes)
                 on_failure.pop_all()
         except BaseException:
             local.close()

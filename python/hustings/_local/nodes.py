@@ -106,9 +106,10 @@ def node_dir(folder: str | None, name: str) -> str | None:
     return os.path.join(folder, name)
 
 
-def wait_admitted(client: _core.Client, names: set[str], voters: set[str]) -> None:
-    """Blocks until a leader has admitted all ``names``, and ``voters`` vote. Raises
-    ``WaitTimeoutError``."""
+def wait_admitted(client: _core.Client, nodes: Sequence[LocalNode]) -> None:
+    """Block until a leader has admitted all ``nodes``, and the voters among them vote. Raise the
+    error of a node that has ended, or ``WaitTimeoutError``."""
+    names, voters = {x.name for x in nodes}, {x.name for x in nodes if x.voter}
     end = time.monotonic() + START_TIMEOUT_S
     try:
         client.wait_leader(FIRST_LOOK_S)
@@ -116,6 +117,8 @@ def wait_admitted(client: _core.Client, names: set[str], voters: set[str]) -> No
         refuse_incomplete(client, names)
     look_at, several = time.monotonic() + FIRST_LOOK_S, ""
     while True:
+        for node in nodes:
+            node._raise_failure()
         status = client.wait_leader(max(0.0, end - time.monotonic()))
         alive = (m for m in status["members"] if m["alive"])
         admitted = {m["name"] for m in alive if m["voter"] or m["name"] not in voters}
@@ -174,6 +177,11 @@ class LocalNode:
     def answers(self) -> bool:
         """Return True if the node is running, as far as this process knows."""
         return self.state == "running"
+
+    def _raise_failure(self) -> None:
+        """Raise an error if the node has ended by itself."""
+        if not self.answers():
+            raise StoppedError(f"node {self.name} has ended; see its output above")
 
     def __repr__(self) -> str:
         role = "voter" if self.voter else "worker"
@@ -268,6 +276,11 @@ class InProcessNode(LocalNode):
         if self.alive:
             self.state = "killed"
             self._node.abort()
+
+    def _raise_failure(self) -> None:
+        """Raise the error with which the node has ended by itself."""
+        if (failure := self._node.failure) is not None:
+            raise failure
 
     def _halt(self) -> None:
         self._node.freeze()

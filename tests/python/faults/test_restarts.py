@@ -412,6 +412,21 @@ def test_a_local_cluster_on_the_directories_of_two_clusters_says_so(tmp_path):
         local(3, data_dir=tmp_path / "a")
 
 
+def test_a_local_cluster_that_is_restored_beside_its_other_voters_says_so(tmp_path):
+    file, folder = str(tmp_path / "backup"), tmp_path / "data"
+    with local(1) as cluster:
+        assert run_command("backup", file, "--connect", cluster.nodes[0].address).returncode == 0
+    restore = ("restore", file, "--data-dir", str(folder / "n1"))
+    assert run_command(*restore).returncode == 0
+    with local(3, data_dir=folder) as cluster:
+        accept_delayed_call(cluster)
+        await_applied(cluster, *cluster.nodes)
+    shutil.rmtree(folder / "n1")
+    assert run_command(*restore).returncode == 0
+    with pytest.raises(hs.DivergedError, match="on one node only"):
+        local(3, data_dir=folder)
+
+
 def test_tasks_that_were_not_accepted_are_not_reported_as_kept(tmp_path, capsys):
     with hs.Cluster.local(3, slots=1, config=hs.Config.ci(), data_dir=tmp_path) as cluster:
         accept_delayed_call(cluster)
