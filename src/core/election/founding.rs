@@ -68,6 +68,9 @@ pub struct Founding {
     met: BTreeMap<String, Met>,
     /// Addresses at which a new process appeared since this founder started its calls.
     replaced: BTreeSet<String>,
+    /// The cluster that this founder belonged to when it started its calls. The answers may be older than one that it
+    /// has learned since.
+    cluster: Option<ClusterId>,
     complete_since: Option<MonotonicTime>,
     list: Vec<Member>,
     /// Addresses of other nodes that have a log which lists this founder. No cluster is founded while they answer.
@@ -156,20 +159,20 @@ impl Founding {
         concerned && before != Some(known)
     }
 
-    /// Starts a round of calls. Returns the addresses to call.
-    pub fn call(&mut self, me: &Member) -> Vec<String> {
+    /// Starts a round of calls. `cluster` is the one that this node belongs to. Returns the addresses to call.
+    pub fn call(&mut self, me: &Member, cluster: Option<ClusterId>) -> Vec<String> {
+        self.cluster = cluster;
         self.replaced.clear();
         let witnesses = self.witnesses.iter().filter(|address| !self.addresses.contains(address));
         let all = self.addresses.iter().chain(witnesses);
         all.filter(|address| **address != me.address).cloned().collect()
     }
 
-    /// All calls of the round have ended. `answers` has at most one answer from each address. `cluster` is the one that
-    /// this node belongs to.
+    /// All calls of the round have ended. `answers` has at most one answer from each address.
     pub fn on_answers(
         &mut self,
         now: MonotonicTime,
-        (me, cluster): (&Member, Option<ClusterId>),
+        me: &Member,
         mut answers: Vec<Introduction>,
         config: &Config,
     ) -> Next {
@@ -178,9 +181,9 @@ impl Founding {
         };
         answers.retain(|them| self.addresses.contains(&them.member.address) || !them.lacks_log);
         let founders = || answers.iter().filter(|them| is_founder(them));
-        let is_abandoned = cluster.is_some()
+        let is_abandoned = self.cluster.is_some()
             && founders().count() + 1 == self.addresses.len()
-            && founders().any(|them| them.cluster != cluster)
+            && founders().any(|them| them.cluster != self.cluster)
             && answers.iter().all(|them| them.lacks_log && them.list.is_empty());
         if is_abandoned {
             return Next::StartOver;
@@ -376,7 +379,8 @@ mod tests {
                 return;
             }
             let mut round = process.calls.take();
-            let (open, answers) = round.get_or_insert_with(|| (process.founding.call(&me), vec![]));
+            let (open, answers) =
+                round.get_or_insert_with(|| (process.founding.call(&me, None), vec![]));
             if let Some(other) = open.pop() {
                 let words = process.founding.introduce(me, None);
                 let them = self.processes.get_mut(&other).unwrap();
@@ -386,8 +390,7 @@ mod tests {
                 return;
             }
             let answers = std::mem::take(answers);
-            let next =
-                process.founding.on_answers(self.now, (&me, None), answers, &Config::default());
+            let next = process.founding.on_answers(self.now, &me, answers, &Config::default());
             process.done = matches!(next, Next::Begin(_) | Next::Join);
         }
 
@@ -448,6 +451,21 @@ mod tests {
             assert_eq!(world.lists()[0][0], first);
             let waited = world.now.since(begun);
             assert_eq!(waited >= READING, measured_after.is_none(), "{waited:?}");
+        }
+    }
+
+    #[test]
+    fn a_founder_starts_over_only_if_its_cluster_is_older_than_the_empty_answers() {
+        let mut world = World::new(&[0.5, 0.6, 0.7], 1);
+        let Process { me, mut founding, .. } = world.processes.remove("h:1").unwrap();
+        let empty = |them: &Process| Introduction {
+            lacks_log: true,
+            ..them.founding.introduce(them.me.clone(), None)
+        };
+        for (cluster, next) in [(None, Next::CallAgain), (Some(ClusterId(7)), Next::StartOver)] {
+            founding.call(&me, cluster);
+            let answers = world.processes.values().map(empty).collect();
+            assert_eq!(founding.on_answers(world.now, &me, answers, &Config::default()), next);
         }
     }
 

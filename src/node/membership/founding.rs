@@ -84,13 +84,15 @@ impl<T: FounderTransport> Founder<'_, T> {
         let mut views = self.consensus.subscribe();
         let mut wait = ROUND;
         while !self.consensus.is_founded() {
-            let addresses = self.state.lock().call(&self.me);
+            let cluster = self.transport.cluster();
+            let addresses = self.state.lock().call(&self.me, cluster);
             let Some(answers) = self.call_all(&addresses).await? else { break };
-            let (now, me) = (self.clock.now(), (&self.me, self.transport.cluster()));
-            let next = self.state.lock().on_answers(now, me, answers, self.config);
+            let now = self.clock.now();
+            let next = self.state.lock().on_answers(now, &self.me, answers, self.config);
             let pause = match next {
                 Next::Begin(list) => return self.begin(list).await.map(|()| Founded::Join),
                 Next::Join => break,
+                Next::StartOver if self.consensus.is_founded() => break,
                 Next::StartOver => return Ok(Founded::StartOver),
                 Next::NameInUse(address) => {
                     return Err(Error::NodeNameInUse { name: self.me.name.clone(), address });
