@@ -18,6 +18,9 @@ from skips import program
 NAMES = ("chromium", "chromium-browser", "google-chrome")
 MARKUP = "<img src=x onerror=alert(1)>"
 PATIENCE_MS = 40_000
+NETWORK_CHANGED = "net::ERR_NETWORK_CHANGED"
+"""Chromium aborts requests with this error when another test adds or removes a network."""
+LOAD_ATTEMPTS = 5
 
 
 @pytest.fixture(scope="module")
@@ -41,8 +44,11 @@ class Tab:
         self.page.on("console", self._on_console)
         self.page.on("pageerror", lambda error: self.complaints.append(str(error)))
         self.page.on("dialog", lambda dialog: self.complaints.append(dialog.message))
-        self.page.goto(address)
-        self.page.wait_for_selector("[data-ready=yes]")
+        self._load(address)
+        try:
+            self.page.wait_for_selector("[data-ready=yes]")
+        except sync_api.TimeoutError:
+            pytest.fail(f"the page is not ready: {self.complaints}, {self.text('body')!r}")
         # What passes on the map is gone in two seconds: it is noted as it comes.
         self.page.evaluate(
             """() => {
@@ -53,8 +59,25 @@ class Tab:
             }"""
         )
 
+    def _load(self, address: str) -> None:
+        failures: list[str] = []
+        self.page.on("requestfailed", lambda request: failures.append(request.failure))
+        for _ in range(LOAD_ATTEMPTS):
+            failures.clear()
+            try:
+                self.page.goto(address)
+            except sync_api.Error as error:
+                if NETWORK_CHANGED not in str(error):
+                    raise
+                self.page.wait_for_function("location.protocol === 'chrome-error:'")
+            else:
+                if NETWORK_CHANGED not in failures:
+                    return
+            self.page.goto("about:blank")
+        pytest.fail(f"{address}: {NETWORK_CHANGED} in {LOAD_ATTEMPTS} attempts")
+
     def _on_console(self, message: Any) -> None:
-        if message.type in ("error", "warning"):
+        if message.type in ("error", "warning") and NETWORK_CHANGED not in message.text:
             self.complaints.append(message.text)
 
     def text(self, selector: str) -> str:

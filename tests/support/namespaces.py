@@ -44,6 +44,13 @@ def _ip(*arguments: str) -> None:
     assert done.returncode == 0, f"ip {' '.join(arguments)}: {done.stderr.strip()}"
 
 
+def _raise_link(link: str) -> None:
+    # Each address that comes or goes on this machine aborts requests of the browser tests, so the
+    # link gets no IPv6 address. The setting fails on a kernel without IPv6.
+    subprocess.run(["ip", "link", "set", link, "addrgenmode", "none"], capture_output=True)
+    _ip("link", "set", link, "up")
+
+
 @dataclass(frozen=True)
 class Cable:
     """How long each host's cable to the bridge is."""
@@ -83,13 +90,13 @@ class Hosts:
         try:
             _ip("link", "add", self.bridge, "type", "bridge")
             _ip("addr", "add", f"{self.here}/24", "dev", self.bridge)
-            _ip("link", "set", self.bridge, "up")
+            _raise_link(self.bridge)
             for name in self.names:
                 _ip("netns", "add", name)
             self._lay_cables()
             for i, name in enumerate(self.names):
                 _ip("link", "set", self._cable(i), "master", self.bridge)
-                _ip("link", "set", self._cable(i), "up")
+                _raise_link(self._cable(i))
                 _ip("-n", name, "addr", "add", f"{self.address(i)}/24", "dev", "eth0")
                 _ip("-n", name, "link", "set", "eth0", "up")
                 _ip("-n", name, "link", "set", "lo", "up")
