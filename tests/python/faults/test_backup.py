@@ -14,6 +14,7 @@ from processes import Group, Spec
 from restart_orders import is_whole
 
 BACKUPS = 20
+TASKS_PER_BACKUP = 25
 LARGE = 300_000
 
 
@@ -28,10 +29,14 @@ class Load(threading.Thread):
     def __init__(self, client):
         super().__init__()
         self.client, self.accepted, self.is_over = client, [], threading.Event()
+        # Without a limit, a slow backup would make the next one larger and slower still.
+        self.limit = 0
 
     def run(self):
         chance = random.Random(1)
         while not self.is_over.wait(0.002):
+            if len(self.accepted) >= self.limit:
+                continue
             text = chance.randbytes(LARGE // 2 if len(self.accepted) % 10 == 0 else 8).hex()
             is_delayed = chance.random() < 0.3
             options = {"keep": "1h", **({"delay": "1h"} if is_delayed else {})}
@@ -44,6 +49,7 @@ def digest(text):
     return hashlib.sha256(text.encode()).digest()
 
 
+@pytest.mark.timeout(300)
 def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(tmp_path):
     spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
     counts = []
@@ -53,10 +59,12 @@ def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(t
         load.start()
         try:
             for n in range(BACKUPS):
-                eventually(lambda: len(load.accepted) > 5 + (counts or [0])[-1], 60)
+                load.limit = len(load.accepted) + 6
+                eventually(lambda: len(load.accepted) >= load.limit, 60)
                 if n == BACKUPS // 2:
                     client.handover(timeout=60)
                 counts.append(len(load.accepted))
+                load.limit += TASKS_PER_BACKUP
                 words = ["backup", str(tmp_path / f"{n}.backup"), "--connect", group.places[n % 3]]
                 assert main(words) == 0
         finally:
