@@ -3,7 +3,8 @@
 use super::found::{Respondent, mark_silent, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
-    Again, Attempt, NOT_ADMITTED, change_refused, from_status, no_quorum, refused, schedule_refused,
+    Again, Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
+    schedule_refused,
 };
 use super::table::hash_of;
 use super::{Client, Grpc, Handle, Phase, wire};
@@ -475,12 +476,7 @@ impl Client {
             match grpc.inject_faults(request.clone()).await {
                 // The channel may report a connection that failed before the node was started or resumed, so try
                 // once more.
-                Err(status)
-                    if matches!(
-                        status.code(),
-                        tonic::Code::Unavailable | tonic::Code::Cancelled
-                    ) =>
-                {
+                Err(status) if is_passing(&status) => {
                     tokio::time::sleep(PAUSE).await;
                     grpc.inject_faults(request).await
                 }

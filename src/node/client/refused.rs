@@ -31,7 +31,7 @@ impl From<Error> for Attempt {
 
 /// True if a request may succeed when it is sent again: the leader has changed, or a connection broke. HTTP/2 reports
 /// the latter with one of several codes.
-fn is_passing(status: &tonic::Status) -> bool {
+pub(super) fn is_passing(status: &tonic::Status) -> bool {
     use tonic::Code;
     match status.code() {
         Code::Unavailable => true,
