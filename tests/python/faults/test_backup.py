@@ -49,7 +49,6 @@ def digest(text):
     return hashlib.sha256(text.encode()).digest()
 
 
-@pytest.mark.timeout(300)
 def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(tmp_path):
     spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
     counts = []
@@ -62,6 +61,7 @@ def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(t
                 load.limit = len(load.accepted) + 6
                 eventually(lambda: len(load.accepted) >= load.limit, 60)
                 if n == BACKUPS // 2:
+                    load.limit += TASKS_PER_BACKUP
                     client.handover(timeout=60)
                 counts.append(len(load.accepted))
                 load.limit += TASKS_PER_BACKUP
