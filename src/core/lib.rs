@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 pub mod batching;
+pub mod client;
 pub mod config;
 pub mod election;
 pub mod engine;

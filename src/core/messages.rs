@@ -468,6 +468,21 @@ pub struct Progress {
     pub note: String,
 }
 
+impl Progress {
+    /// Maximum length of a note in bytes.
+    const MAX_NOTE: usize = 1_024;
+
+    /// Brings the numbers and the note within their bounds.
+    pub fn from_proto(progress: crate::proto::Progress) -> Self {
+        let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
+        let mut note = progress.note;
+        note.truncate(
+            (0..=Self::MAX_NOTE).rev().find(|at| note.is_char_boundary(*at)).unwrap_or(0),
+        );
+        Progress { done: number(progress.done), total: number(progress.total), note }
+    }
+}
+
 /// Why a submission is refused.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Refusal {

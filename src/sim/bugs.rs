@@ -65,6 +65,8 @@ pub enum Bug {
     TokenIgnored,
     /// A task with a known id is accepted even if its content differs.
     DedupeById,
+    /// A client takes an answer that an outcome has overtaken for the answer to the next submission of that id.
+    LateAnswerTaken,
     /// Stolen tasks are sent to the thief without an entry in the log.
     StealWithoutLog,
     /// An outcome is forgotten before its submitter has received it.
@@ -129,6 +131,7 @@ pub const TASK_BUGS: &[(&str, Bug)] = &[
     ("torn_tail_accepted", Bug::TornTailAccepted),
     ("token_ignored", Bug::TokenIgnored),
     ("dedupe_by_id", Bug::DedupeById),
+    ("late_answer_taken", Bug::LateAnswerTaken),
     ("steal_without_log", Bug::StealWithoutLog),
     ("outcome_forgotten", Bug::OutcomeForgotten),
     ("run_twice", Bug::RunTwice),

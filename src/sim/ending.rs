@@ -53,11 +53,11 @@ pub(super) async fn serve_again(
     None
 }
 
-/// G7: after clients stop submitting, every accepted task gets its outcome, and every client that waits receives it.
+/// After clients stop submitting, every accepted task gets its outcome (G7), and every future settles (G24).
 pub(super) async fn drain(world: &World, crowd: &Crowd) -> Option<Duration> {
     crowd.close();
     let began = world.elapsed();
-    let mut left = String::new();
+    let (mut promise, mut left) = ("G7", String::new());
     while world.elapsed() < began + DRAINING {
         world.clock.sleep(LOOK_EVERY).await;
         let open = world.diary(|diary| diary.open().len());
@@ -70,10 +70,11 @@ pub(super) async fn drain(world: &World, crowd: &Crowd) -> Option<Duration> {
         if open == 0 && live.is_empty() && crowd.unfinished() == 0 {
             return Some(world.elapsed() - began);
         }
+        promise = if live.is_empty() && crowd.unfinished() > 0 { "G24" } else { "G7" };
         left = format!("{open} accepted, {} awaited, live {live:?}", crowd.unfinished());
     }
     left += &stuck(world).await;
-    world.broken("G7", format!("not drained {DRAINING:?} after everything was mended: {left}"));
+    world.broken(promise, format!("not drained {DRAINING:?} after all faults ended: {left}"));
     None
 }
 

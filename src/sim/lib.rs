@@ -13,7 +13,6 @@
 mod audit;
 pub mod bugs;
 pub mod chronicle;
-mod client_values;
 pub(crate) mod clients;
 pub mod diary;
 pub mod disk;

@@ -55,6 +55,8 @@ pub struct Work {
     pub waits: f64,
     /// Mean duration of a client's connection, exponentially distributed.
     pub connection: Duration,
+    /// Share of the messages of a client's streams at which their stream stalls, while the others go on.
+    pub stalls: f64,
     /// Share of arguments and of results that are large values. `limits.payload_bytes` must be below [`LARGE`].
     pub large: f64,
     /// True if an operator declares schedules, which create about one task a second.
@@ -75,6 +77,7 @@ impl Default for Work {
             conflict: 0.3,
             waits: 0.2,
             connection: Duration::from_secs(20),
+            stalls: 0.01,
             large: 0.0,
             schedules: true,
         }
@@ -107,6 +110,7 @@ impl Work {
             self.again,
             self.conflict,
             self.waits,
+            self.stalls,
             self.large,
         ];
         if ratios.iter().any(|ratio| !(0.0..=1.0).contains(ratio)) {
@@ -189,14 +193,8 @@ pub fn argument(size: u64) -> Bytes {
 }
 
 /// The function of tasks with a bundle. No node registers it.
-fn shipped() -> Function {
+pub(crate) fn shipped() -> Function {
     Function::new("shipped".to_owned(), FunctionSource::Reference("simulated:shipped".to_owned()))
-}
-
-/// The functions that a client sends with `tasks`.
-pub(crate) fn functions_of(tasks: &[Arc<TaskSpec>]) -> Vec<Arc<Function>> {
-    let has_bundle = tasks.iter().any(|spec| spec.bundle.is_some());
-    has_bundle.then(|| Arc::new(shipped())).into_iter().collect()
 }
 
 /// The task with a large value: as its arguments, or as a bundle whose size is its argument.

@@ -104,6 +104,9 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
     let mut spec = Spec { disk: true, ..chaos(nodes, 2, seed, 60.0) };
     let work = spec.work.get_or_insert_default();
     (work.per_s, work.again) = (4.0, 0.2);
+    if bug == Bug::LateAnswerTaken {
+        work.stalls = 0.3;
+    }
     if bug == Bug::StealWithoutLog {
         // Steals need overloaded nodes, and long times without a fault.
         work.per_s = 30.0;
@@ -150,6 +153,28 @@ fn without_a_bug_the_hunts_among_tasks_find_nothing() {
             assert!(run.violations.is_empty(), "{text}: {:#?}", run.violations);
         }
     }
+}
+
+/// Short tasks whose ids are often used again, on streams that often stall.
+fn reordered(seed: u64, connection_s: f64) -> Spec {
+    let (mean, connection) = (secs(0.01), secs(connection_s));
+    let work = Work { per_s: 20.0, again: 0.6, stalls: 0.3, mean, connection, ..Work::default() };
+    Spec { work: Some(work), ..calm(3, 0, seed, 20.0) }
+}
+
+#[test]
+fn every_future_settles_once_however_the_streams_of_its_client_are_delayed() {
+    for seed in 0..6 {
+        let connection_s = [1e6, 1.0][seed as usize % 2];
+        check(&simulate(reordered(seed, connection_s)).unwrap(), &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn a_future_that_takes_a_late_answer_for_its_own_is_seen_to_hang() {
+    // A new connection would end the hang.
+    let run = simulate(Spec { bug: Some(Bug::LateAnswerTaken), ..reordered(0, 1e6) }).unwrap();
+    assert!(run.violations.iter().any(|broken| broken.promise == "G24"), "{:#?}", run.violations);
 }
 
 #[test]

@@ -471,7 +471,7 @@ impl Function {
     }
 
     /// Trusts the stored hash: entries and snapshots are written by members.
-    pub(super) fn from_proto(function: pb::Function) -> Result<Self, String> {
+    pub fn from_proto(function: pb::Function) -> Result<Self, String> {
         let source = match function.source {
             Some(pb::function::Source::Reference(text)) => FunctionSource::Reference(text),
             Some(pb::function::Source::Pickled(body)) => {

@@ -1,25 +1,22 @@
-//! The values that a task refers to. The client keeps them until the task is accepted, and supplies those that the
+//! The values that a task refers to. The client keeps them until the task is accepted, and uploads those that the
 //! cluster has dropped meanwhile.
 
 use super::blobs::{PATIENCE, Upload};
-use super::exchange::settle_all;
-use super::handle::{Handle, Settled};
+use super::handle::Handle;
 use super::parts::{CACHED, SharedPart};
-use super::table::{Stage, hash_of};
 use super::{Client, Shared};
+use crate::content::naming::name;
 use crate::platform::lock;
 use crate::proto::TaskSpec;
+use bytes::Bytes;
+use hustings_core::client::{self, Event, Settled, hash_of};
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::TaskId;
-use hustings_core::state::command::{Outcome, Payload};
+use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::Purpose;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of the values of inputs that a task may carry itself. Further ones are uploaded.
-const CARRIED_BYTES: usize = 256 << 10;
 /// Values that are uploaded again stay cached, since the uploads for one task may take longer than a claim lasts.
 const AGAIN: Lease = Lease { cache_ms: 60_000, ..Lease::PATIENT };
 /// Pause before an upload is tried again.
@@ -34,65 +31,19 @@ pub struct Attachments {
     pub inputs: Vec<Arc<Handle>>,
 }
 
-/// Whether a client can supply an input that the cluster does not know.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Supply {
-    /// The task carries the values of its inputs now.
-    Done,
-    /// The value is on its way to this client.
-    Later,
-    Impossible,
-}
-
-impl Attachments {
-    /// Bytes that only this task keeps in memory.
-    pub(super) fn bytes(&self) -> usize {
+impl client::Attachments for Attachments {
+    fn bytes(&self) -> usize {
         self.values.iter().map(|value| value.content.len()).sum()
     }
 
-    /// Adds the values of all finished inputs to `task`, if the value of `unknown` is among them.
-    pub(super) fn supply(
-        &mut self,
-        task: &mut TaskSpec,
-        unknown: TaskId,
-        payload_limit: usize,
-    ) -> Supply {
-        let handles: BTreeMap<TaskId, &Arc<Handle>> =
-            self.inputs.iter().map(|handle| (handle.task(), handle)).collect();
-        if handles.get(&unknown).is_some_and(|handle| handle.settled().is_none()) {
-            return Supply::Later;
-        }
-        let carried = task.inputs.iter().filter_map(|input| input.value.as_ref());
-        let (mut carried, mut supply) =
-            (carried.map(|v| v.body.len()).sum::<usize>(), Supply::Impossible);
-        for input in task.inputs.iter_mut().filter(|input| !input.has_come) {
-            let Some(id) = TaskId::from_bytes(&input.task_id) else { continue };
-            let settled = handles.get(&id).and_then(|handle| handle.settled());
-            let Some(Settled::Outcome { outcome: Outcome::Value(value), .. }) = settled else {
-                continue;
-            };
-            input.has_come = true;
-            if id == unknown {
-                supply = Supply::Done;
-            }
-            if input.position == 0 && input.name.is_empty() {
-                continue;
-            }
-            let (mut value, size) = (value.clone(), value.body.len());
-            if value.blob.is_none() && size <= payload_limit && carried + size <= CARRIED_BYTES {
-                carried += size;
-            } else {
-                let content = std::mem::take(&mut value.body);
-                let upload = match value.blob {
-                    Some(blob) => Upload { blob, content },
-                    None => Upload::new(content, false),
-                };
-                value = Payload { blob: Some(upload.blob), ..value };
-                self.values.push(upload);
-            }
-            input.value = Some(value.to_proto());
-        }
-        supply
+    fn inputs(&self) -> impl Iterator<Item = (TaskId, Option<&Settled>)> {
+        self.inputs.iter().map(|handle| (handle.task(), handle.settled()))
+    }
+
+    fn add_value(&mut self, blob: Option<BlobRef>, content: Bytes) -> BlobRef {
+        let blob = blob.unwrap_or_else(|| name(&content));
+        self.values.push(Upload { blob, content });
+        blob
     }
 }
 
@@ -119,10 +70,9 @@ impl Shared {
 
     /// The uploads of a task that still waits for them.
     fn awaited_uploads(&self, id: TaskId) -> Option<Vec<(Upload, Lease)>> {
-        let table = lock(&self.table);
-        let entry = table.entries.get(&id).filter(|entry| entry.stage == Stage::Uploading)?;
-        let attachments = entry.attachments.as_deref();
-        Some(self.uploads_of(entry.task.as_ref()?, attachments.unwrap_or(&Attachments::default())))
+        let state = lock(&self.state);
+        let (task, attachments) = state.session.uploading(id)?;
+        Some(self.uploads_of(task, attachments.unwrap_or(&Attachments::default())))
     }
 }
 
@@ -150,7 +100,5 @@ pub(super) async fn upload_again(shared: Arc<Shared>, id: TaskId) {
             other => break other,
         }
     };
-    let settlements = lock(&shared.table).end_upload(id, failure);
-    shared.tasks_ready.notify_one();
-    settle_all(settlements);
+    shared.handle(Event::Uploaded { task: id, result: failure.map_or(Ok(()), Err) });
 }

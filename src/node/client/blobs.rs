@@ -1,18 +1,15 @@
 //! Uploads large arguments to the cluster and downloads large results.
 
-use super::exchange::{Fetch, settle_all};
-use super::handle::Settled;
 use super::{Client, Shared};
 use crate::clock::Clock;
 use crate::content::naming::name;
 use crate::content::region::{LEAST, Region};
 use crate::net::blob_calls::BlobPeer;
 use crate::net::value_transport::{Put, TransferError};
-use crate::platform::lock;
 use bytes::Bytes;
+use hustings_core::client::{DownloadId, Event, stopped};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{BlobRef, NodeId, TaskId};
-use hustings_core::state::command::{Outcome, Payload};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::{Denial, Purpose};
 use std::sync::Arc;
@@ -149,25 +146,14 @@ impl Shared {
             }
             tokio::time::sleep(ROUND).await;
         }
-        Err(Error::Stopped { what: "client".into() })
+        Err(stopped())
     }
 }
 
-/// Downloads a large result and settles the handles that wait for it.
-pub(super) async fn fetch_and_settle(shared: Arc<Shared>, wanted: Fetch) {
-    let Fetch { task, blob, codec, attempts, node, output, handles } = wanted;
-    let (count, fetched) = (handles.len(), fetch(&shared, blob, &task.to_string()).await);
-    let settled = || match &fetched {
-        Ok(body) => {
-            let outcome = Outcome::Value(Payload { codec, body: body.clone(), blob: Some(blob) });
-            Settled::Outcome { outcome, attempts, node, output: output.clone() }
-        }
-        Err(error) => Settled::Failed(error.clone()),
-    };
-    lock(&shared.table).end_download(task);
-    shared.ids_ready.notify_one();
-    settle_all(handles.into_iter().map(|handle| (handle, settled())).collect());
-    shared.fetches.fetch_sub(count, Ordering::AcqRel);
+/// Downloads a large result for the handles that wait for it.
+pub(super) async fn download(shared: Arc<Shared>, id: DownloadId, blob: BlobRef) {
+    let content = fetch(&shared, blob, &id.task.to_string()).await;
+    shared.handle(Event::Downloaded { id, content });
 }
 
 /// Downloads the result of `task`. An outage is waited out, as it is for an outcome that has not come yet.
@@ -196,7 +182,7 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
         }
     };
     tokio::select! { biased;
-        _ = shared.closing.acquire() => Err(Error::Stopped { what: "client".into() }),
+        _ = shared.closing.acquire() => Err(stopped()),
         fetched = fetch => fetched,
     }
 }

@@ -1,11 +1,11 @@
 //! Cancels tasks: here if they were never sent, otherwise in the cluster.
 
 use super::control::PAUSE;
-use super::exchange::{self, settle_all};
 use super::{Client, Handle, wire};
 use crate::clock::Clock;
 use crate::platform::lock;
 use crate::proto;
+use hustings_core::client::{Event, Settled};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use std::collections::BTreeSet;
@@ -38,9 +38,13 @@ impl Client {
             let handles = self.handles(&open);
             // The request may overtake these tasks on their way to the leader, so it is repeated for them.
             let mut sending: Vec<_> = handles.iter().filter(|h| !h.is_answered()).collect();
-            let (settlements, sent) = lock(&self.shared.table).cancel_queued(&open);
-            done.extend(settlements.iter().map(|(handle, _)| handle.id()));
-            settle_all(settlements);
+            let (unsent, sent) = {
+                let mut state = lock(&self.shared.state);
+                let ids = state.session.cancel(&open);
+                self.shared.perform(state);
+                ids
+            };
+            done.extend(unsent);
             let (cancelled, unknown) = self.ask_cancel(sent, kill, end.since(clock.now())).await?;
             self.settle_cancelled(&cancelled, &handles);
             done.extend(cancelled);
@@ -62,18 +66,16 @@ impl Client {
     }
 
     fn handles(&self, ids: &[TaskId]) -> Vec<Arc<Handle>> {
-        let table = lock(&self.shared.table);
-        ids.iter().filter_map(|id| table.entries.get(id)).map(|e| e.handle.clone()).collect()
+        let state = lock(&self.shared.state);
+        ids.iter().filter_map(|id| state.session.future(*id)).cloned().collect()
     }
 
     fn settle_cancelled(&self, cancelled: &[TaskId], handles: &[Arc<Handle>]) {
-        let settlements = lock(&self.shared.table).on_cancelled(cancelled);
-        settle_all(settlements);
-        self.shared.ids_ready.notify_one();
+        self.shared.handle(Event::Cancelled(cancelled.to_vec()));
         // Another thread may have received the outcomes and taken the handles from the table, but not settled them yet.
         let cancelled: BTreeSet<&TaskId> = cancelled.iter().collect();
         for handle in handles.iter().filter(|handle| cancelled.contains(&handle.task())) {
-            handle.settle(exchange::cancelled());
+            handle.settle(Settled::cancelled());
         }
     }
 

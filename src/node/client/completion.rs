@@ -74,13 +74,13 @@ impl CompletionQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::handle::Settled;
+    use hustings_core::client::{Future, Settled};
     use hustings_core::error::Error;
     use hustings_core::ids::TaskId;
 
     #[test]
     fn indices_come_in_the_order_of_settling() {
-        let handles: Vec<_> = (0..3).map(|i| Handle::new(TaskId(i))).collect();
+        let handles: Vec<_> = (0..3).map(|i| Handle::new(TaskId(i), true)).collect();
         let stopped = || Settled::Failed(Error::Stopped { what: "client".into() });
         handles[2].settle(stopped());
         let queue = CompletionQueue::new(handles.iter()).unwrap();
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn dropped_queues_leave_nothing_behind() {
-        let handle = Handle::new(TaskId(1));
+        let handle = Handle::new(TaskId(1), true);
         for _ in 0..crate::client::handle::MAX_WATCHERS * 2 {
             CompletionQueue::new(std::iter::once(&handle)).unwrap();
         }

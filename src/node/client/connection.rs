@@ -1,41 +1,27 @@
 //! The connection of a client: keeps two streams open, moves them to the leader, and reconnects after errors.
 
 use super::Shared;
-use super::attachments::upload_again;
-use super::blobs::fetch_and_settle;
-use super::exchange::{cancelled, session_bytes, settle_all};
 use super::found::{Found, Respondent, leader_in, leads};
-use super::handle::Settled;
-use super::identity::Backoff;
 use super::peers::{Grpc, STATUS_TIMEOUT};
 use crate::clock::Clock;
 use crate::net::describe;
 use crate::net::succession::{self, named_in};
-use crate::platform::{lock, spawn};
+use crate::platform::lock;
 use crate::proto::{OutcomesRequest, SubmitRequest};
-use hustings_core::error::Error;
+use hustings_core::client::{Backoff, Control, Event};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
+use tonic::{Request, Streaming};
 
 /// Maximum number of messages that wait in a stream's channel.
 const STREAM_DEPTH: usize = 4;
 /// The client leaves a node that does not open a stream within this time.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time between updates of the member list.
-const REFRESH: Duration = Duration::from_secs(1);
-/// Time between updates of the member list for a client inside a task.
-const REFRESH_TASK: Duration = Duration::from_secs(10);
-/// If tasks are pending and nothing arrives, the client checks its node after this time. The time doubles up to
-/// `REFRESH`.
-const TICK: Duration = Duration::from_millis(100);
 /// How long a node may wait before it answers the question for the next leader.
 const QUESTION: Duration = Duration::from_secs(5);
-/// The client leaves a node that misses this many status requests in a row.
-const MISSES: u32 = 3;
 /// Longest time that `close` may take to send queued messages.
 const FLUSH: Duration = Duration::from_millis(200);
 
@@ -52,45 +38,31 @@ enum End {
 /// Keeps the client connected until it closes, then settles the remaining handles.
 pub(super) async fn run(shared: Arc<Shared>, first: Found) {
     let mut target = first;
-    let mut backoff = Backoff::new();
     loop {
         shared.heed_rules(target.rules);
-        lock(&shared.table).restart();
-        let heard = shared.heard.load(Ordering::Relaxed);
+        shared.handle(Event::Connected { is_in_task: shared.options.door.is_some() });
         let end = serve(&shared, &target).await;
-        let useful = heard != shared.heard.load(Ordering::Relaxed);
-        if useful {
-            backoff.reset();
-        }
-        *lock(&shared.connected) = None;
-        lock(&shared.table).has_old_stream = true;
+        lock(&shared.contact).connected = None;
+        let has_successor = matches!(end, End::Moved(_));
         match end {
             End::Closed => break,
             End::Moved(found) => target = *found,
             End::Broken(problem) => {
-                *lock(&shared.trouble) = format!("{}: {problem}", target.address);
-                // If the last connection worked, the client reconnects without a pause.
-                let wait = if useful { Duration::ZERO } else { backoff.step() };
-                let wait = lock(&shared.identity).jitter(wait);
-                let found = tokio::select! { biased;
-                    _ = shared.closing.acquire() => break,
-                    found = async {
-                        tokio::time::sleep(wait).await;
-                        shared.find_node(Some(target.term)).await
-                    } => found,
-                };
-                target = found;
+                lock(&shared.contact).trouble = format!("{}: {problem}", target.address);
             }
         }
+        let control = shared.handle(Event::Disconnected { has_successor });
+        if let Some(Control::Reconnect { after }) = control {
+            target = tokio::select! { biased;
+                _ = shared.closing.acquire() => break,
+                found = async {
+                    tokio::time::sleep(after).await;
+                    shared.find_node(Some(target.term)).await
+                } => found,
+            };
+        }
     }
-    let left = lock(&shared.table).close(Error::Stopped { what: "client".into() });
-    let cancels = shared.cancels.load(Ordering::Acquire);
-    let end = || match cancels {
-        true => cancelled(),
-        false => Settled::Failed(Error::Stopped { what: "client".into() }),
-    };
-    settle_all(left.into_iter().map(|handle| (handle, end())).collect());
-    lock(&shared.table).wake_waiting(&shared.room);
+    shared.handle(Event::Closed { with_cluster: shared.cancels.load(Ordering::Acquire) });
 }
 
 async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
@@ -98,16 +70,10 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
         Ok(grpc) => grpc,
         Err(error) => return End::Broken(error.to_string()),
     };
-    *lock(&shared.connected) = Some(target.address.clone());
+    lock(&shared.contact).connected = Some(target.address.clone());
     let (submit, submit_queue) = mpsc::channel(STREAM_DEPTH);
     let (ids, ids_queue) = mpsc::channel(STREAM_DEPTH);
-    // Opens the Outcomes stream for this session even if there is nothing to follow yet.
-    let session = session_bytes(shared.session);
-    let hello = OutcomesRequest {
-        session_id: session,
-        confirms_downloads: true,
-        ..OutcomesRequest::default()
-    };
+    let hello = lock(&shared.state).session.hello();
     if ids.send(hello).await.is_err() {
         return End::Broken("the stream closed".into());
     }
@@ -115,12 +81,13 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
     let ids_queue = succession::expect(Request::new(ReceiverStream::new(ids_queue)), expected);
     let submit_queue =
         succession::expect(Request::new(ReceiverStream::new(submit_queue)), expected);
+    let flush_tasks = || lock(&shared.state).session.flush_tasks();
     tokio::select! { biased;
         end = hear_outcomes(shared, grpc.clone(), ids_queue) => end,
         end = hear_answers(shared, grpc.clone(), submit_queue) => end,
-        problem = say_ids(shared, &ids) => End::Broken(problem),
-        problem = say_tasks(shared, &submit) => End::Broken(problem),
-        end = look_around(shared, target) => end,
+        problem = say(&ids, &shared.ids_ready, || shared.flush_ids()) => End::Broken(problem),
+        problem = say(&submit, &shared.tasks_ready, flush_tasks) => End::Broken(problem),
+        end = run_timers(shared, target) => end,
         found = await_successor(shared, target) => End::Moved(Box::new(found)),
         found = await_successor(shared, target) => End::Moved(Box::new(found)),
         () = flush(shared, target, &submit, &ids) => End::Closed,
@@ -140,32 +107,10 @@ async fn hear_outcomes(
     mut grpc: Grpc,
     ids: Request<ReceiverStream<OutcomesRequest>>,
 ) -> End {
-    let mut stream = match tokio::time::timeout(OPEN_TIMEOUT, grpc.outcomes(ids)).await {
-        Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => return ended(shared, &status),
-        Err(_) => return End::Broken(format!("no Outcomes stream within {OPEN_TIMEOUT:?}")),
-    };
-    loop {
-        match stream.message().await {
-            Ok(Some(message)) => {
-                shared.heard.fetch_add(1, Ordering::Relaxed);
-                let (settlements, fetches) = {
-                    let mut table = lock(&shared.table);
-                    let arrived = table.on_outcomes(message);
-                    let fetched = arrived.1.iter().map(|fetch| fetch.handles.len()).sum();
-                    shared.fetches.fetch_add(fetched, Ordering::AcqRel);
-                    table.wake_waiting(&shared.room);
-                    arrived
-                };
-                settle_all(settlements);
-                for fetch in fetches {
-                    spawn(fetch_and_settle(shared.clone(), fetch));
-                }
-                shared.ids_ready.notify_one();
-            }
-            Ok(None) => return End::Broken("the node ended the Outcomes stream".into()),
-            Err(status) => return ended(shared, &status),
-        }
+    match tokio::time::timeout(OPEN_TIMEOUT, grpc.outcomes(ids)).await {
+        Ok(Ok(response)) => hear(shared, "Outcomes", response.into_inner(), Event::Outcomes).await,
+        Ok(Err(status)) => ended(shared, &status),
+        Err(_) => End::Broken(format!("no Outcomes stream within {OPEN_TIMEOUT:?}")),
     }
 }
 
@@ -175,54 +120,26 @@ async fn hear_answers(
     batches: Request<ReceiverStream<SubmitRequest>>,
 ) -> End {
     // A server may answer only after the first batch, so opening this stream has no timeout.
-    let mut stream = match grpc.submit(batches).await {
-        Ok(response) => response.into_inner(),
-        Err(status) => return ended(shared, &status),
-    };
-    loop {
-        match stream.message().await {
-            Ok(Some(message)) => {
-                shared.heard.fetch_add(1, Ordering::Relaxed);
-                let answered = {
-                    let mut table = lock(&shared.table);
-                    let answered = table.on_answer(message);
-                    table.wake_waiting(&shared.room);
-                    answered
-                };
-                settle_all(answered.settlements);
-                for id in answered.missing {
-                    spawn(upload_again(shared.clone(), id));
-                }
-                if answered.follow {
-                    shared.ids_ready.notify_one();
-                }
-                if answered.requeued {
-                    shared.tasks_ready.notify_one();
-                }
-                if answered.deferred {
-                    shared.deferred.notify_one();
-                }
-            }
-            Ok(None) => return End::Broken("the node ended the Submit stream".into()),
-            Err(status) => return ended(shared, &status),
-        }
+    match grpc.submit(batches).await {
+        Ok(response) => hear(shared, "Submit", response.into_inner(), Event::Answers).await,
+        Err(status) => ended(shared, &status),
     }
 }
 
-async fn say_tasks(shared: &Shared, submit: &mpsc::Sender<SubmitRequest>) -> String {
-    let session = session_bytes(shared.session);
-    say(submit, &shared.tasks_ready, || lock(&shared.table).take_batch(&session)).await
-}
-
-async fn say_ids(shared: &Shared, ids: &mpsc::Sender<OutcomesRequest>) -> String {
-    let session = session_bytes(shared.session);
-    let take = || {
-        let read = std::mem::take(&mut *lock(&shared.read));
-        let mut table = lock(&shared.table);
-        table.acknowledge.extend(read);
-        table.take_ids(&session)
-    };
-    say(ids, &shared.ids_ready, take).await
+/// Passes the messages of the stream `name` to the state machine.
+async fn hear<T>(
+    shared: &Arc<Shared>,
+    name: &str,
+    mut stream: Streaming<T>,
+    event: fn(T) -> Event,
+) -> End {
+    loop {
+        match stream.message().await {
+            Ok(Some(message)) => shared.handle(event(message)),
+            Ok(None) => return End::Broken(format!("the node ended the {name} stream")),
+            Err(status) => return ended(shared, &status),
+        };
+    }
 }
 
 /// Sends the messages that `take` returns. Checks again whenever `ready` is notified. Returns why the stream ended.
@@ -250,7 +167,7 @@ async fn await_successor(shared: &Shared, target: &Found) -> Found {
     // Ask with the target's term, not with the newest known one: a voter may report the next term before it knows that
     // term's leader, and a question for a leader after that term would miss this leader.
     let mut term = target.known_term();
-    let mut backoff = Backoff::new();
+    let mut backoff = Backoff::default();
     let clock = Clock::start();
     loop {
         let asked = clock.now();
@@ -277,64 +194,42 @@ async fn await_successor(shared: &Shared, target: &Found) -> Found {
             backoff.reset();
             continue;
         }
-        let wait = lock(&shared.identity).jitter(backoff.step());
+        let wait = lock(&shared.identity).pause(&mut backoff);
         tokio::time::sleep(wait).await;
     }
 }
 
-/// Updates the member list, sends deferred tasks again, and detects a new leader or a silent node.
-async fn look_around(shared: &Shared, target: &Found) -> End {
-    let clock = Clock::start();
-    let mut backoff = Backoff::new();
-    let mut heard = shared.heard.load(Ordering::Relaxed);
-    let (mut misses, mut patience, mut asked) = (0, TICK, clock.now());
+/// Fires the timers of the state machine and makes its probes, which also update the member list.
+async fn run_timers(shared: &Arc<Shared>, target: &Found) -> End {
     loop {
-        let retry = tokio::select! { biased;
-            () = shared.deferred.notified() => true,
-            () = tokio::time::sleep(TICK) => false,
-        };
+        let deadline = lock(&shared.state).session.next_deadline();
+        let wait = deadline.map_or(Duration::MAX, |due| due.since(shared.clock.now()));
+        if tokio::time::timeout(wait, shared.deadline_moved.notified()).await.is_ok() {
+            continue;
+        }
         if !lock(&shared.read).is_empty() {
             shared.ids_ready.notify_one();
         }
-        let now_heard = shared.heard.load(Ordering::Relaxed);
-        let silent = now_heard == heard && !lock(&shared.table).entries.is_empty();
-        heard = now_heard;
-        if retry {
-            let wait = lock(&shared.identity).jitter(backoff.step());
-            tokio::time::sleep(wait).await;
-        } else {
-            backoff.reset();
-            let wait = match &shared.options.door {
-                // For a task, its own node reports the next leader. If that node dies, the task dies with it.
-                Some(_) => REFRESH_TASK,
-                None if silent => patience,
-                None => REFRESH,
-            };
-            if clock.now().since(asked) < wait {
-                continue;
-            }
-            patience = if silent { (patience * 2).min(REFRESH) } else { TICK };
-        }
-        asked = clock.now();
-        match look_once(shared, target, silent && !retry).await {
-            Look::Leader(found) => return End::Moved(found),
-            Look::Fine => misses = 0,
-            Look::Missed(_) if misses + 1 < MISSES => misses += 1,
-            Look::Missed(problem) => return End::Broken(problem),
-        }
-        if lock(&shared.table).requeue_deferred() {
-            shared.tasks_ready.notify_one();
+        let Some(Control::Probe { is_silent }) = shared.handle(Event::TimerFired) else { continue };
+        let problem = match probe(shared, target, is_silent).await {
+            Probe::Leader(found) => return End::Moved(found),
+            Probe::Fine => None,
+            Probe::Missed(problem) => Some(problem),
+        };
+        let control = shared.handle(Event::Probed { has_answered: problem.is_none() });
+        if control == Some(Control::Disconnect) {
+            return End::Broken(problem.unwrap_or_default());
         }
     }
 }
 
-enum Look {
+enum Probe {
     Fine,
     Leader(Box<Found>),
     Missed(String),
 }
 
-async fn look_once(shared: &Shared, target: &Found, silent: bool) -> Look {
+async fn probe(shared: &Shared, target: &Found, silent: bool) -> Probe {
     let here = shared.peers.status(&target.address, STATUS_TIMEOUT);
     // A frozen leader does not answer, but its followers know the new one.
     let there = async {
@@ -356,12 +251,12 @@ async fn look_once(shared: &Shared, target: &Found, silent: bool) -> Look {
         if let Ok(status) = shared.peers.status(&address, STATUS_TIMEOUT).await
             && leads(&status)
         {
-            return Look::Leader(Box::new((&Respondent { address, status }).into()));
+            return Probe::Leader(Box::new((&Respondent { address, status }).into()));
         }
     }
     match here {
-        Ok(_) => Look::Fine,
-        Err(problem) => Look::Missed(problem),
+        Ok(_) => Probe::Fine,
+        Err(problem) => Probe::Missed(problem),
     }
 }
 
@@ -380,9 +275,8 @@ async fn flush(
             shared.tasks_ready.notify_one();
             shared.ids_ready.notify_one();
             let waiting = {
-                let table = lock(&shared.table);
-                let read = !lock(&shared.read).is_empty();
-                !table.queue.is_empty() || !table.acknowledge.is_empty() || read
+                let session = &lock(&shared.state).session;
+                session.has_tasks() || session.has_ids() || !lock(&shared.read).is_empty()
             };
             let in_transport = submit.capacity() < STREAM_DEPTH || ids.capacity() < STREAM_DEPTH;
             if !waiting && !in_transport {

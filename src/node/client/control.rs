@@ -6,7 +6,6 @@ use super::refused::{
     Again, Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
     schedule_refused,
 };
-use super::table::hash_of;
 use super::{Client, Grpc, Handle, Phase, wire};
 use crate::clock::Clock;
 use crate::net::access::ASK_A_VOTER;
@@ -15,6 +14,7 @@ use crate::net::task_filter::TaskFilter;
 use crate::platform::lock;
 use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
+use hustings_core::client::hash_of;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::Position;
@@ -289,7 +289,7 @@ impl Client {
     pub async fn explain(&self, id: TaskId, timeout: Duration) -> Result<proto::ExplainResponse> {
         // The task may be accepted while the leader answers that it does not know it.
         let sending = self.sending(id);
-        let task = lock(&self.shared.table).known_as(id);
+        let task = lock(&self.shared.state).session.known_as(id);
         let task_id = wire::id_bytes(task);
         let asked = self.ask(timeout, "the explanation", |mut grpc| {
             let request = proto::ExplainRequest { task_id: task_id.clone() };
@@ -313,8 +313,8 @@ impl Client {
     /// If the cluster has not answered for the task yet, returns the last connection error; otherwise `None`.
     fn sending(&self, id: TaskId) -> Option<String> {
         let on_its_way = {
-            let table = lock(&self.shared.table);
-            table.entries.get(&id).is_some_and(|entry| entry.task.is_some())
+            let state = lock(&self.shared.state);
+            state.session.future(id).is_some_and(|handle| !handle.is_answered())
         };
         let trouble = self.trouble();
         let told = if trouble.is_empty() { trouble } else { format!("; last trouble: {trouble}") };
@@ -445,8 +445,8 @@ impl Client {
         let function = match &change {
             proto::change_schedule_request::Change::Put(schedule) => {
                 let hash = schedule.task.as_ref().and_then(hash_of);
-                let table = lock(&self.shared.table);
-                hash.and_then(|hash| table.body(hash)).map(|body| body.to_proto())
+                let session = &mut lock(&self.shared.state).session;
+                hash.and_then(|hash| Some(session.functions().get(hash)?.to_proto()))
             }
             _ => None,
         };

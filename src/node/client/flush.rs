@@ -1,9 +1,9 @@
 //! Waits until the cluster has answered for all submitted tasks, and reports those that it did not accept.
 
 use super::Client;
-use super::handle::{Handle, Settled};
-use super::table::{Stage, Table};
+use super::handle::Handle;
 use crate::platform::lock;
+use hustings_core::client::{Event, Settled, stopped};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use std::collections::VecDeque;
@@ -16,52 +16,32 @@ const MAX_REFUSED: usize = 10_000;
 /// Maximum number of ids in an error's text; the error itself contains all of them.
 const SHOWN: usize = 5;
 
-/// Counts unanswered tasks and wakes the callers that wait for answers.
+/// The callers that wait for answers, and the refusals that the next one reports.
 #[derive(Default)]
-pub(super) struct Answers {
-    /// Number of tasks for which it is unknown whether a majority has stored them.
-    open: usize,
-    waits: Vec<Wait>,
+pub(super) struct Flushes {
+    /// Each waits for the tasks before a position. The positions ascend.
+    waits: VecDeque<(u64, oneshot::Sender<()>)>,
     refused: VecDeque<Arc<Handle>>,
     /// Number of refused tasks that did not fit into `refused`.
     more: usize,
 }
 
-/// A caller that waits for the answers to all tasks with an `order` below `before`.
-struct Wait {
-    before: u64,
-    left: usize,
-    done: oneshot::Sender<()>,
-}
-
-impl Answers {
-    /// Adds `count` submitted tasks.
-    pub(crate) fn expect(&mut self, count: usize) {
-        self.open += count;
-    }
-
-    /// The task with this `order` was answered, or its answer is not needed any more.
-    pub(crate) fn note(&mut self, order: u64) {
-        self.open = self.open.saturating_sub(1);
-        let mut at = 0;
-        while let Some(wait) = self.waits.get_mut(at) {
-            wait.left = wait.left.saturating_sub(usize::from(order < wait.before));
-            if wait.left > 0 && !wait.done.is_closed() {
-                at += 1;
-                continue;
-            }
-            let _ = self.waits.swap_remove(at).done.send(());
-        }
-    }
-
-    /// Notifies when all tasks with an `order` below `before` are answered; `None` if they are.
-    fn wait(&mut self, before: u64) -> Option<oneshot::Receiver<()>> {
+impl Flushes {
+    /// Notifies when all tasks before the position are answered.
+    fn wait(&mut self, before: u64) -> oneshot::Receiver<()> {
+        self.waits.retain(|(_, done)| !done.is_closed());
         let (done, answered) = oneshot::channel();
-        let wait = Wait { before, left: self.open, done };
-        (self.open > 0).then(|| {
-            self.waits.push(wait);
-            answered
-        })
+        self.waits.push_back((before, done));
+        answered
+    }
+
+    /// Ends the waits that are over. `oldest` returns the position of the oldest unanswered task.
+    pub(super) fn wake(&mut self, oldest: impl Fn() -> Option<u64>) {
+        while self.waits.front().is_some_and(|(before, _)| oldest().is_none_or(|at| at >= *before))
+            && let Some((_, done)) = self.waits.pop_front()
+        {
+            let _ = done.send(());
+        }
     }
 
     /// Remembers a refused task for the next flush.
@@ -76,28 +56,16 @@ impl Answers {
         self.refused.push_back(handle);
     }
 
-    /// Ends all waits, because no more answers will come.
-    pub(crate) fn end(&mut self) {
-        self.open = 0;
+    /// Fails all waits, because no more answers will come.
+    pub(super) fn abort(&mut self) {
         self.waits.clear();
-    }
-}
-
-impl Table {
-    /// Unanswered tasks with an `order` below `before`, oldest first.
-    fn unanswered_before(&self, before: u64) -> Vec<TaskId> {
-        let open = self.entries.iter().filter(|(_, e)| e.stage != Stage::Accepted);
-        let mut open: Vec<_> = open.map(|(id, e)| (e.order, *id)).collect();
-        open.retain(|(order, _)| *order < before);
-        open.sort_unstable();
-        open.into_iter().map(|(_, id)| id).collect()
     }
 }
 
 impl Client {
     /// Number of tasks that the cluster has neither accepted nor refused yet.
     pub fn unanswered(&self) -> usize {
-        lock(&self.shared.table).answers.open
+        lock(&self.shared.state).session.unanswered().len()
     }
 
     /// Waits until the cluster has answered for all tasks submitted before this call. The error names tasks that were
@@ -105,16 +73,15 @@ impl Client {
     /// more tasks can be submitted.
     pub async fn flush(&self, timeout: Duration, last: bool) -> Result<()> {
         if last {
-            let mut table = lock(&self.shared.table);
-            table.closed.get_or_insert(stopped());
-            table.wake_waiting(&self.shared.room);
+            self.shared.handle(Event::Closing);
         }
         let before = self.await_answers(timeout).await?;
         let (open, refused, more) = {
-            let mut table = lock(&self.shared.table);
-            let open = table.unanswered_before(before);
-            let answers = &mut table.answers;
-            (open, std::mem::take(&mut answers.refused), std::mem::take(&mut answers.more))
+            let state = &mut *lock(&self.shared.state);
+            let open = state.session.unanswered().take_while(|(position, _)| *position < before);
+            let open: Vec<TaskId> = open.map(|(_, id)| id).collect();
+            let Flushes { refused, more, .. } = &mut state.flushes;
+            (open, std::mem::take(refused), std::mem::take(more))
         };
         let mut unheard = Vec::new();
         for handle in refused {
@@ -136,9 +103,9 @@ impl Client {
     /// the number of the next task.
     pub async fn await_answers(&self, timeout: Duration) -> Result<u64> {
         let (before, answered) = {
-            let mut table = lock(&self.shared.table);
-            let before = table.next_order();
-            (before, table.answers.wait(before))
+            let mut state = lock(&self.shared.state);
+            let (before, open) = (state.session.next_position(), state.session.unanswered().len());
+            (before, (open > 0).then(|| state.flushes.wait(before)))
         };
         // Also sends tasks that waited to share a message.
         self.shared.tasks_ready.notify_one();
@@ -196,37 +163,26 @@ fn shown(ids: impl ExactSizeIterator<Item = TaskId>) -> String {
     text.join(", ")
 }
 
-fn stopped() -> Error {
-    Error::Stopped { what: "client".into() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn whoever_waits_hears_of_the_last_answer_to_what_was_there_before() {
-        let mut answers = Answers::default();
-        assert!(answers.wait(0).is_none(), "nothing was submitted");
-        answers.expect(2);
-        let mut first = answers.wait(2).unwrap();
-        answers.expect(1);
-        let mut second = answers.wait(3).unwrap();
-        // Answers to later tasks do not count for earlier waits.
-        answers.note(2);
-        answers.note(0);
+    fn a_wait_ends_with_the_last_answer_to_the_tasks_before_it() {
+        let mut flushes = Flushes::default();
+        let (mut first, mut second) = (flushes.wait(2), flushes.wait(3));
+        flushes.wake(|| Some(1));
         assert!(first.try_recv().is_err() && second.try_recv().is_err());
-        answers.note(1);
-        assert!(first.try_recv().is_ok() && second.try_recv().is_ok());
-        assert!(answers.waits.is_empty() && answers.wait(3).is_none());
+        flushes.wake(|| Some(2));
+        assert!(first.try_recv().is_ok() && second.try_recv().is_err());
+        flushes.wake(|| None);
+        assert!(second.try_recv().is_ok() && flushes.waits.is_empty());
     }
 
     #[test]
-    fn who_gave_up_waiting_is_forgotten() {
-        let mut answers = Answers::default();
-        answers.expect(2);
-        drop(answers.wait(2));
-        answers.note(0);
-        assert!(answers.waits.is_empty());
+    fn waits_that_timed_out_do_not_accumulate() {
+        let mut flushes = Flushes::default();
+        (1..10).for_each(|before| drop(flushes.wait(before)));
+        assert_eq!(flushes.waits.len(), 1);
     }
 }

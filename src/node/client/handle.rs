@@ -1,11 +1,11 @@
 //! The future result of one task. It settles once, and threads, callbacks and queues can wait for it.
 
+use super::Attachments;
 use super::completion::Slot;
 use crate::platform::lock;
-use crate::proto::Refusal;
-use bytes::Bytes;
+use hustings_core::client::{Future, Settled};
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::{NodeId, TaskId};
+use hustings_core::ids::TaskId;
 use hustings_core::messages::Progress;
 use hustings_core::state::command::Outcome;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -14,34 +14,6 @@ use std::time::Duration;
 
 /// Maximum number of callbacks and queues on one handle.
 pub(crate) const MAX_WATCHERS: usize = 100_000;
-
-/// The final result of a task for this client.
-#[derive(Clone, Debug)]
-pub enum Settled {
-    /// The task has ended.
-    Outcome {
-        /// Values stay encoded.
-        outcome: Outcome,
-        /// Number of attempts.
-        attempts: u32,
-        /// The node of the last attempt; 0 if there was none.
-        node: NodeId,
-        /// The end of the last attempt's output and log.
-        output: Bytes,
-    },
-    /// The cluster refused the task; nothing was stored.
-    Refused {
-        refusal: Refusal,
-        /// The cluster's explanation.
-        message: String,
-        /// When another attempt may succeed; 0 if it will not.
-        retry_after: Duration,
-        /// The task that holds the key.
-        existing: Option<TaskId>,
-    },
-    /// This client gave up on the task.
-    Failed(Error),
-}
 
 /// The state of a task as far as this client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,11 +54,9 @@ impl Phase {
             Phase::Rejected => "rejected",
         }
     }
-}
 
-impl Settled {
-    fn phase(&self) -> Phase {
-        match self {
+    fn of(settled: &Settled) -> Phase {
+        match settled {
             Settled::Outcome { outcome: Outcome::Value(_), .. } => Phase::Succeeded,
             Settled::Outcome { outcome: Outcome::Failure(_) | Outcome::TimedOut(_), .. } => {
                 Phase::Failed
@@ -146,14 +116,15 @@ pub struct Handle {
     ready: Condvar,
 }
 
-impl Handle {
-    /// A handle for a task that this client submits.
-    pub(super) fn new(id: TaskId) -> Self {
+impl Future for Handle {
+    type Attachments = Attachments;
+
+    fn new(id: TaskId, own: bool) -> Self {
         Handle {
             id,
-            own: true,
+            own,
             joined: OnceLock::new(),
-            accepted: AtomicU8::new(UNKNOWN),
+            accepted: AtomicU8::new(if own { UNKNOWN } else { ACCEPTED }),
             known: AtomicU8::new(0),
             settled: OnceLock::new(),
             progress: Mutex::default(),
@@ -162,13 +133,12 @@ impl Handle {
         }
     }
 
-    /// A handle for an existing task, submitted by any client.
-    pub(super) fn of_another(id: TaskId) -> Self {
-        let handle = Handle { own: false, ..Handle::new(id) };
-        handle.accept();
-        handle
+    fn is_watched(&self) -> bool {
+        !lock(&self.watchers).list.is_empty()
     }
+}
 
+impl Handle {
     pub(super) fn is_own(&self) -> bool {
         self.own
     }
@@ -188,14 +158,9 @@ impl Handle {
         self.joined.get().copied().unwrap_or(self.id)
     }
 
-    pub(super) fn join(&self, existing: TaskId) {
-        // A second call has the same value.
-        let _ = self.joined.set(existing);
-    }
-
     pub fn phase(&self) -> Phase {
         match self.settled.get() {
-            Some(settled) => settled.phase(),
+            Some(settled) => Phase::of(settled),
             None if self.accepted.load(Ordering::Acquire) == ACCEPTED => Phase::Accepted,
             None => Phase::Submitted,
         }
@@ -204,11 +169,6 @@ impl Handle {
     /// True once the cluster has accepted or refused the task.
     pub fn is_answered(&self) -> bool {
         self.accepted.load(Ordering::Acquire) == ACCEPTED || self.settled.get().is_some()
-    }
-
-    /// True if a callback or a queue waits for the handle.
-    pub(super) fn is_watched(&self) -> bool {
-        !lock(&self.watchers).list.is_empty()
     }
 
     /// Marks the outcome as read. Returns true the first time.
@@ -326,7 +286,12 @@ impl Handle {
         Ok(None)
     }
 
-    pub(super) fn accept(&self) {
+    /// A majority has stored the task, or the one that it `joined` by its key.
+    pub fn accept(&self, joined: Option<TaskId>) {
+        if let Some(existing) = joined {
+            // A second call has the same value.
+            let _ = self.joined.set(existing);
+        }
         if self.accepted.swap(ACCEPTED, Ordering::AcqRel) == AWAITED {
             self.tell_answered();
         }
@@ -347,7 +312,7 @@ impl Handle {
     }
 
     /// Settles the handle. Returns false if it was settled before; the first result stays.
-    pub(super) fn settle(&self, settled: Settled) -> bool {
+    pub fn settle(&self, settled: Settled) -> bool {
         let list = {
             let mut watchers = lock(&self.watchers);
             if self.settled.set(settled).is_err() {
@@ -381,30 +346,25 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::AtomicU32;
 
-    fn cancelled() -> Settled {
-        let (outcome, output) = (Outcome::Cancelled, Bytes::new());
-        Settled::Outcome { outcome, attempts: 1, node: NodeId(7), output }
-    }
-
     #[test]
     fn the_first_word_stays() {
-        let handle = Handle::new(TaskId(1));
+        let handle = Handle::new(TaskId(1), true);
         assert_eq!(handle.phase(), Phase::Submitted);
-        handle.accept();
+        handle.accept(None);
         assert_eq!(handle.phase(), Phase::Accepted);
-        assert!(handle.settle(cancelled()));
+        assert!(handle.settle(Settled::cancelled()));
         assert!(!handle.settle(Settled::Failed(Error::Stopped { what: "client".into() })));
         assert_eq!(handle.phase(), Phase::Cancelled);
     }
 
     #[test]
     fn callbacks_run_once_whether_early_or_late() {
-        let handle = Handle::new(TaskId(1));
+        let handle = Handle::new(TaskId(1), true);
         let calls = Arc::new(AtomicU32::new(0));
         for early in [true, false] {
             let counter = calls.clone();
             if !early {
-                handle.settle(cancelled());
+                handle.settle(Settled::cancelled());
             }
             handle
                 .on_settled(move || {
@@ -417,8 +377,8 @@ mod tests {
 
     #[test]
     fn a_callback_that_comes_just_after_the_outcome_counts_as_told() {
-        let handle = Handle::new(TaskId(1));
-        handle.settle(cancelled());
+        let handle = Handle::new(TaskId(1), true);
+        handle.settle(Settled::cancelled());
         assert!(!handle.is_known());
         handle.on_settled(|| {}).unwrap();
         assert!(handle.is_known());
@@ -427,10 +387,10 @@ mod tests {
     #[test]
     fn whoever_waits_for_the_answer_hears_it_once_before_the_outcome() {
         for early in [true, false] {
-            let handle = Arc::new(Handle::new(TaskId(1)));
+            let handle = Arc::new(Handle::new(TaskId(1), true));
             let calls = Arc::new(AtomicU32::new(0));
             if early {
-                handle.accept();
+                handle.accept(None);
             }
             let counter = calls.clone();
             handle
@@ -443,9 +403,9 @@ mod tests {
                 move || handle.wait_answered(Duration::from_secs(60))
             });
             assert_eq!(calls.load(Ordering::SeqCst), u32::from(early));
-            handle.accept();
+            handle.accept(None);
             assert!(waiter.join().unwrap());
-            handle.settle(cancelled());
+            handle.settle(Settled::cancelled());
             assert_eq!(calls.load(Ordering::SeqCst), 1);
             assert!(!handle.is_known(), "it only asked whether the task was accepted");
             assert!(handle.mark_read() && !handle.mark_read() && handle.is_known());
@@ -454,13 +414,13 @@ mod tests {
 
     #[test]
     fn a_waiting_thread_is_woken() {
-        let handle = Arc::new(Handle::new(TaskId(1)));
+        let handle = Arc::new(Handle::new(TaskId(1), true));
         let waiter = std::thread::spawn({
             let handle = handle.clone();
             move || handle.wait(Duration::from_secs(60))
         });
-        handle.settle(cancelled());
+        handle.settle(Settled::cancelled());
         assert!(waiter.join().unwrap());
-        assert!(!Handle::new(TaskId(2)).wait(Duration::from_millis(1)));
+        assert!(!Handle::new(TaskId(2), true).wait(Duration::from_millis(1)));
     }
 }

@@ -1,13 +1,14 @@
 //! Random values of a client: its session id, the ids of its tasks (UUIDv7), and the jitter of its backoff.
 
 use crate::clock::Clock;
+use hustings_core::client::Backoff;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{SessionId, TaskId};
 use rand::rngs::{StdRng, SysRng};
-use rand::{Rng, RngExt, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::time::Duration;
 
-/// Seeded by the operating system, since clients with a connection are never simulated.
+/// Seeded by the operating system.
 pub(super) struct Identity {
     random: StdRng,
 }
@@ -38,34 +39,9 @@ impl Identity {
         u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64())
     }
 
-    /// A random duration between half of `d` and `d`, so that many clients do not reconnect at the same time.
-    pub(crate) fn jitter(&mut self, d: Duration) -> Duration {
-        d.mul_f64(self.random.random_range(0.5..=1.0))
-    }
-}
-
-/// Exponential backoff with an upper limit.
-pub(super) struct Backoff {
-    next: Duration,
-}
-
-impl Backoff {
-    const LEAST: Duration = Duration::from_millis(2);
-    const MOST: Duration = Duration::from_millis(200);
-
-    pub(crate) fn new() -> Self {
-        Backoff { next: Self::LEAST }
-    }
-
-    pub(crate) fn reset(&mut self) {
-        self.next = Self::LEAST;
-    }
-
-    /// The next pause, before jitter.
-    pub(crate) fn step(&mut self) -> Duration {
-        let wait = self.next;
-        self.next = (wait * 2).min(Self::MOST);
-        wait
+    /// The next pause of `backoff`, with jitter.
+    pub(crate) fn pause(&mut self, backoff: &mut Backoff) -> Duration {
+        backoff.jittered(self.random.next_u64())
     }
 }
 
@@ -84,15 +60,5 @@ mod tests {
         let millis = (id.as_u128() >> 80) as u64;
         assert!((before..=Clock::wall_us() / 1_000).contains(&millis));
         assert_ne!(identity.session_id(), identity.session_id());
-    }
-
-    #[test]
-    fn back_off_doubles_up_to_its_bound() {
-        let mut backoff = Backoff::new();
-        let waits: Vec<_> = (0..9).map(|_| backoff.step().as_millis()).collect();
-        assert_eq!(waits, [2, 4, 8, 16, 32, 64, 128, 200, 200]);
-        let mut identity = Identity::new().unwrap();
-        let jittered = identity.jitter(Duration::from_millis(100));
-        assert!((50..=100).contains(&jittered.as_millis()));
     }
 }

@@ -36,7 +36,7 @@ impl Client {
         signal: proto::Signal,
         timeout: Duration,
     ) -> Result<proto::SendSignalResponse> {
-        let handle = lock(&self.shared.table).entries.get(&task).map(|entry| entry.handle.clone());
+        let handle = lock(&self.shared.state).session.future(task).cloned();
         if let Some(handle) = &handle {
             let what = || format!("the acceptance of task {task}");
             let answered = tokio::time::timeout(timeout, self.answered(handle)).await;

@@ -1,22 +1,13 @@
-//! The client of a cluster: finds the leader, reconnects, and sends or follows tasks again after a failure.
-//!
-//! ```text
-//!   submit ─▶ table ─batch─▶ Submit stream ─▶ node ─▶ accepted: a majority has stored the task
-//!               ▲                                         │
-//!   handle ◀────┴── settle a batch ◀── Outcomes stream ◀──┘        acknowledge ─▶
-//! ```
-//!
-//! A failure loses nothing: tasks without an answer are sent again with the same ids, and accepted tasks are followed
-//! by id.
+//! The client of a cluster. [`hustings_core::client`] decides about its tasks; this module finds the leader, carries
+//! the streams and large values, lets threads wait, and makes the calls that need no stream.
 
-pub mod answers;
 mod attachments;
 mod blobs;
 mod cancel;
 mod completion;
 mod connection;
 mod control;
-mod exchange;
+mod driver;
 mod flush;
 mod found;
 mod handle;
@@ -30,20 +21,18 @@ mod peers;
 mod reader;
 mod recovery;
 mod refused;
-mod table;
 mod watch;
-mod wire;
 pub mod words;
 
 pub use attachments::Attachments;
 pub use blobs::Upload;
 pub use completion::CompletionQueue;
-pub use handle::{Handle, Phase, Settled};
+pub use handle::{Handle, Phase};
+pub use hustings_core::client::{MAX_BODY, MAX_KEY, MAX_QUEUED_BYTES, Settled, Submitted};
 pub use large_functions::INLINE_FUNCTION;
 pub use parts::SharedPart;
 pub use reader::{Item, Reader};
 pub use recovery::Survey;
-pub use table::{MAX_BODY, MAX_KEY, MAX_QUEUED_BYTES, Submitted};
 
 /// The protobuf messages that a cluster answers with.
 pub mod messages {
@@ -59,13 +48,16 @@ pub mod messages {
 pub use crate::proto::change_schedule_request::Change as ScheduleChange;
 pub use crate::proto::{Refusal, Schedule, TaskSpec};
 
+use crate::clock::Clock;
 use crate::net::address;
 use crate::net::dialling::Dialler;
 use crate::platform::watch::{Sender, channel};
 use crate::platform::{lock, spawn};
 use crate::proto::{Record, StatusResponse};
 use crate::tls::Tls;
+use driver::State;
 use futures::future::BoxFuture;
+use hustings_core::client::{Event, TaskName, wire};
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{FunctionHash, SessionId, TaskId};
@@ -75,10 +67,9 @@ use large_functions::LargeFunctions;
 use peers::{Grpc, Peers};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
-use table::Table;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
 
@@ -110,35 +101,41 @@ impl Default for ClientOptions {
     }
 }
 
+/// What the client knows of its connection.
+#[derive(Default)]
+struct Contact {
+    /// The address of the connected node.
+    connected: Option<String>,
+    /// The last connection error, for messages.
+    trouble: String,
+    /// The state of the quorum while there is no known leader, for messages.
+    leaderless: Option<String>,
+}
+
 /// The state that the background tasks and the callers share.
 struct Shared {
     options: ClientOptions,
     session: SessionId,
     peers: Peers,
     identity: Mutex<Identity>,
-    table: Mutex<Table>,
+    clock: Clock,
+    /// The cluster runs in this process, without streams.
+    is_loopback: bool,
+    state: Mutex<State>,
     /// Wakes threads that wait for space in the table.
     room: Condvar,
     /// Limits concurrent downloads of results.
     fetching: Semaphore,
-    /// Number of handles whose results are being downloaded.
-    fetches: AtomicUsize,
     /// On close, unfinished tasks count as cancelled, since the cluster ends too.
     cancels: AtomicBool,
     tasks_ready: Notify,
     ids_ready: Notify,
-    /// Tasks whose outcome the script has read. The cluster will be told.
+    /// Tasks whose outcome the script has read. They have their own lock, so that a read never waits for a batch.
     read: Mutex<Vec<TaskId>>,
-    deferred: Notify,
+    deadline_moved: Notify,
     /// Closed together with the client, which wakes all waiting tasks.
     closing: Semaphore,
-    connected: Mutex<Option<String>>,
-    /// The last connection error, for messages.
-    trouble: Mutex<String>,
-    /// The state of the quorum while there is no known leader, for messages.
-    leaderless: Mutex<Option<String>>,
-    /// Number of received messages.
-    heard: AtomicU64,
+    contact: Mutex<Contact>,
     records: Mutex<watch::Records>,
     /// Addresses whose history has arrived, or that do not answer.
     histories_read: Sender<BTreeSet<String>>,
@@ -155,24 +152,23 @@ struct Shared {
 impl Shared {
     fn new(options: ClientOptions, seeds: Vec<String>, dialler: Dialler) -> Result<Self> {
         let mut identity = Identity::new()?;
+        let session = identity.session_id();
         Ok(Shared {
-            session: identity.session_id(),
+            session,
             peers: Peers::new(seeds, dialler),
             identity: Mutex::new(identity),
-            table: Mutex::default(),
+            clock: Clock::start(),
+            is_loopback: false,
+            state: Mutex::new(State::new(session)),
             room: Condvar::new(),
             fetching: Semaphore::new(blobs::FETCHED_AT_ONCE),
-            fetches: AtomicUsize::new(0),
             cancels: AtomicBool::new(false),
             tasks_ready: Notify::new(),
             ids_ready: Notify::new(),
             read: Mutex::default(),
-            deferred: Notify::new(),
+            deadline_moved: Notify::new(),
             closing: Semaphore::new(0),
-            connected: Mutex::default(),
-            trouble: Mutex::default(),
-            leaderless: Mutex::default(),
-            heard: AtomicU64::new(0),
+            contact: Mutex::default(),
             records: Mutex::default(),
             histories_read: channel(BTreeSet::new()).0,
             large_functions: LargeFunctions::default(),
@@ -185,9 +181,11 @@ impl Shared {
     }
 
     /// Adopts the rules for arguments, if the connected node reported them.
-    fn heed_rules(&self, rules: Option<found::ValueRules>) {
+    fn heed_rules(self: &Arc<Self>, rules: Option<found::ValueRules>) {
         let payload_bytes = rules.map(|rules| rules.payload_bytes);
-        lock(&self.table).heed_limit(payload_bytes);
+        if let Some(bytes) = payload_bytes {
+            self.handle(Event::PayloadLimit(bytes as usize));
+        }
         if rules.is_some_and(|rules| rules.lists_uploads) {
             self.lists_uploads.store(true, Ordering::Relaxed);
         }
@@ -202,14 +200,14 @@ impl Shared {
             self.lists_uploads.store(true, Ordering::Relaxed);
         }
         let nobody = !found::leads(status) && status.leader_node == 0;
-        *lock(&self.leaderless) = nobody.then(|| found::quorum_of(std::iter::once(status)));
+        lock(&self.contact).leaderless = nobody.then(|| found::quorum_of(std::iter::once(status)));
     }
 
     fn nobody_answers(&self, addresses: &[String]) -> Error {
         if let Some(refused) = self.peers.refusal() {
             return refused;
         }
-        let (trouble, timeout) = (lock(&self.trouble).clone(), self.options.timeout);
+        let (trouble, timeout) = (lock(&self.contact).trouble.clone(), self.options.timeout);
         let asked = addresses.join(", ");
         let detail = format!("no node answered within {timeout:?} at {asked}; {trouble}");
         Error::NoQuorum { detail }
@@ -263,7 +261,7 @@ impl Client {
             found = tokio::time::timeout(shared.options.timeout, shared.find_node(None)) => found,
         };
         let found = found.map_err(|_| shared.nobody_answers(addresses))?;
-        *lock(&shared.connected) = Some(found.address.clone());
+        lock(&shared.contact).connected = Some(found.address.clone());
         shared.heed_rules(found.rules);
         if shared.options.watch {
             spawn(watch::watch_members(shared.clone()));
@@ -277,11 +275,11 @@ impl Client {
     /// Registers a function and returns the hash that tasks refer to. The function is sent with the first task that
     /// needs it.
     pub fn function(&self, name: &str, source: FunctionSource) -> Result<FunctionHash> {
-        lock(&self.shared.table).function(name, source)
+        lock(&self.shared.state).session.functions().register(name, source)
     }
 
     /// Queues a task without blocking. A later refusal by the cluster settles the handle.
-    pub fn try_submit(&self, task: TaskSpec, id: Option<TaskId>) -> Result<Submitted> {
+    pub fn try_submit(&self, task: TaskSpec, id: Option<TaskId>) -> Result<Submitted<Handle>> {
         self.try_submit_with(task, id, &mut None)
     }
 
@@ -291,16 +289,14 @@ impl Client {
         task: TaskSpec,
         id: Option<TaskId>,
         attachments: &mut Option<Box<Attachments>>,
-    ) -> Result<Submitted> {
-        table::check_task(&task)?;
-        if id == Some(TaskId(0)) {
-            return Err(Error::InvalidTaskId { problem: "0 is not an id".into() });
-        }
-        let mut table = lock(&self.shared.table);
-        let idle = table.queue.is_empty();
-        let submitted = table.submit(task, id, attachments, &mut lock(&self.shared.identity))?;
-        let queued = idle && !table.queue.is_empty();
-        drop(table);
+    ) -> Result<Submitted<Handle>> {
+        let generate = || TaskName::Generated(lock(&self.shared.identity).task_id());
+        let name = id.map_or_else(generate, TaskName::Given);
+        let mut state = lock(&self.shared.state);
+        let idle = !state.session.has_tasks();
+        let submitted = state.session.submit(task, name, attachments)?;
+        let queued = idle && state.session.has_tasks();
+        self.shared.perform(state);
         if queued {
             self.shared.tasks_ready.notify_one();
         }
@@ -320,24 +316,21 @@ impl Client {
 
     /// Blocks this thread for at most `at_most` until another task fits.
     pub fn wait_room(&self, at_most: Duration) -> bool {
-        let mut table = lock(&self.shared.table);
-        table.waiting += 1;
-        let full = |table: &mut Table| !table.has_room() && table.closed.is_none();
-        let (mut table, _) = self
+        let mut state = lock(&self.shared.state);
+        state.waiting += 1;
+        let (mut state, _) = self
             .shared
             .room
-            .wait_timeout_while(table, at_most, full)
+            .wait_timeout_while(state, at_most, |state| state.session.is_full())
             .unwrap_or_else(PoisonError::into_inner);
-        table.waiting -= 1;
-        table.has_room()
+        state.waiting -= 1;
+        !state.session.is_full()
     }
 
     /// A handle for a task that any client submitted earlier.
     pub fn future(&self, id: TaskId) -> Result<Arc<Handle>> {
-        let (handle, ask) = lock(&self.shared.table).follow(id)?;
-        if ask {
-            self.shared.ids_ready.notify_one();
-        }
+        let handle = lock(&self.shared.state).session.follow(id)?;
+        self.shared.ids_ready.notify_one();
         Ok(handle)
     }
 
@@ -358,24 +351,22 @@ impl Client {
 
     /// Number of handles without an outcome.
     pub fn pending(&self) -> usize {
-        // Read in this order, so that a task that moves from the table to the downloads is always counted.
-        let open = lock(&self.shared.table).entries.len();
-        open + self.shared.fetches.load(Ordering::Acquire)
+        lock(&self.shared.state).session.pending()
     }
 
     /// The address of the connected node.
     pub fn connected_to(&self) -> Option<String> {
-        lock(&self.shared.connected).clone()
+        lock(&self.shared.contact).connected.clone()
     }
 
     /// The last connection error; empty if there was none.
     pub fn trouble(&self) -> String {
-        lock(&self.shared.trouble).clone()
+        lock(&self.shared.contact).trouble.clone()
     }
 
     /// The state of the quorum while there is no leader; otherwise `None`.
     pub fn leaderless(&self) -> Option<String> {
-        lock(&self.shared.leaderless).clone()
+        lock(&self.shared.contact).leaderless.clone()
     }
 
     /// Replaces the addresses that were given at the start, for a cluster whose nodes move.
@@ -420,18 +411,12 @@ impl Client {
     }
 
     fn begin_close(&self) {
-        let mut table = lock(&self.shared.table);
-        table.closed.get_or_insert(Error::Stopped { what: "client".into() });
-        table.wake_waiting(&self.shared.room);
-        drop(table);
+        self.shared.handle(Event::Closing);
         self.shared.closing.close();
     }
 
     fn check_open(&self) -> Result<()> {
-        match &lock(&self.shared.table).closed {
-            Some(error) => Err(error.clone()),
-            None => Ok(()),
-        }
+        lock(&self.shared.state).session.check_open()
     }
 }
 

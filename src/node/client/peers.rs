@@ -2,9 +2,7 @@
 
 use super::Shared;
 use super::found::{Found, Respondent, leader_in, leads, own_id, quorum_of};
-use super::identity::Backoff;
 use super::refused::NOT_ADMITTED;
-use super::table::MAX_BODY;
 use crate::clock::Clock;
 use crate::net::describe;
 use crate::net::dialling::Dialler;
@@ -15,6 +13,8 @@ use crate::proto::{self, StatusResponse};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use hustings_core::MonotonicTime;
+use hustings_core::client::Backoff;
+use hustings_core::client::MAX_BODY;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{ClusterId, NodeId};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -396,7 +396,7 @@ impl Shared {
     /// Finds the node to connect to; tries until there is one. With `after`, accepts a leader of a later term as soon
     /// as one node knows it.
     pub(crate) async fn find_node(&self, after: Option<u64>) -> Found {
-        let mut backoff = Backoff::new();
+        let mut backoff = Backoff::default();
         let clock = Clock::start();
         let began = clock.now();
         let mut term = after;
@@ -411,15 +411,15 @@ impl Shared {
             match found {
                 Ok(found) => {
                     // What hindered the search is over.
-                    lock(&self.trouble).clear();
+                    lock(&self.contact).trouble.clear();
                     return found;
                 }
-                Err(problem) => *lock(&self.trouble) = problem,
+                Err(problem) => lock(&self.contact).trouble = problem,
             }
             // Nodes normally delay their answer until there is news. If they answered early, pause here instead.
             let kept = clock.now().since(asked) >= ROUND / 2;
             if term.is_none() || (term == asked_term && !kept) {
-                let wait = lock(&self.identity).jitter(backoff.step());
+                let wait = lock(&self.identity).pause(&mut backoff);
                 tokio::time::sleep(wait).await;
             }
         }
@@ -441,7 +441,7 @@ impl Shared {
     async fn find_leader(&self, patient: bool, term: &mut Option<u64>) -> Result<Found, String> {
         let (leader, mut found, silent) = self.peers.ask_hastily(*term).await;
         *term = found.iter().map(|f| f.status.term).max();
-        *lock(&self.leaderless) = match &leader {
+        lock(&self.contact).leaderless = match &leader {
             Some(_) => None,
             None => Some(quorum_of(found.iter().map(|f| &f.status))),
         };

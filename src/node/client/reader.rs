@@ -11,12 +11,12 @@
 //! it fails. A reader without free space requests nothing, which pauses the generator.
 
 use super::handle::Handle;
-use super::identity::Backoff;
 use super::{Client, Shared};
 use crate::content::naming::link;
 use crate::platform::{lock, spawn};
 use crate::proto::{self, TaskState};
 use bytes::Bytes;
+use hustings_core::client::Backoff;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use hustings_core::state::command::{Codec, Payload};
@@ -279,7 +279,7 @@ async fn read_on(shared: Arc<Shared>, inner: Arc<Inner>) {
 
 /// Asks repeatedly where the task runs.
 async fn locate(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
-    let mut backoff = Backoff::new();
+    let mut backoff = Backoff::default();
     loop {
         let found = look(shared, inner.handle.task()).await;
         let wait = match found {
@@ -305,7 +305,7 @@ async fn locate(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
 
 /// Asks a leader with its quorum where the task runs.
 async fn look(shared: &Shared, task: TaskId) -> Option<Place> {
-    let connected = lock(&shared.connected).clone();
+    let connected = lock(&shared.contact).connected.clone();
     let mut asked: Vec<String> = Vec::new();
     for address in connected.into_iter().chain(shared.peers.candidates()) {
         if asked.contains(&address) {
@@ -327,7 +327,7 @@ async fn look(shared: &Shared, task: TaskId) -> Option<Place> {
 
 /// Requests items from the node that runs the task while there is space for them.
 async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
-    let mut backoff = Backoff::new();
+    let mut backoff = Backoff::default();
     loop {
         let place = lock(&whereabouts.place).clone();
         let Some(place) = place else {

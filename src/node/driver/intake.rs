@@ -1,7 +1,7 @@
-//! Checks submitted tasks and functions against this node's limits.
+//! Reads the messages of a client's streams, and checks tasks and functions against this node's limits.
 
 use crate::clock::Clock;
-use crate::net::wire::{MAX_NAME, check_name};
+use crate::net::wire::{MAX_NAME, check_name, session_id, task_ids};
 use crate::proto as pb;
 use crate::runner::frame::MAX_FUNCTION;
 use hustings_core::config::Limits;
@@ -51,6 +51,23 @@ pub fn check(
         }
     }
     (Event::FromClient { session, message: FromClient::Submit { functions, tasks } }, rejected)
+}
+
+/// Reads a message of an Outcomes stream.
+pub fn subscriptions(
+    request: &pb::OutcomesRequest,
+) -> Result<(SessionId, Vec<FromClient>), Status> {
+    let (session, mut messages) = (session_id(&request.session_id)?, Vec::new());
+    if request.confirms_downloads || !request.downloaded.is_empty() {
+        messages.push(FromClient::Downloaded(task_ids(&request.downloaded)?));
+    }
+    if !request.follow.is_empty() {
+        messages.push(FromClient::Follow(task_ids(&request.follow)?));
+    }
+    if !request.acknowledge.is_empty() {
+        messages.push(FromClient::Acknowledge(task_ids(&request.acknowledge)?));
+    }
+    Ok((session, messages))
 }
 
 /// Reads a task from a client's message and checks it.

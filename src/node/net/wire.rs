@@ -19,9 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
-/// Maximum length of a progress note in bytes.
-pub(crate) const MAX_NOTE: usize = 1_024;
-
 pub fn task_id(bytes: &[u8]) -> Result<TaskId, Status> {
     task::task_id(bytes).map_err(Status::invalid_argument)
 }
@@ -283,11 +280,7 @@ fn progress_out((task, token, progress): &(TaskId, FencingToken, Progress)) -> p
 
 /// Reads the progress of an attempt. Invalid numbers become 0, and a long note is cut.
 pub(crate) fn progress_in(told: pb::Progress) -> Result<(TaskId, FencingToken, Progress), Status> {
-    let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
-    let mut note = told.note;
-    note.truncate((0..=MAX_NOTE).rev().find(|at| note.is_char_boundary(*at)).unwrap_or(0));
-    let progress = Progress { done: number(told.done), total: number(told.total), note };
-    Ok((task_id(&told.task_id)?, FencingToken(told.token), progress))
+    Ok((task_id(&told.task_id)?, FencingToken(told.token), Progress::from_proto(told)))
 }
 
 pub fn client_progress_out(task: TaskId, progress: Progress) -> pb::Progress {

@@ -152,13 +152,8 @@ impl ClientStreams {
                 outbox.closed().await;
                 break;
             };
-            let ids = wire::session_id(&request.session_id).and_then(|session| {
-                let lists = [&request.follow, &request.acknowledge, &request.downloaded];
-                let [follow, acknowledge, downloaded] = lists.map(|list| wire::task_ids(list));
-                Ok((session, follow?, acknowledge?, downloaded?))
-            });
-            let (session, follow, acknowledge, downloaded) = match ids {
-                Ok(ids) => ids,
+            let (session, messages) = match intake::subscriptions(&request) {
+                Ok(read) => read,
                 Err(status) => {
                     let _ = outbox.try_send(Err(status));
                     break;
@@ -168,21 +163,8 @@ impl ClientStreams {
                 open = Some(session);
                 self.driver.tell(Input::OutcomesOpened(session, stream, outbox.clone()));
             }
-            if request.confirms_downloads || !downloaded.is_empty() {
-                self.driver.handle(Event::FromClient {
-                    session,
-                    message: FromClient::Downloaded(downloaded),
-                });
-            }
-            if !follow.is_empty() {
-                self.driver
-                    .handle(Event::FromClient { session, message: FromClient::Follow(follow) });
-            }
-            if !acknowledge.is_empty() {
-                self.driver.handle(Event::FromClient {
-                    session,
-                    message: FromClient::Acknowledge(acknowledge),
-                });
+            for message in messages {
+                self.driver.handle(Event::FromClient { session, message });
             }
         }
         if let Some(session) = open {

@@ -1,0 +1,137 @@
+//! The Outcomes stream of a client: follows tasks, applies their outcomes and acknowledges them.
+
+use super::table::{Entry, Stage};
+use super::{Effect, Future, Session, Settled, wire};
+use crate::error::Error;
+use crate::ids::{NodeId, TaskId};
+use crate::messages::Progress;
+use crate::proto::{self as pb, OutcomesRequest, OutcomesResponse};
+use crate::task::{Outcome, Payload};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Maximum number of ids in one message.
+const BATCH_IDS: usize = 4_096;
+/// Maximum number of acknowledgements to repeat after a reconnect.
+const REPEATED_ACKNOWLEDGEMENTS: usize = 8_192;
+
+/// The tasks whose outcomes the cluster need not keep for this client.
+#[derive(Default)]
+pub(super) struct Acknowledgements {
+    unsent: Vec<TaskId>,
+    sent: VecDeque<TaskId>,
+}
+
+impl Acknowledgements {
+    pub(super) fn add(&mut self, tasks: Vec<TaskId>) {
+        self.unsent.extend(tasks);
+    }
+
+    /// Sends the last ones again, since their messages may have been lost.
+    pub(super) fn repeat(&mut self) {
+        self.unsent.extend(self.sent.drain(..));
+    }
+
+    fn take(&mut self) -> Vec<TaskId> {
+        let batch = take_batch(&mut self.unsent);
+        self.sent.extend(&batch);
+        self.sent.drain(..self.sent.len().saturating_sub(REPEATED_ACKNOWLEDGEMENTS));
+        batch
+    }
+}
+
+impl<F: Future> Session<F> {
+    /// The first message of each Outcomes stream, which opens it even if there is nothing to follow.
+    pub fn hello(&self) -> OutcomesRequest {
+        let session_id = self.id.clone();
+        OutcomesRequest { session_id, confirms_downloads: true, ..OutcomesRequest::default() }
+    }
+
+    /// True if there is a message for the Outcomes stream.
+    pub fn has_ids(&self) -> bool {
+        let lists = [&self.connection.follow, &self.acknowledgements.unsent, &self.downloads.ended];
+        lists.iter().any(|list| !list.is_empty())
+    }
+
+    /// The next message for the Outcomes stream.
+    pub fn flush_ids(&mut self) -> Option<OutcomesRequest> {
+        self.has_ids().then(|| OutcomesRequest {
+            session_id: self.id.clone(),
+            follow: wire::ids_bytes(&take_batch(&mut self.connection.follow)),
+            acknowledge: wire::ids_bytes(&self.acknowledgements.take()),
+            confirms_downloads: false,
+            downloaded: wire::ids_bytes(&take_batch(&mut self.downloads.ended)),
+        })
+    }
+
+    pub(super) fn on_outcomes(&mut self, message: OutcomesResponse) {
+        self.connection.has_old_stream = false;
+        message.outcomes.into_iter().for_each(|outcome| self.on_outcome(outcome));
+        for progress in message.progress {
+            let Some(id) = TaskId::from_bytes(&progress.task_id) else { continue };
+            let progress = Progress::from_proto(progress);
+            let effect =
+                |entry: &Entry<F>| Effect::Progress(entry.future.clone(), progress.clone());
+            self.output.extend(self.table.with_joined(id).map(effect));
+        }
+        wire::parse_ids(&message.unknown).into_iter().for_each(|id| self.on_unknown(id));
+    }
+
+    fn on_outcome(&mut self, message: pb::Outcome) {
+        let Some(id) = TaskId::from_bytes(&message.task_id) else { return };
+        // Skip outcomes of a kind that this version does not know; a newer client may ask for them.
+        let Ok(outcome) = Outcome::from_proto(message.result) else { return };
+        let blob = if let Outcome::Value(Payload { blob, .. }) = outcome { blob } else { None };
+        let (attempts, node, output) = (message.attempts, NodeId(message.node), message.output);
+        let settled = Settled::Outcome { outcome, attempts, node, output };
+        let futures = self.finish(id).into_iter().map(|entry| entry.future);
+        let Some(blob) = blob else {
+            return self
+                .output
+                .extend(futures.map(|future| Effect::Settle(future, settled.clone())));
+        };
+        // The result of a future that the program has dropped is not downloaded.
+        let wanted = futures.filter(|future| Arc::strong_count(future) > 1 || future.is_watched());
+        let download = self.downloads.start(id, settled, wanted.collect());
+        self.output.extend(download.map(|id| Effect::Download(id, blob)));
+    }
+
+    fn on_unknown(&mut self, id: TaskId) {
+        // Only accepted tasks are followed. A task that is still being sent gets its answer on the Submit stream.
+        if let Some(entry) = self.table.get_mut(id).filter(|entry| entry.stage != Stage::Accepted) {
+            // If that answer says that the task exists, its outcome is requested again.
+            entry.resent = true;
+            return;
+        }
+        for entry in self.finish(id) {
+            let task = id.to_string();
+            let error = match entry.is_own() {
+                true => Error::TaskForgotten { task },
+                false => Error::TaskNotFound { task },
+            };
+            self.output.push_back(Effect::Settle(entry.future, Settled::Failed(error)));
+        }
+    }
+
+    pub(super) fn on_cancelled(&mut self, ids: Vec<TaskId>) {
+        for &id in &ids {
+            for entry in self.finish(id) {
+                self.output.push_back(Effect::Settle(entry.future, Settled::cancelled()));
+            }
+        }
+        self.acknowledgements.add(ids);
+    }
+
+    /// Removes a task that has ended, and those that joined it.
+    fn finish(&mut self, id: TaskId) -> Vec<Entry<F>> {
+        let entries = self.table.remove_with_joined(id);
+        if entries.iter().any(|entry| entry.stage == Stage::Sent) {
+            self.connection.overtaken.insert(id);
+        }
+        entries
+    }
+}
+
+fn take_batch(list: &mut Vec<TaskId>) -> Vec<TaskId> {
+    list.split_off(list.len().saturating_sub(BATCH_IDS))
+}

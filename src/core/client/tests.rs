@@ -1,0 +1,141 @@
+//! Single orders of a client's events. The simulator tries random ones against real nodes.
+
+use super::*;
+use crate::ids::BlobRef;
+use crate::proto::{self as pb, Refusal};
+
+const ID: TaskId = TaskId(7);
+const START: MonotonicTime = MonotonicTime(0);
+
+struct Plain;
+enum NoAttachments {}
+
+impl Future for Plain {
+    type Attachments = NoAttachments;
+
+    fn new(_: TaskId, _: bool) -> Self {
+        Plain
+    }
+
+    fn is_watched(&self) -> bool {
+        false
+    }
+}
+
+impl Attachments for NoAttachments {
+    fn bytes(&self) -> usize {
+        match *self {}
+    }
+
+    fn inputs(&self) -> impl Iterator<Item = (TaskId, Option<&Settled>)> {
+        std::iter::empty()
+    }
+
+    fn add_value(&mut self, _: Option<BlobRef>, _: Bytes) -> BlobRef {
+        match *self {}
+    }
+}
+
+fn connected() -> Session<Plain> {
+    let mut session = Session::new(SessionId(1));
+    session.handle(START, Event::Connected { is_in_task: false });
+    session
+}
+
+fn submit(session: &mut Session<Plain>, id: TaskId, payload: &'static str) -> Arc<Plain> {
+    let task =
+        TaskSpec { function_name: "f".into(), payload: payload.into(), ..Default::default() };
+    match session.submit(task, TaskName::Given(id), &mut None).unwrap() {
+        Submitted::Queued(future) => future,
+        Submitted::Full(_) => panic!("the table is nearly empty"),
+    }
+}
+
+fn step(session: &mut Session<Plain>, now: MonotonicTime, event: Event) -> Vec<Effect<Plain>> {
+    session.handle(now, event);
+    std::iter::from_fn(|| session.poll_output()).collect()
+}
+
+fn accepted(id: TaskId) -> Event {
+    Event::Answers(pb::SubmitResponse { accepted: wire::ids_bytes(&[id]), ..Default::default() })
+}
+
+fn rejected(refusal: Refusal) -> Event {
+    let (task_id, refusal) = (wire::id_bytes(ID), refusal.into());
+    let rejected = vec![pb::Rejection { task_id, refusal, ..Default::default() }];
+    Event::Answers(pb::SubmitResponse { rejected, ..Default::default() })
+}
+
+#[test]
+fn an_answer_that_its_outcome_overtook_is_not_taken_for_the_next_submission() {
+    let mut session = connected();
+    submit(&mut session, ID, "first");
+    assert!(session.flush_tasks().is_some());
+    step(&mut session, START, Event::Cancelled(vec![ID]));
+    let second = submit(&mut session, ID, "second");
+    assert!(session.flush_tasks().is_none(), "it waits for the answer to the first");
+    assert!(step(&mut session, START, accepted(ID)).is_empty());
+    assert!(session.flush_tasks().is_some());
+    let effects = step(&mut session, START, rejected(Refusal::IdConflict));
+    assert!(matches!(&effects[..], [Effect::Refuse(future, _)] if Arc::ptr_eq(future, &second)));
+}
+
+#[test]
+fn a_conflict_does_not_refuse_the_next_submission_of_its_id() {
+    let mut session = connected();
+    let _refused = submit(&mut session, ID, "wrong");
+    assert!(session.flush_tasks().is_some());
+    assert_eq!(step(&mut session, START, rejected(Refusal::IdConflict)).len(), 1);
+    submit(&mut session, ID, "right");
+    assert!(session.flush_tasks().is_some());
+}
+
+#[test]
+fn a_new_connection_sends_unanswered_tasks_in_order_and_follows_accepted_ones() {
+    let mut session = connected();
+    let [a, b, c] = [9, 3, 5].map(TaskId);
+    for id in [a, b, c] {
+        submit(&mut session, id, "x");
+    }
+    session.flush_tasks();
+    step(&mut session, START, accepted(b));
+    assert_eq!(session.unanswered().collect::<Vec<_>>(), [(0, a), (2, c)]);
+    let effects = step(&mut session, START, Event::Disconnected { has_successor: false });
+    assert!(matches!(effects[..], [Effect::Control(Control::Reconnect { after: Duration::ZERO })]));
+    assert_eq!(session.next_deadline(), None);
+    step(&mut session, START, Event::Connected { is_in_task: false });
+    let sent = session.flush_tasks().unwrap().tasks.into_iter().map(|task| task.task_id);
+    assert_eq!(sent.collect::<Vec<_>>(), wire::ids_bytes(&[a, c]));
+    assert_eq!(session.flush_ids().unwrap().follow, wire::ids_bytes(&[b]));
+}
+
+#[test]
+fn a_deferred_task_is_sent_again_after_a_pause_and_a_probe() {
+    let mut session = connected();
+    submit(&mut session, ID, "x");
+    session.flush_tasks();
+    step(&mut session, START, rejected(Refusal::NotLeader));
+    let due = session.next_deadline().unwrap();
+    assert!(START < due && due <= START.after(Duration::from_millis(2)));
+    let effects = step(&mut session, due, Event::TimerFired);
+    assert!(matches!(effects[..], [Effect::Control(Control::Probe { is_silent: false })]));
+    assert!(session.flush_tasks().is_none());
+    step(&mut session, due, Event::Probed { has_answered: true });
+    assert!(session.flush_tasks().is_some());
+}
+
+#[test]
+fn a_silent_node_is_probed_at_growing_intervals_and_left_after_three_misses() {
+    let mut session = connected();
+    submit(&mut session, ID, "x");
+    let mut probes = Vec::new();
+    while probes.len() < 3 {
+        let now = session.next_deadline().unwrap();
+        if !step(&mut session, now, Event::TimerFired).is_empty() {
+            let effects = step(&mut session, now, Event::Probed { has_answered: false });
+            let leaves = matches!(effects[..], [Effect::Control(Control::Disconnect)]);
+            probes.push((now.0 / 1_000, leaves));
+        }
+    }
+    assert_eq!(probes, [(100, false), (300, false), (700, true)]);
+}

@@ -1,0 +1,91 @@
+//! Drives the client's state machine from any thread, and performs its effects.
+
+use super::attachments::upload_again;
+use super::blobs::download;
+use super::flush::Flushes;
+use super::{Handle, Shared};
+use crate::platform::{lock, spawn};
+use crate::proto::OutcomesRequest;
+use hustings_core::client::{Control, Effect, Event, Session};
+use hustings_core::ids::SessionId;
+use std::sync::{Arc, MutexGuard};
+
+/// The state machine, and the callers that wait for it.
+pub(super) struct State {
+    pub session: Session<Handle>,
+    pub flushes: Flushes,
+    /// Number of threads that wait for room.
+    pub waiting: u32,
+}
+
+impl State {
+    pub(super) fn new(session: SessionId) -> Self {
+        State { session: Session::new(session), flushes: Flushes::default(), waiting: 0 }
+    }
+}
+
+impl Shared {
+    /// Passes an event to the state machine. Returns the effect on the connection, for the events that have one.
+    pub(super) fn handle(self: &Arc<Self>, event: Event) -> Option<Control> {
+        let mut state = lock(&self.state);
+        let deadline = state.session.next_deadline();
+        // Tasks that wait to share a message leave with the next answer, and acknowledgements with the next outcome.
+        let is_outcome = matches!(event, Event::Outcomes(_));
+        if let Event::Closed { .. } = event {
+            state.flushes.abort();
+        }
+        state.session.handle(self.clock.now(), event);
+        let session = &state.session;
+        let wakeups = [
+            (!is_outcome && session.has_tasks(), &self.tasks_ready),
+            (is_outcome || session.has_ids(), &self.ids_ready),
+            (session.next_deadline() < deadline, &self.deadline_moved),
+        ];
+        let control = self.perform(state);
+        for (_, task) in wakeups.into_iter().filter(|(is_due, _)| *is_due) {
+            task.notify_one();
+        }
+        control
+    }
+
+    /// Performs the pending effects. Handles settle after the lock is released, since their callbacks may submit.
+    pub(super) fn perform(self: &Arc<Self>, mut state: MutexGuard<'_, State>) -> Option<Control> {
+        let State { session, flushes, waiting } = &mut *state;
+        let (mut settlements, mut control) = (Vec::new(), None);
+        while let Some(effect) = session.poll_output() {
+            match effect {
+                Effect::Accept { future, joined } => future.accept(joined),
+                Effect::Progress(handle, progress) => handle.note_progress(progress),
+                Effect::Settle(handle, settled) => settlements.push((handle, settled)),
+                Effect::Refuse(handle, settled) => {
+                    flushes.refuse(handle.clone());
+                    settlements.push((handle, settled));
+                }
+                // A cluster in this process has no transfers.
+                Effect::Upload(_) | Effect::Download(..) if self.is_loopback => {}
+                Effect::Upload(task) => drop(spawn(upload_again(self.clone(), task))),
+                Effect::Download(id, blob) => drop(spawn(download(self.clone(), id, blob))),
+                Effect::Control(next) => control = Some(next),
+            }
+        }
+        flushes.wake(|| session.unanswered().next().map(|(position, _)| position));
+        if *waiting > 0 && !session.is_full() {
+            self.room.notify_all();
+        }
+        drop(state);
+        for (handle, settled) in settlements {
+            handle.settle(settled);
+        }
+        control
+    }
+
+    /// The next message for the Outcomes stream, with the outcomes that the script has read meanwhile.
+    pub(super) fn flush_ids(&self) -> Option<OutcomesRequest> {
+        let read = std::mem::take(&mut *lock(&self.read));
+        let session = &mut lock(&self.state).session;
+        if !read.is_empty() {
+            session.handle(self.clock.now(), Event::Read(read));
+        }
+        session.flush_ids()
+    }
+}
