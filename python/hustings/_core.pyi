@@ -16,9 +16,8 @@ _R = TypeVar("_R")
 _Answer = tuple[bool, str, Any, str, str, str, tuple[str, ...], int | None]
 
 __all__ = [
+    "MAX_ACTION_BYTES",
     "SYSTEM",
-    "VIEW_DOCUMENT",
-    "VIEW_ICON",
     "VIEW_MODULE",
     "VIEW_STYLE",
     "Call",
@@ -80,10 +79,29 @@ VIEW_STYLE: str
 """Its style sheet."""
 SYSTEM: str
 """``"linux"``, ``"macos"`` or ``"windows"``: whose implementations are used."""
-VIEW_DOCUMENT: str
-"""Its HTML."""
-VIEW_ICON: str
-"""Its icon, an SVG."""
+MAX_ACTION_BYTES: int
+"""The largest body of a request from the page's buttons."""
+
+@final
+class PageServer:
+    """Serves the live page on loopback. Without a ``key`` it refuses all actions."""
+
+    def __new__(cls, port: int, key: str | None) -> PageServer: ...
+    @property
+    def address(self) -> str: ...
+    def next_request(self, timeout: float) -> PageRequest | None:
+        """Wait for a request that passed the guard; ``None`` after the timeout or ``close``."""
+    def close(self) -> None: ...
+
+@final
+class PageRequest:
+    """A request of the live page. Its parameters and its reply are JSON; an error is text."""
+
+    @property
+    def what(self) -> str: ...
+    @property
+    def parameters(self) -> str: ...
+    def reply(self, text: str, *, is_error: bool = False) -> None: ...
 
 def check_history(rows: Iterable[Mapping[str, Any]], whole: bool = True) -> dict[str, Any]:
     """Judges a history of tasks by what clients and nodes saw; blocks without the GIL.

@@ -17,6 +17,7 @@ mod logs;
 mod node;
 mod outcome;
 mod outlet;
+mod page;
 mod parts;
 mod pauses;
 mod records;
@@ -64,6 +65,8 @@ mod _core {
     #[pymodule_export]
     use super::outcome::set_codec_hooks;
     #[pymodule_export]
+    use super::page::{PageRequest, PageServer};
+    #[pymodule_export]
     use super::parts::Part;
     #[pymodule_export]
     use super::pauses::{
@@ -102,8 +105,7 @@ mod _core {
         super::runtime::watch_forks();
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
-        module.add("VIEW_DOCUMENT", hustings_node::dashboard::DOCUMENT)?;
-        module.add("VIEW_ICON", hustings_node::dashboard::ICON)?;
+        module.add("MAX_ACTION_BYTES", hustings_node::dashboard::MAX_ACTION_BYTES)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

@@ -62,7 +62,7 @@ impl Cause {
     pub const DELAYED: Cause = Cause(Cow::Borrowed("delayed"));
     pub const LOSSY: Cause = Cause(Cow::Borrowed("lossy"));
 
-    // Faults of a simulated disk.
+    // Faults of a disk.
     pub const DISK_FAILED: Cause = Cause(Cow::Borrowed("disk_failed"));
     pub const DISK_MENDED: Cause = Cause(Cow::Borrowed("disk_mended"));
     pub const POWER_CUT: Cause = Cause(Cow::Borrowed("power_cut"));
@@ -72,6 +72,13 @@ impl Cause {
     pub const SLOW_DISK: Cause = Cause(Cow::Borrowed("slow_disk"));
     pub const HUNG_DISK: Cause = Cause(Cow::Borrowed("hung_disk"));
     pub const REFUSED_TO_START: Cause = Cause(Cow::Borrowed("refused_to_start"));
+
+    /// The cause of a failure of storage, from the operating system's words.
+    pub fn of_storage_error(text: &str) -> Cause {
+        let text = text.to_lowercase();
+        let is_full = ["no space", "disk full", "quota"].iter().any(|words| text.contains(words));
+        if is_full { Cause::FULL } else { Cause::DISK_FAILED }
+    }
 
     /// Empty if the row has no cause.
     pub fn as_str(&self) -> &str {
@@ -136,6 +143,9 @@ impl Fields {
                 let ends = [" key=", " on ", ": "].into_iter().filter_map(|mark| detail.find(mark));
                 named(&detail[..ends.min().unwrap_or(detail.len())])
             }
+            "storage_failed" => {
+                Fields { cause: Cause::of_storage_error(detail), ..Fields::default() }
+            }
             "fault" => {
                 let (words, sides) = detail.split_once(':').unwrap_or((detail, ""));
                 let cause = Cause(words.replace(' ', "_").into());
@@ -160,6 +170,9 @@ impl Fields {
     /// The fields of a row from a node of any release.
     pub fn of(row: &pb::Record) -> Fields {
         let Some(fields) = &row.fields else { return Fields::from_text(&row.kind, &row.detail) };
+        if row.kind == "storage_failed" && fields.cause.is_empty() {
+            return Fields::from_text(&row.kind, &row.detail);
+        }
         Fields {
             cause: Cause(fields.cause.clone().into()),
             name: fields.name.clone(),

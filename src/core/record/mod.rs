@@ -41,7 +41,7 @@ pub enum RecordKind {
     ScoreCorrected,
     /// Number of tasks on a node, four times a second: `subject`; `value`: queued and running tasks.
     Loaded,
-    /// The storage of this node failed (`detail`), and the node stops.
+    /// The storage of this node failed or is full (`cause`), and the node stops.
     StorageFailed,
     /// This node's disk hangs or is full (`cause`), or is well again (no `cause`).
     DiskChanged,

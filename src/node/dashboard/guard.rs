@@ -1,5 +1,5 @@
-//! Decides which HTTP requests are answered: only read requests that are addressed to this machine and do not come from
-//! another site's page.
+//! Decides which HTTP requests are answered: only those that are addressed to this machine and do not come from
+//! another site's page, and that either read or have the secret for actions.
 //!
 //! Browsers do not let a page of another site read these answers, unless the site's own name resolves to this machine
 //! (DNS rebinding). In that case the browser sends the site's name as the host, and this guard refuses it.
@@ -8,6 +8,7 @@ use hyper::header::HOST;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 use std::net::{IpAddr, Ipv6Addr};
+use subtle::ConstantTimeEq;
 
 /// The paths of health checks.
 pub(crate) const HEALTH: [&str; 2] = ["/healthz", "/readyz"];
@@ -28,11 +29,12 @@ pub(crate) struct Refused {
     pub remedy: &'static str,
 }
 
-/// Refuses requests that are not meant for this server.
-pub(crate) fn check(request: &Parts, names: Names) -> Result<(), Refused> {
+/// Refuses requests that are not meant for this server. Actions need its `key`.
+pub(crate) fn check(request: &Parts, names: Names, key: Option<&str>) -> Result<(), Refused> {
     // HAProxy's checks use OPTIONS unless they are told otherwise.
     let is_check = request.method == Method::OPTIONS && HEALTH.contains(&request.uri.path());
-    if !is_check && ![Method::GET, Method::HEAD].contains(&request.method) {
+    let key = key.filter(|_| request.method == Method::POST && request.uri.path() == "/act");
+    if !is_check && key.is_none() && ![Method::GET, Method::HEAD].contains(&request.method) {
         let remedy = "this server is for reading only: GET or HEAD";
         return Err(Refused { status: StatusCode::METHOD_NOT_ALLOWED, remedy });
     }
@@ -54,7 +56,18 @@ pub(crate) fn check(request: &Parts, names: Names) -> Result<(), Refused> {
         let remedy = "pages of other sites may not read this one";
         return Err(Refused { status: StatusCode::FORBIDDEN, remedy });
     }
-    Ok(())
+    let Some(key) = key else { return Ok(()) };
+    let origin = header("origin").and_then(|origin| origin.strip_prefix("http://"));
+    let is_own = origin.is_some() && origin == host;
+    let given = header("x-hustings-key").unwrap_or_default();
+    let remedy = if !is_own || header("sec-fetch-site").is_some_and(|site| site != "same-origin") {
+        "only this page's own buttons may do that"
+    } else if !bool::from(given.as_bytes().ct_eq(key.as_bytes())) {
+        "open the page at the whole address that its script printed, with #key="
+    } else {
+        return Ok(());
+    };
+    Err(Refused { status: StatusCode::FORBIDDEN, remedy })
 }
 
 /// True for `localhost` or an IP address, with or without a port.
@@ -83,7 +96,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        check(&parts, names).map_or_else(|refused| refused.status.as_u16(), |()| 200)
+        check(&parts, names, None).map_or_else(|refused| refused.status.as_u16(), |()| 200)
     }
 
     #[test]
@@ -128,9 +141,9 @@ mod tests {
         check("/", &[here, here], 403);
         let mut probe =
             Request::get("/").version(Version::HTTP_10).body(()).unwrap().into_parts().0;
-        assert!(super::check(&probe, Names::Loopback).is_ok());
+        assert!(super::check(&probe, Names::Loopback, None).is_ok());
         probe.headers.insert(HOST, "evil.example".parse().unwrap());
-        assert!(super::check(&probe, Names::Loopback).is_err());
+        assert!(super::check(&probe, Names::Loopback, None).is_err());
         check("/events", &[here, ("sec-fetch-site", "same-origin")], 200);
         check("/events", &[here, ("sec-fetch-site", "cross-site")], 403);
         check("/", &[here, ("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "navigate")], 200);

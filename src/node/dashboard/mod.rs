@@ -4,18 +4,23 @@
 //!   socket ──▶ server (limits) ──▶ guard (method, host, origin) ──▶ scrape, or page ──▶ feed ──▶ a client of the cluster
 //! ```
 //!
-//! Each server has its own listener, on loopback by default, and accepts only GET and HEAD.
+//! Each server has its own listener, on loopback by default, and accepts only GET and HEAD. A script
+//! serves the page of its own cluster with the same server and guard; see `script.rs`.
 
 mod answer;
+mod events;
 mod feed;
+mod files;
 mod guard;
 mod page;
 mod scrape;
+mod script;
 mod server;
 mod trouble;
 
-pub use page::{DOCUMENT, ICON, MODULE, STYLE};
+pub use files::{MODULE, STYLE};
 pub(crate) use scrape::Scrape;
+pub use script::{MAX_ACTION_BYTES, Question, ScriptServer};
 pub use trouble::{Texts, answer as answer_page};
 
 use crate::client;

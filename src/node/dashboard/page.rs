@@ -1,51 +1,27 @@
-//! The dashboard: one page with its script and style, and the requests that it makes for events, tasks, failures and
-//! explanations.
+//! The dashboard of a node: answers the page's requests for events, tasks, failures and explanations.
 
 use super::answer::{self, Answer, JSON};
 use super::feed::{Feed, Viewer};
 use super::server::{Line, Site};
 use super::trouble::{self, Parameters, Texts, task_id};
+use super::{events, files};
 use crate::client::json;
 use crate::client::messages::TaskInfo;
 use crate::client::words;
 use crate::clock::Clock;
-use crate::platform::spawn;
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt, StreamBody};
+use futures::{FutureExt, StreamExt};
 use hustings_core::error::Error;
 use hyper::StatusCode;
-use hyper::body::Frame;
+use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, mpsc};
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::sync::Mutex;
 
-/// The page's JavaScript module; the notebook widget uses it too. Its parts are one text, since a widget has only one.
-/// `view.js` comes last, because it begins to draw.
-pub const MODULE: &str = concat!(
-    include_str!("page/trouble.js"),
-    include_str!("page/classroom.js"),
-    include_str!("page/view.js")
-);
-/// The page's style sheet; the notebook widget uses it too.
-pub const STYLE: &str = concat!(
-    include_str!("page/view.css"),
-    include_str!("page/trouble.css"),
-    include_str!("page/classroom.css")
-);
-pub const DOCUMENT: &str = include_str!("page/index.html");
-pub const ICON: &str = include_str!("page/icon.svg");
-/// A viewer is disconnected if it takes longer than this for one message.
-const SLOW: Duration = Duration::from_secs(20);
-/// A stream without news sends a comment this often, to keep the connection open.
-const PULSE: Duration = Duration::from_secs(10);
 /// Maximum number of tasks in one list.
 const LISTED: u32 = 100;
 /// Longest time for the cluster to answer a request.
@@ -90,17 +66,13 @@ impl Page {
 }
 
 impl Site for Page {
-    fn answer(&self, request: Parts, line: Arc<Line>) -> BoxFuture<'static, Answer> {
+    fn answer(&self, request: Parts, _: Incoming, line: Arc<Line>) -> BoxFuture<'static, Answer> {
         if request.uri.path() == "/about" {
             return std::future::ready(self.about()).boxed();
         }
         let (feed, trouble, texts) = (self.feed.clone(), self.trouble.clone(), self.about.texts);
         async move {
             match request.uri.path() {
-                "/" => answer::whole("text/html; charset=utf-8", DOCUMENT),
-                "/view.js" => answer::whole("text/javascript; charset=utf-8", MODULE),
-                "/view.css" => answer::whole("text/css; charset=utf-8", STYLE),
-                "/icon.svg" => answer::whole("image/svg+xml", ICON),
                 "/events" => stream(&feed, line),
                 "/tasks" => tasks(&feed, request.uri.query().unwrap_or(""), texts).await,
                 "/why" => why(&feed, request.uri.query().unwrap_or(""), texts).await,
@@ -112,42 +84,16 @@ impl Site for Page {
                     let query = request.uri.query().unwrap_or("");
                     told_answer(ask(&feed, "task", query, texts).await)
                 }
-                _ => answer::not_found("/"),
+                path => files::get(path),
             }
         }
         .boxed()
     }
 }
 
-/// Sends server-sent events (WHATWG HTML, section 9.2). The next message is created only after the last one was sent.
 fn stream(feed: &Arc<Feed>, line: Arc<Line>) -> Answer {
-    let Some(mut viewer) = feed.seat() else {
-        let text = format!("{} viewers watch this node already", super::feed::VIEWERS);
-        return answer::sentence(StatusCode::SERVICE_UNAVAILABLE, text);
-    };
-    line.stream();
-    let (messages, taken) = mpsc::channel::<Bytes>(1);
-    spawn(async move {
-        loop {
-            let message = next_message(&mut viewer, &messages).await;
-            let Some(message) = message else { return };
-            if tokio::time::timeout(SLOW, messages.send(message)).await.is_err() {
-                return line.cut();
-            }
-        }
-    });
-    let frames = ReceiverStream::new(taken).map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
-    answer::of(StatusCode::OK, "text/event-stream", BodyExt::boxed(StreamBody::new(frames)))
-}
-
-/// Returns `None` if the viewer has disconnected.
-async fn next_message(viewer: &mut Viewer, messages: &mpsc::Sender<Bytes>) -> Option<Bytes> {
-    tokio::select! {
-        biased;
-        () = messages.closed() => None,
-        news = viewer.news() => Some(Bytes::from(format!("data: {news}\n\n"))),
-        () = tokio::time::sleep(PULSE) => Some(Bytes::from_static(b":\n\n")),
-    }
+    let next = |mut viewer: Viewer| async move { Some((viewer.news().await, viewer)) };
+    events::stream(feed.seat().map(|viewer| futures::stream::unfold(viewer, next).boxed()), line)
 }
 
 /// JSON, or why there is none.
@@ -250,7 +196,7 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// All parameters, unescaped as forms are (WHATWG URL, section 5.1).
-fn parameters(query: &str) -> Parameters {
+pub(super) fn parameters(query: &str) -> Parameters {
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     pairs.map(|(name, value)| (name.to_owned(), unescape(value))).collect()
 }
@@ -297,28 +243,6 @@ mod tests {
             "+199c1f0-1d2b-7abc-8def-0123456789ab",
         ] {
             assert_eq!(task_id(bad), None, "{bad:?}");
-        }
-    }
-
-    #[test]
-    fn the_page_has_nothing_inline_and_builds_text_only() {
-        for inline in
-            ["<style", "style=", "onclick", "onload", "javascript:", "http://", "https://"]
-        {
-            assert!(!DOCUMENT.contains(inline), "{inline}");
-        }
-        assert_eq!(DOCUMENT.matches("<script").count(), 1);
-        assert!(DOCUMENT.contains("<script type=\"module\" src=\"/view.js\"></script>"));
-        let builds = [
-            "innerHTML",
-            "outerHTML",
-            "insertAdjacentHTML",
-            "document.write",
-            "eval(",
-            "Function(",
-        ];
-        for markup in builds {
-            assert!(!MODULE.contains(markup), "{markup}");
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::metrics::{CONTENT_TYPE, Metrics};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
+use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,7 +31,7 @@ pub(crate) struct Scrape {
 }
 
 impl Site for Scrape {
-    fn answer(&self, request: Parts, _: Arc<Line>) -> BoxFuture<'static, Answer> {
+    fn answer(&self, request: Parts, _: Incoming, _: Arc<Line>) -> BoxFuture<'static, Answer> {
         let this = self.clone();
         async move {
             match request.uri.path() {

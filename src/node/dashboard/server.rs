@@ -33,7 +33,13 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 /// Answers the requests on a listener.
 pub(crate) trait Site: Send + Sync {
     /// Answers a request that passed the guard.
-    fn answer(&self, request: Parts, line: Arc<Line>) -> BoxFuture<'static, Answer>;
+    fn answer(&self, request: Parts, body: Incoming, line: Arc<Line>)
+    -> BoxFuture<'static, Answer>;
+
+    /// The secret that actions need; `None` if the site is read-only.
+    fn action_key(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// Lets an answer control its connection.
@@ -86,9 +92,9 @@ async fn converse(socket: TcpStream, site: Arc<dyn Site>, names: Names) {
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (site, line) = (site.clone(), answering.clone());
         async move {
-            let (parts, _) = request.into_parts();
-            let answer = match guard::check(&parts, names) {
-                Ok(()) => site.answer(parts, line).await,
+            let (parts, body) = request.into_parts();
+            let answer = match guard::check(&parts, names, site.action_key()) {
+                Ok(()) => site.answer(parts, body, line).await,
                 Err(refused) => answer::refusal(refused),
             };
             Ok::<_, Infallible>(answer)

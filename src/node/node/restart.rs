@@ -241,7 +241,8 @@ async fn end_when_broken(node: Weak<Node>, parts: Arc<Parts>) {
     let Some(node) = node.upgrade().filter(|_| !is_leaving) else { return };
     if let End::Fail(error) = end {
         if parts.view.storage.as_ref().is_some_and(|it| it.health().failure().is_some()) {
-            parts.history.push(Record::new(RecordKind::StorageFailed).detail(error.to_string()));
+            let (record, detail) = (Record::new(RecordKind::StorageFailed), error.to_string());
+            parts.history.push(record.cause(Cause::of_storage_error(&detail)).detail(detail));
         }
         return node.fail(error);
     }

@@ -142,8 +142,8 @@ function findTroublesOfNodes(model, { about, broken, leaderless_since, may_act }
   } else if (model.problem) {
     add(3, [model.problem].flat(), "");
   }
-  for (const [id, { at_us, name, detail }] of broken) {
-    const full = /no space|disk full|quota/i.test(detail);
+  for (const [id, { at_us, name, cause, detail }] of broken) {
+    const full = cause === "full";
     const what = full ? ["its disk is full"] : ["its disk failed: ", quote(detail)];
     add(4, say`${quote(name)} stopped at ${hourAndMinute(at_us)}: ${what}.`,
       `${full ? "Make room where its data directory is" : "Look at that disk"}, then start the node again.${missing}`,
@@ -321,8 +321,8 @@ function troubles(source) {
     for (const row of model.rows) {
       if (row.kind !== "storage_failed") continue;
       const known = seen.broken.get(row.node);
-      const { at_us, node_name: name, detail } = row;
-      if (!known || known.at_us < at_us) seen.broken.set(row.node, { at_us, name, detail });
+      const { at_us, node_name: name, cause, detail } = row;
+      if (!known || known.at_us < at_us) seen.broken.set(row.node, { at_us, name, cause, detail });
     }
     for (const [id, { name }] of seen.broken) {
       const back = model.byName(name);

@@ -129,7 +129,7 @@ const refuses = (row) => row.cause === "refused";
 
 /** Describes a record in a sentence, as parts; `name` converts an id to a name. */
 function sentence(row, name, change) {
-  const [by, about, detail] = [row.node_name, name(row.subject), row.detail].map(quote);
+  const [by, about, named, detail] = [row.node_name, name(row.subject), row.name, row.detail].map(quote);
   const count = row.count ?? 1;
   const times = count > 1 ? `, ${count} times` : "";
   const words = {
@@ -150,12 +150,12 @@ function sentence(row, name, change) {
     handover_started: () => say`${by} hands over to ${about}: ${detail}`,
     score_corrected: () => say`${about} told an impossible score (${detail})`,
     storage_failed: () => say`${by}: storage failed: ${detail}`,
-    member_joined: () => say`${row.detail ? detail : about} joined`,
+    member_joined: () => say`${row.name ? named : about} joined`,
     member_lost: () => (refuses(row) ? say`${about} is gone, last heard ${duration(row.value)} before`
       : say`${about} has not been heard for ${duration(row.value)}`),
     member_moved: () => say`${about} moved to ${detail}`,
-    stolen: () => say`${about} took ${plural(count, "task")} from ${detail}`,
-    copied: () => say`${about} runs ${plural(count, "copy", "copies")} beside ${detail}`,
+    stolen: () => say`${about} took ${plural(count, "task")} from ${named}`,
+    copied: () => say`${about} runs ${plural(count, "copy", "copies")} beside ${named}`,
     retried: () => say`${plural(count, "task")} of ${about} will run again: ${detail}`,
     reassigned: () => say`${plural(count, "task")} taken from ${about}: ${detail}`,
     task_failed: () => say`${plural(count, "task")} failed: ${detail}`,

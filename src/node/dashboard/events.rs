@@ -1,0 +1,48 @@
+//! Sends news to a viewer as server-sent events (WHATWG HTML, section 9.2).
+
+use super::answer::{self, Answer};
+use super::feed::VIEWERS;
+use super::server::Line;
+use crate::platform::spawn;
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::StatusCode;
+use hyper::body::Frame;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+/// A viewer is disconnected if it takes longer than this for one message.
+const SLOW: Duration = Duration::from_secs(20);
+/// A stream without news sends a comment this often, to keep the connection open.
+const PULSE: Duration = Duration::from_secs(10);
+
+/// The next message is taken from `news` only after the last one was sent. `None`: there are too many viewers.
+pub(super) fn stream(news: Option<BoxStream<'static, String>>, line: Arc<Line>) -> Answer {
+    let Some(mut news) = news else {
+        let text = format!("{VIEWERS} viewers watch this page already");
+        return answer::sentence(StatusCode::SERVICE_UNAVAILABLE, text);
+    };
+    line.stream();
+    let (messages, taken) = mpsc::channel::<Bytes>(1);
+    spawn(async move {
+        loop {
+            let message = tokio::select! {
+                biased;
+                () = messages.closed() => None,
+                news = news.next() => news.map(|news| Bytes::from(format!("data: {news}\n\n"))),
+                () = tokio::time::sleep(PULSE) => Some(Bytes::from_static(b":\n\n")),
+            };
+            let Some(message) = message else { return };
+            if tokio::time::timeout(SLOW, messages.send(message)).await.is_err() {
+                return line.cut();
+            }
+        }
+    });
+    let frames = ReceiverStream::new(taken).map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
+    answer::of(StatusCode::OK, "text/event-stream", BodyExt::boxed(StreamBody::new(frames)))
+}
