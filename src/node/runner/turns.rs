@@ -14,6 +14,13 @@ static CHANGED: Condvar = Condvar::new();
 pub(super) struct Turn(());
 
 impl Turn {
+    /// A permit for a runner without a process, which needs no core.
+    #[cfg(test)]
+    pub(super) fn at_once() -> Turn {
+        *starting() += 1;
+        Turn(())
+    }
+
     /// Blocks while as many runners are starting in this process as it has cores.
     pub(super) fn take() -> Turn {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());

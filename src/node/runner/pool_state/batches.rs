@@ -146,5 +146,8 @@ impl PoolState {
 }
 
 #[cfg(test)]
+#[path = "random_order_tests.rs"]
+mod random_order_tests;
+#[cfg(test)]
 #[path = "batches_tests.rs"]
 mod tests;

@@ -19,6 +19,26 @@ use std::sync::{Arc, Weak};
 const ID: RunnerId = 1;
 const NOW: MonotonicTime = MonotonicTime(1_000_000);
 
+pub(super) fn options(slots: usize, max_tasks: u64) -> PoolOptions {
+    PoolOptions {
+        slots,
+        argv: Vec::new(),
+        env: Vec::new(),
+        allow_pickle: false,
+        payload_limit: 1 << 20,
+        nice: 0,
+        node: "n1".into(),
+        output_limit: 0,
+        stream: StreamLimits { items: 1, bytes: 1, idle: Duration::ZERO },
+        max_tasks,
+        memory: 0,
+        gpus: 0,
+        threads: None,
+        waiting_parents: 1,
+        pauses: tokio::sync::mpsc::unbounded_channel().0,
+    }
+}
+
 /// A roster with one slot. Task 0 has ended at once, and task 1 begins a batch.
 struct Bench {
     roster: PoolState,
@@ -36,23 +56,7 @@ impl Bench {
 
     /// Tasks 0 to 5, of which `change` changes task 3.
     fn with(max_tasks: u64, change: impl Fn(&mut TaskSpec)) -> Self {
-        let options = PoolOptions {
-            slots: 1,
-            argv: Vec::new(),
-            env: Vec::new(),
-            allow_pickle: false,
-            payload_limit: 1 << 20,
-            nice: 0,
-            node: "n1".into(),
-            output_limit: 0,
-            stream: StreamLimits { items: 1, bytes: 1, idle: Duration::ZERO },
-            max_tasks,
-            memory: 0,
-            gpus: 0,
-            threads: None,
-            waiting_parents: 1,
-            pauses: tokio::sync::mpsc::unbounded_channel().0,
-        };
+        let options = options(1, max_tasks);
         let (mut roster, mut acts) = (PoolState::new(&options, Weak::new()), Vec::new());
         let function = Arc::new(Function::new("f".into(), FunctionSource::Reference("m:f".into())));
         let attempts = (0..6).map(|id| {
