@@ -16,6 +16,7 @@ _R = TypeVar("_R")
 _Answer = tuple[bool, str, Any, str, str, str, tuple[str, ...], int | None]
 
 __all__ = [
+    "FEATURE_LEVELS",
     "MAX_ACTION_BYTES",
     "SYSTEM",
     "VIEW_MODULE",
@@ -29,6 +30,8 @@ __all__ = [
     "ItemReader",
     "JournalEntry",
     "Node",
+    "PageRequest",
+    "PageServer",
     "SharedPart",
     "TaskList",
     "__version__",
@@ -79,6 +82,8 @@ VIEW_STYLE: str
 """Its style sheet."""
 SYSTEM: str
 """``"linux"``, ``"macos"`` or ``"windows"``: whose implementations are used."""
+FEATURE_LEVELS: dict[str, int]
+"""The level of each feature that the Python package asks for."""
 MAX_ACTION_BYTES: int
 """The largest body of a request from the page's buttons."""
 

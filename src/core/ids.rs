@@ -78,10 +78,7 @@ impl FencingToken {
     /// Commands in one log entry. Their positions must fit into 16 bits.
     pub const MAX_PER_ENTRY: usize = 1 << 16;
 
-    /// The feature level from which tokens follow the clock of the log.
-    pub const CLOCK_LEVEL: u32 = 8;
-
-    /// The least token of the command at `position` in the entry at `index`; below [`Self::CLOCK_LEVEL`], its token.
+    /// The least token of the command at `position` in the entry at `index`; below feature level 8, its token.
     pub fn new(index: LogIndex, position: usize) -> Self {
         debug_assert!(position < Self::MAX_PER_ENTRY);
         FencingToken((index << 16) | position as u64)

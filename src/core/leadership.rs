@@ -18,8 +18,6 @@ use crate::proto as pb;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The feature level from which leaderships can be claimed.
-pub const LEVEL: u32 = 7;
 /// Leaderships never overlap while the rate of each clock is off by at most this share.
 pub const MAX_DRIFT: f64 = 0.01;
 /// Renewals within one length of the lease.
@@ -58,7 +56,7 @@ impl LeaseRecord {
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
     pub term: Term,
-    /// `None` until an entry of `term` is applied, and below [`LEVEL`].
+    /// `None` until an entry of `term` is applied, and while the cluster lacks the feature.
     pub logged: Option<LeaseRecord>,
     /// One set, or two while the voters change. A majority of each must answer.
     pub voters: &'a [Vec<NodeId>],

@@ -4,6 +4,7 @@
 use crate::MonotonicTime;
 use crate::config::{Config, Placement};
 use crate::engine::{EngineOptions, Intervals};
+use crate::feature::LATEST_LEVEL;
 use crate::ids::{FencingToken, NodeId, SessionId, TaskId};
 use crate::load::Load;
 use crate::messages::{Change, Event, Finished, FromClient, ToClient};
@@ -14,7 +15,7 @@ use crate::state::command::{
     AssignCause, Codec, Function, FunctionSource, Member, Outcome, Payload, Report, TaskSpec,
     Timing,
 };
-use crate::task::{LEVEL, Limit};
+use crate::task::Limit;
 use crate::testing::{Notice, TestCluster};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -380,7 +381,7 @@ fn a_node_whose_lease_ran_out_comes_back_and_its_completion_is_refused() {
 #[test]
 fn limits_hold_under_deaths_and_new_leaders_and_every_task_gets_its_turn() {
     for seed in 0..60 {
-        let mut scenario = Scenario::at_level(LEVEL, seed, 4, Placement::Random);
+        let mut scenario = Scenario::at_level(LATEST_LEVEL, seed, 4, Placement::Random);
         scenario.run(60, Faults { deaths: seed % 2 == 0, leader_changes: true, timing: false });
         assert_eq!(scenario.starts.len(), 3, "seed {seed}");
         assert_eq!(scenario.leader().limited().depths(), [0; 10], "seed {seed}");

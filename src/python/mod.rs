@@ -94,6 +94,7 @@ mod _core {
     use super::{fingerprint, mentions, share_arenas, shared_folder, shutdown, usable_cores};
     #[pymodule_export]
     use crate::python::scheduler_simulation::run_shop;
+    use hustings_core::feature::Feature;
     use hustings_node::platform::System;
     use pyo3::exceptions::PyImportError;
     use pyo3::prelude::*;
@@ -106,6 +107,10 @@ mod _core {
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
         module.add("MAX_ACTION_BYTES", hustings_node::dashboard::MAX_ACTION_BYTES)?;
+        let features =
+            [Feature::Schedules, Feature::ManyParts, Feature::SharedGlobals, Feature::Bundles];
+        let levels = features.map(|feature| (format!("{feature:?}"), feature.level()));
+        module.add("FEATURE_LEVELS", std::collections::BTreeMap::from(levels))?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

@@ -3,7 +3,8 @@
 use crate::bugs::Bug;
 use crate::invariants::Fact;
 use crate::world::{SimVoter, World};
-use hustings_core::leadership::{LEVEL, MAX_DRIFT};
+use hustings_core::feature::Feature;
+use hustings_core::leadership::MAX_DRIFT;
 use hustings_core::state::command::{Batch, Command};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,12 +43,15 @@ pub(super) async fn watch(world: Arc<World>) {
 
 /// Without tasks there is no task loop, which would do this.
 async fn raise_level(world: &World, post: &SimVoter) {
-    if post.consensus.state().lock().level() >= LEVEL || !world.places().is_empty() {
+    if post.consensus.state().lock().supports(Feature::Leadership) || !world.places().is_empty() {
         return;
     }
     let view = post.consensus.view();
     if view.ready {
-        let raise = Batch { at_ms: 0, commands: vec![Command::Raise { level: LEVEL }] };
+        let raise = Batch {
+            at_ms: 0,
+            commands: vec![Command::Raise { level: Feature::Leadership.level() }],
+        };
         drop(post.consensus.propose(view.term, raise).await);
     }
 }

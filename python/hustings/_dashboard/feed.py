@@ -29,8 +29,6 @@ OF_TERMS = frozenset(
         "fault",
     )
 )
-QUESTIONS = ("about", "tasks", "why", "trouble", "task")
-"""Read-only requests of a view."""
 MAX_LISTED = 100
 READ_ROWS = 4_096
 STATUS_TIMEOUT_S = 1.5
@@ -97,7 +95,7 @@ class Feed:
         return end, news
 
     def answer(self, what: object, parameters: Message) -> Message:
-        """Answer one of the :data:`QUESTIONS`, or run a button's action if ``what`` is ``act``."""
+        """Answer a read-only request of a view, or run a button's action if ``what`` is ``act``."""
         if what == "act":
             if self.controls is None:
                 raise HustingsError("only the script that started a cluster can break its nodes")

@@ -5,6 +5,7 @@ mod distances;
 mod settings;
 
 use crate::error::{Error, Result};
+use crate::feature::LATEST_LEVEL;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -294,7 +295,7 @@ impl Default for Limits {
             stream_items: 64,
             stream_bytes: 1 << 20,
             stream_idle: Duration::from_secs(30),
-            feature_level: crate::task::LEVEL,
+            feature_level: LATEST_LEVEL,
             log_entries: 20_000,
             log_bytes: 64 << 20,
         }

@@ -1,6 +1,7 @@
 //! The table of numeric settings: name, description, bounds and access.
 
 use super::Config;
+use crate::feature::LATEST_LEVEL;
 use std::time::Duration;
 
 /// A numeric setting.
@@ -108,6 +109,6 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.task_output_bytes", "the last an attempt printed and logged, kept with its outcome; 0: nothing", 0.0, 32_768.0, count limits.task_output_bytes),
     setting!("limits.stream_items", "items of one generator held until they are read", 1.0, 65_536.0, count limits.stream_items),
     setting!("limits.stream_bytes", "their bytes, hence also those of one item", 1024.0, 16_777_216.0, count limits.stream_bytes),
-    setting!("limits.feature_level", "highest feature level this node admits to know; while it is a member, the cluster stays there", 1.0, crate::task::LEVEL as f64, count limits.feature_level),
+    setting!("limits.feature_level", "highest feature level this node admits to know; while it is a member, the cluster stays there", 1.0, LATEST_LEVEL as f64, count limits.feature_level),
     setting!("limits.stream_idle_s", "how long a generator waits for a sign of its reader", 5.0, DAY, seconds limits.stream_idle),
 ];

@@ -2,6 +2,7 @@
 
 use super::Scheduler;
 use crate::config::did_you_mean;
+use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::messages::{Effect, Finished, Progress, Refusal, ToClient, ToWorker};
 use crate::outbox::Outbox;
@@ -11,7 +12,6 @@ use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::task::BUNDLE_LEVEL;
 use crate::{MonotonicTime, values};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>)
     if spec.bundle.is_some() && is_registered() {
         Arc::make_mut(&mut spec).bundle = None;
     }
-    if spec.plain_function != FunctionHash(0) && state.level() < BUNDLE_LEVEL {
+    if spec.plain_function != FunctionHash(0) && !state.supports(Feature::Bundles) {
         Arc::make_mut(&mut spec).plain_function = FunctionHash(0);
     }
     spec
@@ -107,7 +107,7 @@ impl Scheduler {
             return Err(Refusal::IdExpired);
         }
         let spec = if spec.own_options { self.with_own_options(&spec) } else { spec };
-        let spec = match spec.checksummed_result && state.level() < values::LEVEL {
+        let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
         };

@@ -36,6 +36,7 @@ pub(crate) mod workers;
 
 use crate::MonotonicTime;
 use crate::config::{Config, Limits};
+use crate::feature::FIRST_LEVEL;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::messages::{
     Assignment, Change, Effect, FromClient, Refusal, ToClient, ToLeader, ToWorker,
@@ -473,7 +474,8 @@ impl Scheduler {
 
     /// True while the feature level is about to rise: all members know a higher one, or a founder is still to join.
     pub fn is_gathering(&self, now: MonotonicTime, state: &ClusterState) -> bool {
-        let is_new = state.level() == 1 && now < self.gathers_until && !self.has_all_voters(state);
+        let is_new =
+            state.level() == FIRST_LEVEL && now < self.gathers_until && !self.has_all_voters(state);
         self.leading && (is_new || state.next_level(&self.voters).is_some())
     }
 

@@ -5,6 +5,7 @@
 //! room is refused or waits.
 
 use super::Scheduler;
+use crate::feature::Feature;
 use crate::ids::NodeId;
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
@@ -72,9 +73,9 @@ impl Scheduler {
     /// The limits for this feature level and capacity.
     fn rules(&self, level: u32, capacity: Capacity) -> Rules {
         let limits = capacity.fit(&self.config.limits);
-        let lists_uploads = level >= crate::values::LEVEL;
-        let since_2 = |bound| if level >= 2 { bound } else { 0 };
-        let since_4 = |bound| if level >= journal::LEVEL { bound } else { 0 };
+        let lists_uploads = Feature::ListedValues.exists_at(level);
+        let with_failures = |bound| if Feature::FailedTasks.exists_at(level) { bound } else { 0 };
+        let with_journal = |bound| if Feature::Journal.exists_at(level) { bound } else { 0 };
         Rules {
             crash_budget: limits.crash_budget,
             outcomes: limits.outcomes,
@@ -82,15 +83,15 @@ impl Scheduler {
             outcome_ttl_ms: limits.outcome_ttl.as_millis() as u64,
             id_memory_ms: limits.id_memory.as_millis() as u64,
             remembered_ids: limits.remembered_ids,
-            failures: since_2(limits.failures),
-            failure_bytes: since_2(limits.failure_bytes),
-            failure_ttl_ms: since_2(limits.failure_ttl.as_millis() as u64),
-            argument_bytes: since_2(limits.argument_bytes),
-            queued_bytes: since_2(limits.queued_bytes),
+            failures: with_failures(limits.failures),
+            failure_bytes: with_failures(limits.failure_bytes),
+            failure_ttl_ms: with_failures(limits.failure_ttl.as_millis() as u64),
+            argument_bytes: with_failures(limits.argument_bytes),
+            queued_bytes: with_failures(limits.queued_bytes),
             blobs_bytes: if lists_uploads { limits.blobs_bytes } else { 0 },
             capacity: if lists_uploads { capacity } else { Capacity::default() },
-            journal_bytes: since_4(limits.journal_bytes),
-            cleanup_grace_ms: since_4(limits.cleanup_grace.as_millis() as u64),
+            journal_bytes: with_journal(limits.journal_bytes),
+            cleanup_grace_ms: with_journal(limits.cleanup_grace.as_millis() as u64),
         }
     }
 }

@@ -7,6 +7,7 @@ use super::Scheduler;
 use super::calendar::Plan;
 use super::intake::without_unused_code;
 use crate::MonotonicTime;
+use crate::feature::Feature;
 use crate::ids::{FunctionHash, TaskId};
 use crate::messages::{Effect, Refusal};
 use crate::outbox::Outbox;
@@ -16,7 +17,6 @@ use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::notes::Note;
 use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Overlap, Pace, Schedule, Scheduled};
-use crate::task::BUNDLE_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,8 +137,7 @@ impl Scheduler {
         state: &ClusterState,
         out: &mut Outbox,
     ) {
-        // Schedules need feature level 2.
-        let is_said = self.schedules.declared && state.level() >= 2;
+        let is_said = self.schedules.declared && state.supports(Feature::Schedules);
         if is_said {
             self.schedules.declared = false;
             self.compare_declared(now, state, out);
@@ -344,7 +343,7 @@ impl Scheduler {
         state: &ClusterState,
         change: ScheduleChange,
     ) -> Result<Vec<Command>, String> {
-        if state.level() < 2 {
+        if !state.supports(Feature::Schedules) {
             return Err("schedules need feature level 2: all nodes must run this release".into());
         }
         let find = |name: &str| {
@@ -362,9 +361,10 @@ impl Scheduler {
                                 must run this release"
                         .into());
                 }
-                if schedule.task.bundle.is_some() && state.level() < BUNDLE_LEVEL {
+                if schedule.task.bundle.is_some() && !state.supports(Feature::Bundles) {
                     return Err(format!(
-                        "code that travels with its tasks needs feature level {BUNDLE_LEVEL}"
+                        "code that travels with its tasks needs feature level {}",
+                        Feature::Bundles.level()
                     ));
                 }
                 self.check_timeout(&schedule.task)

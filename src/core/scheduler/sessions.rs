@@ -3,6 +3,7 @@
 use super::Scheduler;
 use crate::MonotonicTime;
 use crate::error::Error;
+use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
 use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
@@ -239,7 +240,7 @@ impl Scheduler {
                 self.note_end(now, state, node, (task, token));
                 let Ended { mut report, output, .. } = ended;
                 if let Report::Failure(failure) = &mut report
-                    && state.level() < 2
+                    && !state.supports(Feature::RetryReports)
                 {
                     // Voters of an older release do not know this field and would wait for a different time.
                     failure.retry = Retry::default();
@@ -248,7 +249,7 @@ impl Scheduler {
                     Report::NotLoaded(failure) => {
                         self.on_not_loaded(now, state, node, (task, token), failure)
                     }
-                    Report::Stopped if state.level() < 2 => {
+                    Report::Stopped if !state.supports(Feature::RetryReports) => {
                         self.settle.entry(node).or_default().push(task);
                         let cause = ReleaseCause::HandedBack;
                         Command::Release { task, replaces: token, cause }

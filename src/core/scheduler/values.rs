@@ -3,6 +3,7 @@
 use super::Scheduler;
 use super::workers::WorkerState;
 use crate::MonotonicTime;
+use crate::feature::Feature;
 use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
 use crate::messages::{Finished, ToWorker};
 use crate::outbox::Outbox;
@@ -11,7 +12,7 @@ use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
 use crate::values::table::Use;
 use crate::values::uploads::{Denial, HEADROOM, Purpose, Uploads, admits_result};
-use crate::values::{LEVEL, Lease, Stamp, ValueCommand};
+use crate::values::{Lease, Stamp, ValueCommand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -104,8 +105,10 @@ impl Scheduler {
         upload: (BlobRef, Purpose),
         nonce: u64,
     ) -> Result<Stamp, Denial> {
-        let will_rise = state.level() >= LEVEL
-            || state.next_level(&self.voters).is_some_and(|level| level >= LEVEL)
+        let will_rise = state.supports(Feature::ListedValues)
+            || state
+                .next_level(&self.voters)
+                .is_some_and(|level| Feature::ListedValues.exists_at(level))
             || (now < self.gathers_until && !self.has_all_voters(state));
         if will_rise && !state.lists_uploads() {
             // The value would not be listed, and its task would be refused a moment later.

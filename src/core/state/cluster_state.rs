@@ -13,11 +13,11 @@ use super::outline::LogOutline;
 use super::requests::NodeRequests;
 use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
+use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
 use crate::shared_map::SharedMap;
-use crate::values;
 use crate::values::table::{Use, ValueTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ pub struct ClusterState {
     pub(super) paused: BTreeSet<String>,
     pub(super) node_requests: NodeRequests,
     pub(super) lease: LeaseRecord,
-    /// The greatest token that was given from [`FencingToken::CLOCK_LEVEL`] on.
+    /// The greatest token that was given from [`Feature::ClockTokens`] on.
     pub(super) last_token: FencingToken,
     pub(super) notes: Notes,
     /// Set only on the way into and out of a snapshot, since the state sees no terms.
@@ -279,7 +279,7 @@ impl ClusterState {
     /// The token of the attempt that `command` may start; at least `least`.
     fn token_for(&mut self, least: FencingToken, command: &Command) -> FencingToken {
         let assigns = matches!(command, Command::Submit { .. } | Command::Assign { .. });
-        if !assigns || self.level() < FencingToken::CLOCK_LEVEL {
+        if !assigns || !self.supports(Feature::ClockTokens) {
             return least;
         }
         let by_clock = FencingToken(self.clock_ms.saturating_mul(1_000));
@@ -344,8 +344,10 @@ impl ClusterState {
             }
             Command::FireSchedule(fire) => self.fire_schedule(token, fire, out),
             Command::Adopt(rules) => {
-                let failures = if self.level() < 2 { 0 } else { rules.failures };
-                let blobs_bytes = if self.level() < values::LEVEL { 0 } else { rules.blobs_bytes };
+                let failures =
+                    if !self.supports(Feature::FailedTasks) { 0 } else { rules.failures };
+                let blobs_bytes =
+                    if !self.supports(Feature::ListedValues) { 0 } else { rules.blobs_bytes };
                 self.rules = Some(Rules { failures, blobs_bytes, ..*rules });
             }
             Command::PauseFunction { name, paused } => {

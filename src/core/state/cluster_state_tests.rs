@@ -1,12 +1,12 @@
 //! The replicated state, tested one log command at a time.
 
 use super::*;
+use crate::feature::{Feature, LATEST_LEVEL};
 use crate::ids::SessionId;
 use crate::messages::{Refusal, RequeueReason};
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
 use crate::state::command::{Codec, Failure, FunctionRef, Payload, ReleaseCause, Report, TaskSpec};
-use crate::state::messages::LEVEL;
 use bytes::Bytes;
 
 pub(crate) const A: NodeId = NodeId(1);
@@ -336,7 +336,7 @@ fn what_this_version_does_not_know_is_an_error_and_not_passed_over() {
         let refused = ClusterState::decode(&mut longer.as_slice()).unwrap_err();
         assert!(refused.contains(problem), "{refused}");
     }
-    let head = pb::StateHead { level: LEVEL + 1, ..pb::StateHead::default() };
+    let head = pb::StateHead { level: LATEST_LEVEL + 1, ..pb::StateHead::default() };
     let head = pb::SnapshotRecord { record: Some(Record::Head(head)) };
     let refused = ClusterState::decode(&mut head.encode_length_delimited_to_vec().as_slice());
     assert!(refused.unwrap_err().contains("run a later version"));
@@ -357,7 +357,7 @@ fn the_lease_with_the_greatest_token_survives_the_log_and_a_snapshot() {
     let record = |token, length_ms| crate::leadership::LeaseRecord { token, length_ms };
     let commands = [record(5, 800), record(5, 0), record(7, 300), record(6, 0)].map(Command::Lease);
     let batch = Batch { at_ms: 1, commands: commands.to_vec() };
-    assert_eq!(batch.level(), crate::leadership::LEVEL);
+    assert_eq!(batch.level(), Feature::Leadership.level());
     let mut state = ClusterState::default();
     state.apply(1, &Batch::decode(batch.encode()).unwrap());
     assert_eq!(state.lease(), record(7, 300));

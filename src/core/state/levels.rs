@@ -6,6 +6,7 @@
 
 use super::ClusterState;
 use super::command::Member;
+use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -18,7 +19,11 @@ impl Member {
 impl ClusterState {
     /// The feature level of the cluster.
     pub fn level(&self) -> u32 {
-        1 + self.raised
+        FIRST_LEVEL + self.raised
+    }
+
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.exists_at(self.level())
     }
 
     /// The level that the cluster can rise to. `None` while a voter is away: it may come back with an older version.

@@ -3,13 +3,13 @@
 use super::command::{
     AssignCause, Batch, Command, ExpireCause, Function, FunctionSource, Member, ReleaseCause, Rules,
 };
-use super::journal;
 use super::journal::entry::{Blame, Entry, JournalChange, Signal};
 use super::needs::{labels_from_proto, labels_to_proto, resources_from_proto, resources_to_proto};
 use super::notes::Note;
 use super::schedules::{Fire, Schedule};
+use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use crate::leadership::{self, LeaseRecord};
+use crate::leadership::LeaseRecord;
 use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
@@ -17,13 +17,11 @@ use crate::task::{
     Ended, Failure, Outcome, Payload, Report, TaskSpec, function_hash, function_hash_to_proto,
     id_bytes, task_id,
 };
+use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
-use crate::values::{self, ValueCommand};
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
 use std::time::Duration;
-
-pub use crate::task::LEVEL;
 
 /// Bytes of one id in a list.
 const ID: usize = 16;
@@ -36,25 +34,27 @@ impl Batch {
             Command::Submit { spec, .. } => spec.level(),
             Command::Complete { report, .. } => report.level(),
             Command::PutSchedule { schedule, .. } if schedule.task.has_blobs() => {
-                schedule.task.level().max(values::LEVEL)
+                schedule.task.level().max(Feature::ListedValues.level())
             }
-            Command::PutSchedule { schedule, .. } => schedule.task.level().max(2),
-            Command::Value(_) => values::LEVEL,
+            Command::PutSchedule { schedule, .. } => {
+                schedule.task.level().max(Feature::Schedules.level())
+            }
+            Command::Value(_) => Feature::ListedValues.level(),
             Command::Journal { change, .. } => change.level(),
-            Command::FireSchedule(fire) if fire.scheduled_for_ms > 0 => journal::LEVEL,
+            Command::FireSchedule(fire) if fire.scheduled_for_ms > 0 => Feature::Journal.level(),
             Command::DropSchedule { .. }
             | Command::PauseSchedule { .. }
-            | Command::FireSchedule(_) => 2,
-            Command::PauseFunction { .. } => super::PAUSE_LEVEL,
-            Command::RequestNodes(_) => super::requests::LEVEL,
-            Command::Lease(_) => leadership::LEVEL,
+            | Command::FireSchedule(_) => Feature::Schedules.level(),
+            Command::PauseFunction { .. } => Feature::Pausing.level(),
+            Command::RequestNodes(_) => Feature::NodeRequests.level(),
+            Command::Lease(_) => Feature::Leadership.level(),
             Command::Raise { level } => *level,
-            Command::Adopt(rules) if rules.journal_bytes > 0 => journal::LEVEL,
-            Command::Adopt(rules) if rules.blobs_bytes > 0 => values::LEVEL,
-            Command::Adopt(rules) if rules.failures > 0 => 2,
-            _ => 1,
+            Command::Adopt(rules) if rules.journal_bytes > 0 => Feature::Journal.level(),
+            Command::Adopt(rules) if rules.blobs_bytes > 0 => Feature::ListedValues.level(),
+            Command::Adopt(rules) if rules.failures > 0 => Feature::FailedTasks.level(),
+            _ => FIRST_LEVEL,
         };
-        self.commands.iter().map(level).max().unwrap_or(1)
+        self.commands.iter().map(level).max().unwrap_or(FIRST_LEVEL)
     }
 
     /// The format in which a batch is proposed, sent and stored: a `Batch` of `log.proto`.

@@ -32,6 +32,3 @@ pub use cluster_state::ClusterState;
 mod copy_tests;
 #[cfg(test)]
 mod life_tests;
-
-/// The feature level from which functions can be paused.
-pub const PAUSE_LEVEL: u32 = 5;

@@ -4,9 +4,6 @@
 use super::ClusterState;
 use crate::proto as pb;
 
-/// The feature level from which nodes can be requested.
-pub const LEVEL: u32 = 6;
-
 /// All open requests. A change replaces the list as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeRequests {
@@ -41,6 +38,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::feature::Feature;
     use crate::state::command::{Batch, Command};
 
     #[test]
@@ -49,7 +47,7 @@ mod tests {
         let commands = [(1, "a"), (1, "rival"), (3, "early"), (2, "b")]
             .map(|(revision, name)| Command::RequestNodes(requests(revision, name)));
         let batch = Batch { at_ms: 1, commands: commands.to_vec() };
-        assert_eq!(batch.level(), LEVEL);
+        assert_eq!(batch.level(), Feature::NodeRequests.level());
         let mut state = ClusterState::default();
         state.apply(1, &Batch::decode(batch.encode()).unwrap());
         assert_eq!(*state.node_requests(), requests(2, "b"));

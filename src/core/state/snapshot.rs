@@ -5,11 +5,12 @@ use super::ClusterState;
 use super::active::{ActiveTask, Counters};
 use super::command::{Function, Member, Rules};
 use super::journal::entry::{Entry, Key};
-use super::messages::{Keep, LEVEL};
+use super::messages::Keep;
 use super::notes::Notes;
 use super::outline::LogOutline;
 use super::requests::NodeRequests;
 use super::schedules::Scheduled;
+use crate::feature::LATEST_LEVEL;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
@@ -149,10 +150,10 @@ impl ClusterState {
     }
 
     fn begin(head: pb::StateHead) -> Result<Self, String> {
-        if head.level > LEVEL {
+        if head.level > LATEST_LEVEL {
             return Err(format!(
-                "it needs feature level {}, this version knows {LEVEL}; run a later version on this node",
-                head.level
+                "it needs feature level {}, this version knows {}; run a later version on this node",
+                head.level, LATEST_LEVEL
             ));
         }
         let mut state = ClusterState {

@@ -26,9 +26,6 @@ use crate::state::messages::{ids_from_proto, ids_to_proto};
 use crate::task::{id_bytes, task_id};
 use capacity::Room;
 
-/// The feature level from which the log lists uploaded values and bounds their size.
-pub const LEVEL: u32 = 3;
-
 /// Identifies one upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {

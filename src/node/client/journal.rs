@@ -6,8 +6,8 @@ use crate::net::describe;
 use crate::platform::lock;
 use crate::proto;
 use hustings_core::error::{Error, Result};
+use hustings_core::feature::Feature;
 use hustings_core::ids::TaskId;
-use hustings_core::state::journal::LEVEL;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -61,14 +61,20 @@ impl Client {
     /// Fails below the feature level of journals, where a leader of an older release would ignore `what`.
     pub(super) async fn check_journals(&self, what: &str, timeout: Duration) -> Result<()> {
         match self.wait_leader(timeout).await?.feature_level {
-            LEVEL.. => Ok(()),
+            level if Feature::Journal.exists_at(level) => Ok(()),
             _ => Err(below_level(what)),
         }
     }
 }
 
 fn below_level(what: &str) -> Error {
-    Error::config(what, format!("it needs feature level {LEVEL}: all nodes must run this release"))
+    Error::config(
+        what,
+        format!(
+            "it needs feature level {}: all nodes must run this release",
+            Feature::Journal.level()
+        ),
+    )
 }
 
 fn write_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {

@@ -6,6 +6,7 @@ use super::peers::STATUS_TIMEOUT;
 use super::{Client, Shared};
 use crate::platform::lock;
 use hustings_core::error::Result;
+use hustings_core::feature::{FIRST_LEVEL, Feature};
 use hustings_core::ids::BlobRef;
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::Purpose;
@@ -15,8 +16,6 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The feature level that introduced shared parts.
-const LEVEL: u32 = 2;
 /// The cluster caches a part for 15 minutes after its last use, which matters if the script is killed.
 pub(super) const CACHED: Lease = Lease { claim_ms: 0, cache_ms: 900_000 };
 /// Parts that are dropped within this time share a message.
@@ -86,12 +85,12 @@ impl Client {
         let status = self.shared.peers.status(&address, STATUS_TIMEOUT).await;
         let level = match status {
             // A new cluster may not have its feature level yet.
-            Ok(status) if status.feature_level <= 1 => {
+            Ok(status) if status.feature_level <= FIRST_LEVEL => {
                 self.wait_leader(NEW_CLUSTER).await.map_or(0, |leader| leader.feature_level)
             }
             status => status.map_or(0, |status| status.feature_level),
         };
-        let knows = level >= LEVEL;
+        let knows = Feature::SharedParts.exists_at(level);
         known.store(knows, Ordering::Relaxed);
         knows
     }

@@ -4,6 +4,7 @@ use super::task_loop::TaskLoop;
 use super::views::{self, Figures, LoopStatus, TaskQuery, WorkerView};
 use hustings_core::engine::Environment;
 use hustings_core::error::Error;
+use hustings_core::feature::Feature;
 use hustings_core::ids::{TaskId, Term};
 use hustings_core::messages::Event;
 use hustings_core::proto as pb;
@@ -12,7 +13,7 @@ use hustings_core::scheduler::explanation::{Explanation, explain};
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::command::{Command, Member, Outcome};
 use hustings_core::state::journal::entry::JournalChange;
-use hustings_core::state::requests::{self, NodeRequests};
+use hustings_core::state::requests::NodeRequests;
 use tokio::sync::oneshot::{self, Sender};
 
 pub enum Request {
@@ -101,10 +102,13 @@ impl TaskLoop {
             Request::NodeRequests(answer) => {
                 let state = host.state();
                 let view = || (state.node_requests().clone(), scheduler.runnable_backlog(&state));
-                reply(answer, (scheduler.leads() && state.level() >= requests::LEVEL).then(view));
+                reply(
+                    answer,
+                    (scheduler.leads() && state.supports(Feature::NodeRequests)).then(view),
+                );
             }
             Request::RequestNodes(next) => {
-                if scheduler.leads() && host.state().level() >= requests::LEVEL {
+                if scheduler.leads() && host.state().supports(Feature::NodeRequests) {
                     self.engine.propose(Command::RequestNodes(next));
                 }
             }

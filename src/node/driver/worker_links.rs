@@ -11,11 +11,11 @@ use crate::raft::Replica;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::OptionFuture;
+use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, NodeId, Term};
 use hustings_core::messages::{Ended, Event, NodeStatus, ToLeader, ToWorker};
 use hustings_core::state::active::spec_bytes;
 use hustings_core::state::command::{Function, Member};
-use hustings_core::values;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -250,7 +250,7 @@ fn split(
         .iter()
         .any(|one| one.task.as_ref().is_some_and(|t| !t.inputs.is_empty()))
         && request.encoded_len() > speaker.message_bytes;
-    if !is_long || to.knows() < values::LEVEL {
+    if !is_long || !Feature::ListedValues.exists_at(to.knows()) {
         return vec![request];
     }
     let (mut rest, mut pieces) = (Bytes::from(request.encode_to_vec()), Vec::new());

@@ -5,8 +5,9 @@ use super::Consensus;
 use crate::platform::{lock, spawn};
 use hustings_core::MonotonicTime;
 use hustings_core::election::{RaftRole, RaftView};
+use hustings_core::feature::Feature;
 use hustings_core::ids::{NodeId, Term};
-use hustings_core::leadership::{Actions, LEVEL, Leadership, LeaseRecord, Situation};
+use hustings_core::leadership::{Actions, Leadership, LeaseRecord, Situation};
 use hustings_core::round_trips::Limit;
 use hustings_core::state::command::{Batch, Command};
 use std::pin::pin;
@@ -120,13 +121,14 @@ impl Consensus {
                 continue;
             };
             let now = self.clock.now();
-            if level < LEVEL
+            if !Feature::Leadership.exists_at(level)
                 && now.since(*below_level_since.get_or_insert(now)) > LEVEL_TIMEOUT
                 && !std::mem::replace(&mut has_warned, true)
             {
                 tracing::warn!(
-                    "this node leads, but gets no leadership: that needs feature level {LEVEL}, and the cluster is at \
-                     {level}; run all voters, and all nodes with this release"
+                    "this node leads, but gets no leadership: that needs feature level {}, and the cluster is at \
+                     {level}; run all voters, and all nodes with this release",
+                    Feature::Leadership.level()
                 );
             }
             if actions.ask_voters {
@@ -152,13 +154,13 @@ impl Consensus {
         let (is_current, before) = (self.applied().0 == term, self.held_leadership());
         // A renewal must not wait for the state, which long work may have locked.
         let (lease, level) = match before {
-            Some(_) => (None, LEVEL),
+            Some(_) => (None, Feature::Leadership.level()),
             None => {
                 let state = self.state.lock();
                 (Some(state.lease()), state.level())
             }
         };
-        let logged = lease.filter(|_| is_current && level >= LEVEL);
+        let logged = lease.filter(|_| is_current && Feature::Leadership.exists_at(level));
         let wall_ms = self.clock.today_us() / 1_000;
         let situation = Situation { term, logged, voters: &voters, length, wall_ms };
         let actions = lock(&self.leadership.decisions).tick(self.clock.lease_time(), &situation)?;

@@ -11,6 +11,7 @@ use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::raft::Replica;
 use futures::{Stream, StreamExt};
+use hustings_core::feature::FIRST_LEVEL;
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
 use std::pin::Pin;
@@ -114,7 +115,7 @@ impl Forwarder {
     /// Waits until a new cluster has its feature level, so that the first calls can use everything.
     async fn here(&self) -> Route {
         let risen = async {
-            while self.members.state.lock().level() == 1
+            while self.members.state.lock().level() == FIRST_LEVEL
                 && self.members.driver.ask(driver::Request::IsGathering).await.unwrap_or(false)
             {
                 tokio::time::sleep(GATHERING_CHECK).await;

@@ -1,6 +1,6 @@
 //! Writes to the journals of tasks for their attempts and for senders of signals, and reads them. Runs on the leader.
 
-use super::schedules::await_level;
+use super::schedules::await_feature;
 use super::unavailable;
 use crate::driver::{DriverHandle, Request};
 use crate::net::wire;
@@ -8,19 +8,18 @@ use crate::proto as pb;
 use crate::raft::Consensus;
 use bytes::Bytes;
 use hustings_core::config::Limits;
+use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::ActiveTask;
 use hustings_core::state::command::{Codec, Payload};
 use hustings_core::state::journal::entry::{Blame, Entry, EntryState, JournalChange, Key, Signal};
-use hustings_core::state::journal::{Journal, LEVEL, MAX_SIGNALS, MAX_STEPS};
+use hustings_core::state::journal::{Journal, MAX_SIGNALS, MAX_STEPS};
 use hustings_core::state::needs::check_word;
 use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY};
 use std::sync::Arc;
 use tonic::Status;
 
-/// The feature level of steps.
-const STEPS_LEVEL: u32 = 2;
 /// Clients of feature level 2 send results up to this size in the log, whatever `limits.payload_bytes` is.
 const LEGACY_INLINE: u64 = 64 << 10;
 
@@ -137,7 +136,8 @@ fn too_many_steps() -> String {
     format!("a task has at most {MAX_STEPS} steps, sleeps and waits; do more in each step")
 }
 
-fn below_level(what: &str, level: u32) -> String {
+fn below_level(what: &str, feature: Feature) -> String {
+    let level = feature.level();
     format!("{what} need feature level {level}: all nodes must run this release")
 }
 
@@ -148,8 +148,8 @@ fn entry_in(
     log_ms: u64,
 ) -> Result<Option<Entry>, String> {
     check_word("name", &entry.name)?;
-    if state.level() < STEPS_LEVEL {
-        return Err(below_level("steps", STEPS_LEVEL));
+    if !state.supports(Feature::Steps) {
+        return Err(below_level("steps", Feature::Steps));
     }
     if entry.number >= MAX_STEPS {
         return Err(too_many_steps());
@@ -163,7 +163,7 @@ fn entry_in(
         match entry.state() {
             pb::EntryState::Unspecified => {}
             pb::EntryState::Cancelled => return Ok(None),
-            _ => return Err(below_level("sleeps and waits", LEVEL)),
+            _ => return Err(below_level("sleeps and waits", Feature::Journal)),
         }
         (entry.key, entry.position, entry.cancelled_ms) = (Bytes::new(), 0, 0);
     }
@@ -224,7 +224,7 @@ impl SignalRequest {
             return Err(invalid(PICKLE_REMEDY.to_owned()));
         }
         if !state.has_journals() {
-            return Err(invalid(below_level("signals", LEVEL)));
+            return Err(invalid(below_level("signals", Feature::Journal)));
         }
         Ok(SignalRequest { task, signal })
     }
@@ -270,7 +270,7 @@ pub(super) async fn serve(
     let is_read = request.store.is_none();
     if !is_read {
         // Whether the level suffices is checked with the request.
-        let _ = await_level(&state, STEPS_LEVEL).await;
+        let _ = await_feature(&state, Feature::Steps).await;
     }
     let is_step = request.store.as_ref().is_some_and(|entry| entry.value.is_some());
     let log_ms = match is_step {
@@ -300,7 +300,7 @@ pub(super) async fn signal(
     request: pb::SendSignalRequest,
 ) -> Result<pb::SendSignalResponse, Status> {
     let state = consensus.state();
-    let _ = await_level(&state, STEPS_LEVEL).await;
+    let _ = await_feature(&state, Feature::Steps).await;
     // A leader that was replaced may not know the task.
     consensus.confirm().await.map_err(unavailable)?;
     let request = SignalRequest::new(request, &state.lock(), allow_pickle)?;

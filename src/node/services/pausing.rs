@@ -4,7 +4,7 @@ use crate::driver::{DriverHandle, Request};
 use crate::proto as pb;
 use crate::raft::{Replica, State};
 use hustings_core::config::did_you_mean;
-use hustings_core::state::PAUSE_LEVEL;
+use hustings_core::feature::Feature;
 use std::time::Duration;
 use tonic::Status;
 
@@ -22,7 +22,7 @@ pub(super) async fn change(
     request: pb::PauseFunctionRequest,
 ) -> Result<(), Status> {
     let pb::PauseFunctionRequest { function_name: name, paused } = request;
-    state.wait(RAISED, |state: &State| state.level() >= PAUSE_LEVEL).await;
+    state.wait(RAISED, |state: &State| state.supports(Feature::Pausing)).await;
     check(&state.lock(), &name, paused).map_err(Status::failed_precondition)?;
     driver
         .tell(crate::driver::Input::Request(Request::PauseFunction { name: name.clone(), paused }));
@@ -34,9 +34,10 @@ pub(super) async fn change(
 
 fn check(state: &State, name: &str, paused: bool) -> Result<(), String> {
     let level = state.level();
-    if level < PAUSE_LEVEL {
+    if !Feature::Pausing.exists_at(level) {
         return Err(format!(
-            "pausing needs feature level {PAUSE_LEVEL}, the cluster is at {level}; upgrade all nodes"
+            "pausing needs feature level {}, the cluster is at {level}; upgrade all nodes",
+            Feature::Pausing.level()
         ));
     }
     if state.paused().contains(name) {

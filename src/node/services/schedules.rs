@@ -6,6 +6,7 @@ use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
+use hustings_core::feature::Feature;
 use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
@@ -18,8 +19,6 @@ use tonic::Status;
 const WRITTEN: Duration = Duration::from_secs(2);
 /// Longest wait until a new cluster reaches the feature level that all its nodes support.
 const RISE: Duration = Duration::from_secs(2);
-/// The feature level of schedules.
-const LEVEL: u32 = 2;
 
 /// Reads a client's change from its message.
 pub fn change_in(
@@ -52,7 +51,7 @@ pub async fn change(
     change: ScheduleChange,
 ) -> Result<(), Status> {
     // Whether the level suffices is checked with the change.
-    let _ = await_level(state, LEVEL).await;
+    let _ = await_feature(state, Feature::Schedules).await;
     let is_written = is_written(&change);
     let asked = driver.ask(|answer| Request::ChangeSchedule(change, answer)).await;
     asked.map_err(unavailable)?.map_err(Status::invalid_argument)?;
@@ -64,8 +63,8 @@ pub async fn change(
 
 /// Waits a moment for a feature level; false if the cluster does not reach it. A new cluster starts at a low level and
 /// rises to that of its nodes.
-pub(super) async fn await_level(state: &Replica, level: u32) -> bool {
-    state.wait(RISE, |state| state.level() >= level).await
+pub(super) async fn await_feature(state: &Replica, feature: Feature) -> bool {
+    state.wait(RISE, |state| state.supports(feature)).await
 }
 
 /// Returns a check that is true once the state contains the change.

@@ -329,8 +329,8 @@ mod tests {
     use crate::raft::state_machine::StateMachine;
     use crate::storage::leader_id::LeaderId;
     use crate::storage::raft_types::UNKNOWN_KIND;
+    use hustings_core::feature::LATEST_LEVEL;
     use hustings_core::state::command::{Batch, Command, Function, FunctionSource};
-    use hustings_core::state::messages::LEVEL;
     use openraft::StorageError;
     use openraft::entry::RaftEntry;
     use openraft::testing::log::{StoreBuilder, Suite};
@@ -392,7 +392,9 @@ mod tests {
             let id = LogId::new(LeaderId::new(1, 1).to_committed(), 7);
             Entry::new_normal(id, EncodedBatch { level, ..EncodedBatch::default() })
         };
-        for (level, problem) in [(LEVEL + 1, "entry 7: it needs feature"), (UNKNOWN_KIND, "kind")] {
+        for (level, problem) in
+            [(LATEST_LEVEL + 1, "entry 7: it needs feature"), (UNKNOWN_KIND, "kind")]
+        {
             let mut log = LogStore::default();
             let taken = log.append([entry(level)], IOFlushed::noop()).await;
             let refused = taken.unwrap_err().to_string();

@@ -7,8 +7,8 @@ use super::raft_types::{
 };
 use bytes::Bytes;
 use hustings_core::error::Error;
+use hustings_core::feature::LATEST_LEVEL;
 use hustings_core::proto as pb;
-use hustings_core::state::messages::LEVEL;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -125,7 +125,7 @@ pub(crate) fn entry(message: pb::LogEntry) -> Result<Entry, Malformed> {
     let payload = match message.payload {
         None => beyond(UNKNOWN_KIND),
         Some(P::Batch(bytes)) => EntryPayload::Normal(EncodedBatch { level: message.level, bytes }),
-        Some(_) if message.level > LEVEL => beyond(message.level),
+        Some(_) if message.level > LATEST_LEVEL => beyond(message.level),
         Some(P::Blank(_)) => EntryPayload::Blank,
         Some(P::Membership(membership)) => {
             EntryPayload::Membership(Membership::from_proto(membership)?)

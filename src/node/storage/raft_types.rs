@@ -2,9 +2,9 @@
 
 use crate::platform::async_runtime::Runtime;
 use bytes::Bytes;
+use hustings_core::feature::LATEST_LEVEL;
 use hustings_core::ids::{LogIndex, Term};
 use hustings_core::state::command::Batch;
-use hustings_core::state::messages::LEVEL;
 use openraft::{EntryPayload, alias};
 use std::fmt;
 
@@ -27,12 +27,12 @@ impl From<&Batch> for EncodedBatch {
 impl EncodedBatch {
     /// Returns an error if this version cannot apply the batch.
     pub(crate) fn check_level(&self) -> Result<(), String> {
-        if self.level <= LEVEL {
+        if self.level <= LATEST_LEVEL {
             return Ok(());
         }
         let needed = match self.level {
             UNKNOWN_KIND => "it is of a kind that this version does not know".to_owned(),
-            level => format!("it needs feature level {level}, this version knows {LEVEL}"),
+            level => format!("it needs feature level {level}, this version knows {}", LATEST_LEVEL),
         };
         Err(format!("{needed}; run a later version on this node"))
     }

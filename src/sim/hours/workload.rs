@@ -3,10 +3,10 @@
 use super::agenda::{Action, Input};
 use super::machines::id_of;
 use super::{Broken, EPOCH_MS, HoursSim, workflows};
+use hustings_core::feature::Feature;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
-use hustings_core::state::PAUSE_LEVEL;
 use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
 use hustings_core::task::{Input as Awaited, Limit};
@@ -118,7 +118,8 @@ impl HoursSim {
     /// Now and then the operator pauses the function until the next look.
     fn pause_or_resume(&mut self, leader: usize) {
         let state = self.cluster.state();
-        let (is_possible, is_paused) = (state.level() >= PAUSE_LEVEL, !state.paused().is_empty());
+        let (is_possible, is_paused) =
+            (state.supports(Feature::Pausing), !state.paused().is_empty());
         if is_paused || (is_possible && !self.workload.closed && self.once_in(PAUSES_ONE_IN)) {
             let command =
                 Command::PauseFunction { name: function().name.clone(), paused: !is_paused };

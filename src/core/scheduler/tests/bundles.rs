@@ -1,10 +1,11 @@
 //! Tests tasks that bring the files of their client.
 
 use super::*;
+use crate::feature::Feature;
 use crate::ids::{BlobId, BlobRef, FunctionHash};
 use crate::state::active::fingerprint;
 use crate::state::command::FunctionRef;
-use crate::task::{BUNDLE_LEVEL, SharedPart};
+use crate::task::SharedPart;
 
 const BUNDLE: BlobRef = BlobRef { id: BlobId([7; 32]), size: 500 };
 
@@ -28,22 +29,26 @@ fn is_refused(bench: &Bench, refusal: Refusal) -> bool {
 fn a_bundle_is_a_large_value_of_its_task() {
     let spec = TaskSpec::from_proto(bundled(1).to_proto()).unwrap();
     assert_eq!((Vec::from_iter(spec.blobs()), spec.has_large_arguments()), (vec![BUNDLE], false));
-    let mut bench = bench(BUNDLE_LEVEL);
+    let mut bench = bench(Feature::Bundles.level());
     bench.submit(spec);
     assert!(is_refused(&bench, Refusal::MissingValue));
 }
 
 #[test]
 fn nodes_that_would_ignore_a_bundle_never_get_one() {
-    let mut bench = bench(BUNDLE_LEVEL - 1);
+    let mut bench = bench(Feature::Bundles.level() - 1);
     bench.submit(bundled(1));
-    let (what, needs, level) = ("code that travels with its tasks", BUNDLE_LEVEL, BUNDLE_LEVEL - 1);
+    let (what, needs, level) = (
+        "code that travels with its tasks",
+        Feature::Bundles.level(),
+        Feature::Bundles.level() - 1,
+    );
     assert!(is_refused(&bench, Refusal::BelowLevel { what, needs, level }));
 }
 
 #[test]
 fn a_function_that_nodes_registered_runs_with_their_code() {
-    let mut bench = bench(BUNDLE_LEVEL);
+    let mut bench = bench(Feature::Bundles.level());
     bench.commit(vec![Command::Offer(vec!["f".into()])]);
     bench.submit(bundled(1));
     assert_eq!(bench.state().live()[&TaskId(1)].spec.bundle, None);
@@ -58,7 +63,7 @@ fn a_call_is_the_same_whatever_its_function_says_of_the_client() {
     };
     assert_eq!([with(2, 1), with(3, 1)], [with(1, 0); 2]);
     assert_ne!(with(2, 1), with(2, 4));
-    for (level, kept) in [(BUNDLE_LEVEL - 1, 0), (BUNDLE_LEVEL, 1)] {
+    for (level, kept) in [(Feature::Bundles.level() - 1, 0), (Feature::Bundles.level(), 1)] {
         let mut bench = bench(level);
         bench.submit(TaskSpec { plain_function: FunctionHash(1), ..spec(1) });
         assert_eq!(bench.state().live()[&TaskId(1)].spec.plain_function, FunctionHash(kept));

@@ -1,7 +1,8 @@
 //! Tests limits of keys, from submission to outcome and from one leader to the next.
 
 use super::*;
-use crate::task::{LEVEL, Limit};
+use crate::feature::LATEST_LEVEL;
+use crate::task::Limit;
 
 fn limited(id: u128, key: &str, concurrent: u32, per_second: u64) -> TaskSpec {
     let limit = Limit { key: key.into(), concurrent, per_second: per_second * 1_000 };
@@ -12,7 +13,7 @@ fn limited(id: u128, key: &str, concurrent: u32, per_second: u64) -> TaskSpec {
 fn bench(nodes: u64) -> Bench {
     let mut bench = Bench::new(0);
     for id in 1..=nodes {
-        bench.join_as(NodeId(id), Member { slots: 4, level: LEVEL, ..Member::default() });
+        bench.join_as(NodeId(id), Member { slots: 4, level: LATEST_LEVEL, ..Member::default() });
     }
     bench
 }
@@ -92,7 +93,7 @@ fn a_rate_goes_on_under_the_next_leader_however_wrong_its_clock() {
 #[test]
 fn the_few_tasks_of_one_key_do_not_wait_for_the_many_of_another() {
     let mut bench = Bench::new(0);
-    bench.join_as(NodeId(1), Member { slots: 1, level: LEVEL, ..Member::default() });
+    bench.join_as(NodeId(1), Member { slots: 1, level: LATEST_LEVEL, ..Member::default() });
     for id in 1..=200 {
         bench.submit(limited(id, "large", 100, 0));
     }

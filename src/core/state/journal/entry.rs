@@ -1,5 +1,6 @@
 //! The parts of a journal that attempts and clients write: entries, signals and blame.
 
+use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::proto as pb;
 use crate::state::messages::{Keep, ids_from_proto, ids_to_proto};
@@ -250,8 +251,8 @@ impl JournalChange {
     /// The lowest feature level that every member must know.
     pub fn level(&self) -> u32 {
         match self {
-            JournalChange::Store(_, entry) if entry.key.is_number() => 2,
-            _ => super::LEVEL,
+            JournalChange::Store(_, entry) if entry.key.is_number() => Feature::Steps.level(),
+            _ => Feature::Journal.level(),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Applies the commands of the log to the journal of a task, from the first entry to the end of the task.
 
+use super::Journal;
 use super::entry::JournalChange;
 use super::table::Kept;
-use super::{Journal, LEVEL};
+use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
@@ -19,7 +20,7 @@ const DROP_PER_ENTRY: usize = 4_096;
 impl ClusterState {
     /// True once the cluster has the feature level of journals.
     pub fn has_journals(&self) -> bool {
-        self.level() >= LEVEL
+        self.supports(Feature::Journal)
     }
 
     /// The journal of a task, if it has one.

@@ -26,8 +26,6 @@ use entry::{Blame, Entry, EntryState, Key, Signal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The feature level of everything in a journal but numbered steps.
-pub const LEVEL: u32 = 4;
 /// Steps, sleeps and waits of one task.
 pub const MAX_STEPS: u32 = 10_000;
 /// Signals that one task receives.

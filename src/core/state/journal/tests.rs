@@ -1,7 +1,8 @@
 //! Journals, tested one log command at a time. `Log` also checks the snapshot of every state.
 
+use super::Journal;
 use super::entry::{Blame, Entry, EntryState, JournalChange, Key, NEVER_MS, Signal};
-use super::{Journal, LEVEL};
+use crate::feature::Feature;
 use crate::ids::{BlobId, BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::{Change, Refusal};
 use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
@@ -21,9 +22,14 @@ const DAY_MS: u64 = 86_400_000;
 fn running(retries: u32, journal_bytes: u64) -> Log {
     let mut log = Log::new();
     for id in [A, B] {
-        log.say(Command::Admit(Member { id, slots: 1, level: LEVEL, ..Member::default() }));
+        log.say(Command::Admit(Member {
+            id,
+            slots: 1,
+            level: Feature::Journal.level(),
+            ..Member::default()
+        }));
     }
-    log.say(Command::Raise { level: LEVEL });
+    log.say(Command::Raise { level: Feature::Journal.level() });
     log.say(Command::Adopt(Rules {
         failures: 100,
         failure_bytes: 1 << 20,

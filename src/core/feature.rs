@@ -1,0 +1,60 @@
+//! What a cluster can do at which feature level. The numbers are stored, so they never change.
+//!
+//! A command, field or option that older releases would ignore or misread gets a feature with the next level. No node
+//! writes it to the log before all members know that level.
+
+/// The level of a new cluster, and of the first release.
+pub const FIRST_LEVEL: u32 = 1;
+/// The highest level that this version knows.
+pub const LATEST_LEVEL: u32 = Feature::ClockTokens.level();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    Schedules,
+    /// Steps that are matched by their order.
+    Steps,
+    /// Inputs, parents, and options such as `limit=`, `keep=` and `retry_on=`.
+    TaskOptions,
+    /// Reports that decide about their retry, or say that their node stopped.
+    RetryReports,
+    /// Failed tasks are kept with their arguments.
+    FailedTasks,
+    SharedParts,
+    /// The log lists large values and counts their references.
+    ListedValues,
+    /// More than 256 shared parts in one task.
+    ManyParts,
+    /// Journals with keys, sleeps and signals.
+    Journal,
+    /// Large globals of a script travel as shared parts.
+    SharedGlobals,
+    Pausing,
+    /// Code that travels with its tasks.
+    Bundles,
+    /// The leader notes in the log which workers it orders.
+    NodeRequests,
+    Leadership,
+    /// The tokens of attempts follow the clock of the log.
+    ClockTokens,
+}
+
+impl Feature {
+    /// The level that introduced the feature.
+    pub const fn level(self) -> u32 {
+        use Feature::*;
+        match self {
+            Schedules | Steps | TaskOptions | RetryReports | FailedTasks | SharedParts => 2,
+            ListedValues | ManyParts => 3,
+            Journal | SharedGlobals => 4,
+            Pausing => 5,
+            Bundles | NodeRequests => 6,
+            Leadership => 7,
+            ClockTokens => 8,
+        }
+    }
+
+    /// True if a cluster or a node at `level` has the feature.
+    pub const fn exists_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}

@@ -1,0 +1,24 @@
+//! A task as its client describes it, its attempts and its outcome.
+//!
+//! An option of a task is declared in three places: `TaskSpec` in `proto/hustings/v1/peer.proto`; [`TaskSpec`] here,
+//! with its line in `new`, `from_proto`, `to_proto` and (if it has bounds) `check`; and `TaskOptions` in Python.
+
+mod attempt;
+mod checks;
+mod encoding;
+mod options;
+mod outcome;
+mod payload;
+mod retries;
+mod spec;
+
+pub use attempt::{Assignment, Ended, Report};
+pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
+pub(crate) use encoding::{function_hash, function_hash_to_proto};
+pub use encoding::{id_bytes, task_id};
+pub use options::{DedupKey, Limit, OnDuplicate, Timing};
+pub use outcome::{Failure, Outcome};
+pub use payload::{Codec, Payload};
+pub use retries::{Retry, RetryRules, TOO_LARGE_CLASSES};
+pub(crate) use spec::DEFAULT_PRIORITY;
+pub use spec::{FunctionRef, GivenId, Input, Lineage, Parent, SharedPart, TaskSpec};

@@ -1,0 +1,63 @@
+//! An encoded value: arguments or a result.
+
+use crate::ids::BlobRef;
+use crate::proto as pb;
+use bytes::Bytes;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Codec {
+    Json,
+    /// Pickle protocol 5. It can run code, so both sides must allow it.
+    Pickle,
+    /// msgpack with extension types that preserve Python's types. Data only.
+    Safe,
+}
+
+impl Codec {
+    pub fn from_proto(number: i32) -> Result<Self, String> {
+        match pb::Codec::try_from(number) {
+            Ok(pb::Codec::Json) => Ok(Codec::Json),
+            Ok(pb::Codec::Pickle) => Ok(Codec::Pickle),
+            Ok(pb::Codec::Safe) => Ok(Codec::Safe),
+            Ok(pb::Codec::Unspecified) | Err(_) => {
+                let choices = "use CODEC_JSON, CODEC_SAFE or CODEC_PICKLE";
+                Err(format!("codec: {number} is unknown; {choices}"))
+            }
+        }
+    }
+
+    pub fn to_proto(self) -> i32 {
+        let codec = match self {
+            Codec::Json => pb::Codec::Json,
+            Codec::Pickle => pb::Codec::Pickle,
+            Codec::Safe => pb::Codec::Safe,
+        };
+        codec as i32
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Payload {
+    pub codec: Codec,
+    pub body: Bytes,
+    /// Reference to the bytes if they are too large for the log. `body` is then empty, except for a result on its way
+    /// from its runner to the voters.
+    pub blob: Option<BlobRef>,
+}
+
+impl Payload {
+    pub fn inline(codec: Codec, body: Bytes) -> Self {
+        Payload { codec, body, blob: None }
+    }
+
+    pub fn from_proto(payload: pb::Payload) -> Result<Self, String> {
+        let blob = payload.blob.as_ref().map(BlobRef::from_proto).transpose()?;
+        Ok(Payload { codec: Codec::from_proto(payload.codec)?, body: payload.body, blob })
+    }
+
+    /// The bytes are shared, not copied.
+    pub fn to_proto(&self) -> pb::Payload {
+        let (codec, body) = (self.codec.to_proto(), self.body.clone());
+        pb::Payload { codec, body, blob: self.blob.map(BlobRef::to_proto) }
+    }
+}

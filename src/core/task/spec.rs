@@ -1,0 +1,311 @@
+//! A task as its client submitted it.
+
+use super::retries::DEFAULT_MAX_BACKOFF_MS;
+use super::{Codec, DedupKey, Limit, Payload, RetryRules, Timing};
+use crate::feature::{FIRST_LEVEL, Feature};
+use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
+use crate::state::journal::entry::Key;
+use crate::state::needs::Needs;
+use crate::trace::TraceContext;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The same below feature level 3.
+const FEW_PARTS: usize = 256;
+pub(crate) const DEFAULT_PRIORITY: u8 = 5;
+
+/// A task as its client submitted it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TaskSpec {
+    pub id: TaskId,
+    /// The client session that receives the outcome.
+    pub session: SessionId,
+    pub function: FunctionRef,
+    /// Encoding of `payload`.
+    pub codec: Codec,
+    /// Encoded arguments. The leader never decodes them.
+    pub payload: Bytes,
+    /// Reference to the arguments if they are too large for the log. `payload` is then empty.
+    pub blob: Option<BlobRef>,
+    /// Further attempts after user code failed.
+    pub retries: u32,
+    /// Longest duration of one attempt; 0: no limit.
+    pub timeout_ms: u64,
+    /// From 0 (last) to 9 (first).
+    pub priority: u8,
+    /// Wait before the first retry; see [`TaskSpec::retry_backoff_ms`].
+    pub backoff_ms: u64,
+    /// Boxed, because most tasks have none.
+    pub retry_rules: Option<Box<RetryRules>>,
+    pub timing: Timing,
+    /// At most one unfinished task holds a key.
+    pub dedup_key: Option<Box<DedupKey>>,
+    /// Requirements on the node; `None`: one slot.
+    pub needs: Option<Arc<Needs>>,
+    /// The task may run twice at the same time. If an attempt takes too long, another node runs a copy.
+    pub idempotent: bool,
+    /// The task may run in a thread of the node process. A node without such threads runs it in a runner process.
+    pub in_thread: bool,
+    /// Boxed, because most tasks have none.
+    pub trace: Option<Box<TraceContext>>,
+    /// How long the outcome is kept; 0: as the cluster's rules say.
+    pub keep_ms: u64,
+    /// Do not keep the arguments if the task fails.
+    pub drop_arguments: bool,
+    /// Options that the task does not set come from the registration of its function. Always false in the log.
+    pub own_options: bool,
+    /// Present if the client chose the id itself. Boxed, because most ids are random.
+    pub given_id: Option<Box<GivenId>>,
+    /// Tasks that must finish before this one starts.
+    pub inputs: Vec<Input>,
+    /// Bytes of memory that the runner process may use; 0: no limit.
+    pub memory: u64,
+    /// The task that submitted this one. Boxed, because most tasks are submitted by scripts.
+    pub parent: Option<Box<Parent>>,
+    /// Large buffers of the arguments. Several tasks may share one.
+    pub shared: Vec<SharedPart>,
+    /// Shared with all tasks of the same key; `None`: no limit.
+    pub limit: Option<Arc<Limit>>,
+    /// The id of a large result may have a checksum instead of a hash, which is faster to compute.
+    pub checksummed_result: bool,
+    /// Set by nodes. Boxed, because most tasks have none; see [`TaskSpec::lineage`].
+    pub lineage: Option<Box<Lineage>>,
+    /// An archive with source and data files of the client. A runner serves the tasks of one bundle only.
+    pub bundle: Option<Box<SharedPart>>,
+    /// The hash of the function without its description of the client; 0 if it has none.
+    pub plain_function: FunctionHash,
+}
+
+/// The earlier tasks that a task continues, and the schedule's time that it runs for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// The task that the client submitted, before all retries.
+    pub first: TaskId,
+    /// The task that began the journal.
+    pub journal: TaskId,
+    /// Of that journal, the task takes over only the children that run or were retried since.
+    pub restarts: bool,
+    /// The cancelled task whose cleanup this one is.
+    pub cancelled: Option<TaskId>,
+    pub has_suspended: bool,
+    /// Milliseconds since 1970; 0: the task is no run of a schedule.
+    pub scheduled_for_ms: u64,
+}
+
+/// A buffer of the arguments that is stored and sent separately.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedPart {
+    pub blob: BlobRef,
+    /// Empty, except between the node that runs the task and its runner.
+    pub content: Bytes,
+}
+
+/// A task that submitted another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Parent {
+    pub task: TaskId,
+    /// Number of ancestors of the child, this parent included.
+    pub depth: u32,
+    /// The id of the parent's journal.
+    pub journal: TaskId,
+    /// Identifies the call in that journal; `None`: it is not recorded there.
+    pub key: Option<Key>,
+    /// The child runs even if its parent was cancelled before.
+    pub survives: bool,
+}
+
+impl TaskSpec {
+    /// A task without arguments and with default options: one attempt, one slot.
+    pub fn new(id: TaskId, session: SessionId, function: FunctionRef) -> Self {
+        TaskSpec {
+            id,
+            session,
+            function,
+            codec: Codec::Json,
+            payload: Bytes::new(),
+            blob: None,
+            retries: 0,
+            timeout_ms: 0,
+            priority: DEFAULT_PRIORITY,
+            backoff_ms: 0,
+            retry_rules: None,
+            timing: Timing::default(),
+            dedup_key: None,
+            needs: None,
+            idempotent: false,
+            in_thread: false,
+            trace: None,
+            keep_ms: 0,
+            drop_arguments: false,
+            own_options: false,
+            given_id: None,
+            inputs: Vec::new(),
+            memory: 0,
+            parent: None,
+            shared: Vec::new(),
+            limit: None,
+            checksummed_result: false,
+            lineage: None,
+            bundle: None,
+            plain_function: FunctionHash(0),
+        }
+    }
+
+    /// A task without a stored lineage is the first of its own.
+    pub fn lineage(&self) -> Lineage {
+        let own = Lineage { first: self.id, journal: self.id, ..Lineage::default() };
+        self.lineage.as_deref().copied().unwrap_or(own)
+    }
+
+    /// The id of the task's journal.
+    pub fn journal(&self) -> TaskId {
+        self.lineage.as_ref().map_or(self.id, |lineage| lineage.journal)
+    }
+
+    /// True if the task replays a cancelled one, so that its `finally` blocks run.
+    pub fn is_cleanup(&self) -> bool {
+        self.lineage.as_ref().is_some_and(|lineage| lineage.cancelled.is_some())
+    }
+
+    /// All blobs that the arguments refer to, and then the bundle.
+    pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
+        let inputs = self.inputs.iter().filter_map(|input| input.value.as_ref()?.blob);
+        let parts = self.shared.iter().map(|part| part.blob);
+        self.blob.into_iter().chain(parts).chain(inputs).chain(self.bundle_blob())
+    }
+
+    /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields
+    /// before it runs the task.
+    pub fn blobs_mut(&mut self) -> impl Iterator<Item = (BlobRef, &mut Bytes)> {
+        let own = self.blob.map(|blob| (blob, &mut self.payload));
+        let parts = self.shared.iter_mut().map(|part| (part.blob, &mut part.content));
+        let values = self.inputs.iter_mut().filter_map(|input| input.value.as_mut());
+        let inputs = values.filter_map(|value| Some((value.blob?, &mut value.body)));
+        let bundle = self.bundle.as_deref_mut().map(|part| (part.blob, &mut part.content));
+        own.into_iter().chain(parts).chain(inputs).chain(bundle)
+    }
+
+    /// The fields of [`TaskSpec::blobs_mut`], for reading.
+    pub fn contents(&self) -> impl Iterator<Item = (BlobRef, &Bytes)> {
+        let own = self.blob.map(|blob| (blob, &self.payload));
+        let parts = self.shared.iter().map(|part| (part.blob, &part.content));
+        let values = self.inputs.iter().filter_map(|input| input.value.as_ref());
+        let inputs = values.filter_map(|value| Some((value.blob?, &value.body)));
+        let bundle = self.bundle.as_deref().map(|part| (part.blob, &part.content));
+        own.into_iter().chain(parts).chain(inputs).chain(bundle)
+    }
+
+    /// The hash that identifies the function when two submissions are compared.
+    pub(crate) fn compared_function(&self) -> FunctionHash {
+        match (self.function.hash, self.plain_function) {
+            (hash @ FunctionHash(0), _) | (hash, FunctionHash(0)) => hash,
+            (_, plain) => plain,
+        }
+    }
+
+    pub fn bundle_blob(&self) -> Option<BlobRef> {
+        self.bundle.as_ref().map(|part| part.blob)
+    }
+
+    pub fn has_blobs(&self) -> bool {
+        self.has_large_arguments() || self.bundle.is_some()
+    }
+
+    /// True if each attempt needs blobs. A runner needs a bundle only once.
+    pub fn has_large_arguments(&self) -> bool {
+        self.blob.is_some() || !self.shared.is_empty() || self.has_large_inputs()
+    }
+
+    /// True if a task that this one waited for returned a blob.
+    pub(crate) fn has_large_inputs(&self) -> bool {
+        self.inputs.iter().any(|input| input.value.as_ref().is_some_and(|v| v.blob.is_some()))
+    }
+
+    /// A copy of the task without its arguments.
+    pub(crate) fn without_arguments(&self) -> Self {
+        let (payload, shared, inputs) = (Bytes::new(), Vec::new(), Vec::new());
+        TaskSpec { payload, blob: None, shared, inputs, bundle: None, ..self.clone() }
+    }
+
+    /// Number of ancestors: the tasks that submitted one another down to this one.
+    pub fn depth(&self) -> u32 {
+        self.parent.as_ref().map_or(0, |parent| parent.depth)
+    }
+
+    /// The lowest feature level that every member must know before this task may enter the log.
+    pub fn level(&self) -> u32 {
+        match self.newest_option() {
+            _ if self.bundle.is_some() => Feature::Bundles.level(),
+            _ if self.lineage.is_some() => Feature::Journal.level(),
+            Some(_) if self.shared.len() > FEW_PARTS => Feature::ManyParts.level(),
+            Some(_) => Feature::TaskOptions.level(),
+            None => FIRST_LEVEL,
+        }
+    }
+
+    /// What older releases do not know of this task, for people.
+    pub(crate) fn newest_option(&self) -> Option<&'static str> {
+        let options = [
+            ("code that travels with its tasks", self.bundle.is_some()),
+            ("limit=", self.limit.is_some()),
+            ("keep=", self.keep_ms > 0),
+            ("memory=", self.memory > 0),
+            ("keep_arguments=", self.drop_arguments),
+            ("waiting for other tasks", !self.inputs.is_empty()),
+            ("retry_on=, no_retry_on= or max_backoff=", self.retry_rules.is_some()),
+            ("backoff= of more than 30 s", self.backoff_ms > DEFAULT_MAX_BACKOFF_MS),
+            ("a task that submits tasks", self.parent.is_some()),
+            ("arguments of this size", !self.shared.is_empty()),
+        ];
+        options.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
+    }
+}
+
+/// A task that another one waits for, and the argument that receives its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Input {
+    pub task: TaskId,
+    /// Position of the argument, from 1; 0: not a positional argument.
+    pub position: u32,
+    /// Name of the argument; empty: not a keyword argument.
+    pub name: String,
+    /// True once that task has finished.
+    pub has_come: bool,
+    /// The value of that task. `None` if only its end matters.
+    pub value: Option<Payload>,
+}
+
+impl Input {
+    pub fn of(task: TaskId) -> Self {
+        Input { task, position: 0, name: String::new(), has_come: false, value: None }
+    }
+
+    /// True if the value is not passed as an argument.
+    pub fn is_order_only(&self) -> bool {
+        self.position == 0 && self.name.is_empty()
+    }
+
+    /// Approximate bytes in memory and on the wire.
+    pub fn size(&self) -> usize {
+        self.name.len() + self.value.as_ref().map_or(0, |value| value.body.len()) + 96
+    }
+}
+
+/// Details of a task whose id was chosen by its client.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GivenId {
+    /// Identifies the call, so that the same id with another call is refused; 0: the payload identifies it.
+    pub call: u128,
+    /// See [`crate::state::renewal`].
+    pub renew: bool,
+    /// The id that the client submitted, if the task got another one; or the failed task that this one runs again.
+    pub renews: Option<TaskId>,
+}
+
+/// A function by name and hash.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FunctionRef {
+    pub name: String,
+    /// Hash of a function that a client sent; 0: the function that the executing node registered under the name.
+    pub hash: FunctionHash,
+}
