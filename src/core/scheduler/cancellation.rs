@@ -1,7 +1,8 @@
 //! Cancels tasks. Only its node knows whether a task has started, so the leader first asks for the task back. The
 //! client gets its answer once the log has decided, so that the answer holds under the next leader too.
 
-use super::Scheduler;
+use super::worker_outbox::WorkerOutbox;
+use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::messages::Effect;
@@ -68,10 +69,8 @@ impl Cancellations {
             }
         }
     }
-}
 
-impl Scheduler {
-    pub(crate) fn on_cancel(
+    pub(super) fn on_request(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
@@ -84,19 +83,16 @@ impl Scheduler {
         if tasks.is_empty() {
             return out.push(Effect::AnswerCancel { request, cancelled: Vec::new() });
         }
-        let cancellations = &mut self.cancellations;
-        cancellations
-            .requests
-            .insert(request, Request { open: tasks.len(), cancelled: Vec::new() });
+        self.requests.insert(request, Request { open: tasks.len(), cancelled: Vec::new() });
         let mut commands = Vec::new();
         for task in tasks {
-            let requests = cancellations.tasks.entry(task).or_default();
+            let requests = self.tasks.entry(task).or_default();
             if requests.is_empty() {
-                cancellations.undecided.insert(task, now.after(NODE_WAIT));
+                self.undecided.insert(task, now.after(NODE_WAIT));
             }
             requests.push(request);
             if kill {
-                commands.extend(cancellations.decide(task));
+                commands.extend(self.decide(task));
             }
         }
         if !commands.is_empty() {
@@ -105,40 +101,42 @@ impl Scheduler {
     }
 
     /// Cancels the tasks that have not started, spares those that have, and asks the nodes about the rest.
-    pub(super) fn decide_cancellations(
+    pub(super) fn check(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
+        workers: &mut Workers,
+        to_workers: &mut WorkerOutbox,
         out: &mut Outbox,
     ) {
-        if self.cancellations.undecided.is_empty() {
+        if self.undecided.is_empty() {
             return;
         }
         let mut commands = Vec::new();
-        for (task, until) in self.cancellations.undecided.clone() {
-            match self.start_of(state, task) {
-                Start::NotStarted => commands.extend(self.cancellations.decide(task)),
-                Start::Unknown if now < until => self.ask_back(state, task),
-                Start::Started | Start::Unknown => self.cancellations.end(task, false, out),
+        for (task, until) in self.undecided.clone() {
+            match start_of(workers, state, task) {
+                Start::NotStarted => commands.extend(self.decide(task)),
+                Start::Unknown if now < until => to_workers.ask_back(workers, state, task),
+                Start::Started | Start::Unknown => self.end(task, false, out),
             }
         }
         if !commands.is_empty() {
             out.propose(commands);
         }
     }
+}
 
-    /// The state may be some entries ahead of this leader's view. Then the start is unknown until the changes arrive.
-    fn start_of(&self, state: &ClusterState, task: TaskId) -> Start {
-        let Some(live) = state.live().get(&task) else { return Start::Unknown };
-        let Some(holder) = live.holder else { return Start::NotStarted };
-        let Some(worker) = self.workers.get(&holder.node) else { return Start::Unknown };
-        let held = worker.holds.get(task).filter(|held| held.token == holder.token);
-        if live.copy.is_some() || worker.status.running.contains(&task) {
-            Start::Started
-        } else if held.is_some_and(|held| held.leaving) {
-            Start::NotStarted
-        } else {
-            Start::Unknown
-        }
+/// The state may be some entries ahead of this leader's view. Then the start is unknown until the changes arrive.
+fn start_of(workers: &Workers, state: &ClusterState, task: TaskId) -> Start {
+    let Some(live) = state.live().get(&task) else { return Start::Unknown };
+    let Some(holder) = live.holder else { return Start::NotStarted };
+    let Some(worker) = workers.get(&holder.node) else { return Start::Unknown };
+    let held = worker.holds.get(task).filter(|held| held.token == holder.token);
+    if live.copy.is_some() || worker.status.running.contains(&task) {
+        Start::Started
+    } else if held.is_some_and(|held| held.leaving) {
+        Start::NotStarted
+    } else {
+        Start::Unknown
     }
 }

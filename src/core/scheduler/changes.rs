@@ -1,6 +1,6 @@
 //! What the leader does after an entry is committed. The log has already decided; this code only follows.
 
-use super::{Place, Scheduler};
+use super::Scheduler;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason, ToClient, ToWorker};
@@ -14,9 +14,6 @@ use crate::values::ValueChange;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Former members whose names are kept.
-const MAX_FORMER: usize = 256;
-
 impl Scheduler {
     pub(super) fn on_change(
         &mut self,
@@ -28,14 +25,14 @@ impl Scheduler {
         match change {
             Change::Submitted { spec } => self.on_accepted(now, state, &spec, out),
             Change::Joined { session, task, asked, existing, bytes } => {
-                self.release_in_flight(session, bytes);
+                self.proposals.end_submission(session, bytes);
                 if existing != task {
                     self.withdraw(task);
                 }
                 self.on_joined(state, session, asked, existing, out);
             }
             Change::Refused { session, task, asked, bytes, refusal } => {
-                self.release_in_flight(session, bytes);
+                self.proposals.end_submission(session, bytes);
                 if !state.knows(task) {
                     self.withdraw(task);
                 }
@@ -50,11 +47,11 @@ impl Scheduler {
                     .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
             // The state may have been ahead of the changes, so that the task is on its way to a node already.
-            Change::Unblocked { task } if self.is_on_its_way(task) => {}
+            Change::Unblocked { task } if self.pending.proposed_to(task).is_some() => {}
             Change::Unblocked { task } => {
-                self.leave_queue(task);
+                self.pending.remove(task);
                 if let Some(live) = state.live().get(&task).filter(|live| live.holder.is_none()) {
-                    self.track_deadlines(now, live);
+                    self.deadlines.track(now, &self.log_clock, live);
                     self.enqueue_when_ready(now, task, live);
                 }
             }
@@ -69,11 +66,11 @@ impl Scheduler {
                     .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
             Change::LateCompletion { task, node, token: _ } => {
-                self.settle.entry(node).or_default().push(task);
+                self.to_workers.settle(node, task);
                 let record = Record::new(RecordKind::LateCompletion).subject(node).task(task, 0);
                 out.push(Effect::Record(record));
             }
-            Change::Repeated { task, node } => self.settle.entry(node).or_default().push(task),
+            Change::Repeated { task, node } => self.to_workers.settle(node, task),
             Change::AssignmentVoid { task, to } => {
                 self.unburden(to, task);
                 self.copies.void(task, to);
@@ -82,9 +79,9 @@ impl Scheduler {
             }
             Change::Value(ValueChange::Stored { stamp, .. }) => self.end_upload(stamp),
             Change::Value(ValueChange::Listing(_) | ValueChange::Replaced) => {}
-            Change::PlaceFreed { key } => self.limited.touch(&key),
+            Change::PlaceFreed { key } => self.pending.touch_limit(&key),
             Change::LimitChanged { before, after, changes } => {
-                self.limited.touch(&after.key);
+                self.pending.touch_limit(&after.key);
                 // Two scripts that disagree would fill the history.
                 if changes.is_power_of_two() {
                     let detail = format!("{}: {after}; before: {before}", after.key);
@@ -92,25 +89,18 @@ impl Scheduler {
                     out.push(Effect::Record(record.detail(detail)));
                 }
             }
-            Change::Registered { function } => {
-                self.registering.remove(&function.hash);
-            }
-            Change::Forgotten { functions } => {
-                self.idle.forgetting.retain(|function| !functions.contains(function));
-            }
+            Change::Registered { function } => self.functions.on_registered(function.hash),
+            Change::Forgotten { functions } => self.functions.on_forgotten(&functions),
             Change::Paused { name, paused: true } => self.on_paused(state, &name),
             Change::Paused { name, paused: false } => self.on_resumed(state, &name),
             Change::Admitted { member } => {
-                self.regrouped = true;
+                self.limits.outdate();
                 self.on_admitted(now, member, out);
             }
             Change::Removed { member } => {
-                self.regrouped = true;
+                self.limits.outdate();
                 self.on_removed(member.id, out);
-                if self.former.len() == MAX_FORMER {
-                    self.former.pop_front();
-                }
-                self.former.push_back((member.id, member.name));
+                self.workers.remember(member);
             }
         }
     }
@@ -125,7 +115,7 @@ impl Scheduler {
                 self.take_from_stranger(task, token, out);
             }
         }
-        self.moved |= self.reach.relays();
+        self.reach.on_session_changed();
         out.push(Effect::CloseSession { node });
     }
 
@@ -137,10 +127,10 @@ impl Scheduler {
         out: &mut Outbox,
     ) {
         let (session, task) = (spec.session, spec.id);
-        self.release_in_flight(session, spec_bytes(spec));
-        self.leave_queue(task);
+        self.proposals.end_submission(session, spec_bytes(spec));
+        self.pending.remove(task);
         if let Some(live) = state.live().get(&task) {
-            self.track_deadlines(now, live);
+            self.deadlines.track(now, &self.log_clock, live);
             // If the task has a node, the change that says so follows.
             if live.holder.is_none() {
                 self.enqueue_when_ready(now, task, live);
@@ -186,7 +176,7 @@ impl Scheduler {
             .subject(node)
             .detail(format!("({}, {})", position.x, position.y));
         out.push(Effect::Record(record));
-        self.moved = true;
+        self.reach.on_moved();
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per field of the change")]
@@ -204,13 +194,13 @@ impl Scheduler {
     ) {
         let task = spec.id;
         self.durations.note_committed(now, task);
-        self.leave_queue(task);
+        self.pending.remove(task);
         if let Some(from) = from {
             self.take_from(from, task, None);
         }
         if let (AssignCause::Stolen, Some(victim)) = (cause, from) {
             self.steals.note_logged(now, task);
-            let victim = self.name_of(victim);
+            let victim = self.workers.name_of(victim);
             let record = Record::new(RecordKind::Stolen)
                 .subject(to)
                 .task(task, attempt)
@@ -221,7 +211,8 @@ impl Scheduler {
         if cause == AssignCause::Copied {
             self.copies.note(task, to);
             let holder = state.live().get(&task).and_then(|live| live.holder);
-            let beside = holder.map_or_else(String::new, |holder| self.name_of(holder.node));
+            let beside =
+                holder.map_or_else(String::new, |holder| self.workers.name_of(holder.node));
             let record = Record::new(RecordKind::Copied)
                 .subject(to)
                 .task(task, attempt)
@@ -229,7 +220,7 @@ impl Scheduler {
                 .detail(beside);
             out.push(Effect::Record(record));
         } else {
-            self.watch_last_start(now, &spec, to);
+            self.last_starts.watch((now, &self.log_clock), &self.workers, &spec, to);
         }
         self.idle_workers.forget(to);
         let charge = self.cost_of(&spec);
@@ -253,7 +244,7 @@ impl Scheduler {
         if is_open {
             let end_by_ms = self.end_by(live);
             let assignment = Assignment { spec, token, attempt, end_by_ms };
-            self.dispatch.entry(to).or_default().push(assignment);
+            self.to_workers.assign(to, assignment);
         }
     }
 
@@ -267,7 +258,7 @@ impl Scheduler {
     ) {
         self.take_from(from, task, Some(token));
         if !matches!(reason, RequeueReason::HandedBack | RequeueReason::NodeLost) {
-            self.settle.entry(from).or_default().push(task);
+            self.to_workers.settle(from, task);
         }
     }
 
@@ -326,18 +317,16 @@ impl Scheduler {
         reason: RequeueReason,
     ) {
         self.take_ended(from, spec.id, token, reason);
-        self.leave_queue(spec.id);
+        self.pending.remove(spec.id);
         self.copies.forget(spec.id);
         let Some(live) = state.live().get(&spec.id) else { return };
-        self.track_deadlines(now, live);
+        self.deadlines.track(now, &self.log_clock, live);
         if reason == RequeueReason::Suspended {
             self.enqueue_when_ready(now, spec.id, live);
         } else if delay.is_zero() {
             self.enqueue(spec.id, live);
         } else {
-            let due = now.after(delay);
-            self.delayed.insert((due, spec.id));
-            self.places.insert(spec.id, Place::Delayed(due));
+            self.pending.delay(spec.id, now.after(delay));
         }
     }
 }

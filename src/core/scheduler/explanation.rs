@@ -1,8 +1,9 @@
 //! Explains to people why a task is in its current state, as a sentence and as data, with its history.
 
+use super::Scheduler;
 use super::limited::Lot;
+use super::pending_tasks::Place;
 use super::survey::{Survey, lacking, unknown};
-use super::{Place, Scheduler};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::state::ClusterState;
@@ -181,7 +182,7 @@ impl Question<'_> {
 
     /// The task waits for room in the store of large values. `what` starts the sentence.
     fn store_full(&self, what: &str, mut facts: Vec<(&'static str, Fact)>) -> Explanation {
-        let (store, limit) = (self.state.blobs(), self.leader.limits.blobs_bytes);
+        let (store, limit) = (self.state.blobs(), self.leader.limits().blobs_bytes);
         let (work, transit) = (store.bytes_for(Use::Work), store.bytes_for(Use::Transit));
         let sentence = format!(
             "{what} for room: unfinished tasks hold {work} bytes of large values, {transit} are being transferred, and \
@@ -215,7 +216,7 @@ impl Question<'_> {
         if let Some(answer) = suspension(self.state, live, self.leader.log_ms(self.now)) {
             return answer;
         }
-        match self.leader.places.get(&task) {
+        match self.leader.pending.place(task) {
             Some(Place::Proposed(node, _)) => {
                 let name = self.name(*node);
                 Explanation {
@@ -239,7 +240,7 @@ impl Question<'_> {
             }
             Some(Place::Limited(lot)) => self.limited(live, *lot),
             Some(Place::Queued(spot)) => {
-                self.queued(live, self.leader.queue.ahead(*spot, MAX_COUNTED))
+                self.queued(live, self.leader.pending.queue().ahead(*spot, MAX_COUNTED))
             }
             // The log is slightly ahead of the leader's queue.
             None => Explanation {
@@ -252,7 +253,7 @@ impl Question<'_> {
 
     /// The task has a limit. It waits for a place there, or for a node.
     fn limited(&self, live: &ActiveTask, lot: Lot) -> Explanation {
-        let (limited, log_ms) = (&self.leader.limited, self.leader.log_ms(self.now));
+        let (limited, log_ms) = (self.leader.pending.limited(), self.leader.log_ms(self.now));
         let ahead = limited.ahead(lot, MAX_COUNTED);
         let limit = live.spec.limit.as_ref();
         let known = limit.and_then(|limit| self.state.limited_keys().get(&limit.key));
@@ -293,7 +294,7 @@ impl Question<'_> {
     /// The task waits for a node, with `ahead` others before it.
     fn queued(&self, live: &ActiveTask, ahead: usize) -> Explanation {
         let nodes = Survey::new(self.leader, self.now, &live.spec);
-        let (queue, limited) = (&self.leader.queue, &self.leader.limited);
+        let (queue, limited) = (self.leader.pending.queue(), self.leader.pending.limited());
         let waiting: usize = self.leader.waiting().iter().sum();
         let oldest = queue
             .oldest()
@@ -417,7 +418,7 @@ impl Question<'_> {
     fn name(&self, node: NodeId) -> String {
         match node.0 {
             0 => String::new(),
-            _ => self.leader.name_of(node),
+            _ => self.leader.workers.name_of(node),
         }
     }
 

@@ -1,13 +1,13 @@
-//! Forgets functions of clients that no task uses any more, after a while or if there are many. A client that needs one
-//! again sends it again.
+//! The functions that clients have sent. Those that no task uses are forgotten after a while, or if there are many. A
+//! client that needs one again sends it again.
 
-use super::Scheduler;
 use crate::MonotonicTime;
 use crate::ids::FunctionHash;
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
-use crate::state::command::{Command, FunctionSource};
+use crate::state::command::{Command, Function, FunctionSource};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an unused function is kept.
@@ -18,31 +18,74 @@ const LOOKS: usize = 10_000;
 /// Functions in one command.
 const FORGOTTEN: usize = 1_024;
 
-/// Functions that no task uses.
 #[derive(Debug, Default)]
-pub(super) struct Idle {
-    since: BTreeMap<FunctionHash, MonotonicTime>,
+pub(super) struct ClientFunctions {
+    /// Whether clients may send functions.
+    takes_code: bool,
+    /// Functions that are proposed but not committed.
+    registering: BTreeSet<FunctionHash>,
+    /// Since when no task has used a function.
+    idle_since: BTreeMap<FunctionHash, MonotonicTime>,
     /// Functions that are being removed from the log. Tasks that need them must bring them again.
-    pub(super) forgetting: BTreeSet<FunctionHash>,
+    forgetting: BTreeSet<FunctionHash>,
     next: MonotonicTime,
 }
 
-impl Scheduler {
-    /// Proposes to forget unused functions.
-    pub(super) fn forget_functions(
+impl ClientFunctions {
+    pub(super) fn new(takes_code: bool) -> Self {
+        ClientFunctions { takes_code, ..ClientFunctions::default() }
+    }
+
+    pub(super) fn takes_code(&self) -> bool {
+        self.takes_code
+    }
+
+    /// New functions that the client sent with its tasks. Empty if this cluster does not accept functions from clients.
+    pub(super) fn brought(
+        &self,
+        state: &ClusterState,
+        functions: &[Arc<Function>],
+    ) -> BTreeMap<FunctionHash, Arc<Function>> {
+        let is_new = |function: &&Arc<Function>| !self.holds(state, function.hash);
+        let fresh = functions.iter().filter(|_| self.takes_code).filter(is_new);
+        fresh.map(|function| (function.hash, function.clone())).collect()
+    }
+
+    /// True if the log contains the function, or soon will.
+    pub(super) fn holds(&self, state: &ClusterState, hash: FunctionHash) -> bool {
+        let stays = state.functions().contains_key(&hash) && !self.forgetting.contains(&hash);
+        stays || self.registering.contains(&hash)
+    }
+
+    pub(super) fn register(&mut self, function: Arc<Function>) -> Command {
+        self.registering.insert(function.hash);
+        Command::Register(function)
+    }
+
+    pub(super) fn on_registered(&mut self, hash: FunctionHash) {
+        self.registering.remove(&hash);
+    }
+
+    pub(super) fn on_forgotten(&mut self, functions: &[FunctionHash]) {
+        self.forgetting.retain(|function| !functions.contains(function));
+    }
+
+    /// Proposes to forget unused functions. At most `limit` of them stay, and no large ones if the store `needs_room`.
+    pub(super) fn check(
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
+        limit: usize,
+        needs_room: bool,
         out: &mut Outbox,
     ) {
-        let needs_room = std::mem::take(&mut self.values.was_full) && state.lists_uploads();
-        if now < self.idle.next && !needs_room {
+        if now < self.next && !needs_room {
             return;
         }
         let all = state.functions().len();
-        self.idle.next = now.after(LOOK * (1 + all / LOOKS) as u32);
-        let before = std::mem::take(&mut self.idle.since);
-        let leaves = |hash: &FunctionHash| self.idle.forgetting.contains(hash);
+        self.next = now.after(LOOK * (1 + all / LOOKS) as u32);
+        let before = std::mem::take(&mut self.idle_since);
+        let leaves = |hash: &FunctionHash| self.forgetting.contains(hash);
         let unused =
             state.functions().keys().filter(|hash| !state.is_used(**hash) && !leaves(hash));
         let since = |hash: &FunctionHash| before.get(hash).copied().unwrap_or(now);
@@ -51,7 +94,7 @@ impl Scheduler {
         let mut by_age: Vec<(MonotonicTime, FunctionHash)> =
             idle.iter().map(|(h, at)| (*at, *h)).collect();
         by_age.sort_unstable();
-        let excess = by_age.len().saturating_sub(self.config.limits.functions as usize);
+        let excess = by_age.len().saturating_sub(limit);
         // Older clients rely on functions stored as blobs to stay for `KEPT`, so these go earlier only if the store is
         // full.
         let is_stored = |hash| {
@@ -66,8 +109,8 @@ impl Scheduler {
             .filter(|(place, (at, hash))| goes(*place, *at, hash))
             .map(|(_, (_, hash))| *hash)
             .collect();
-        self.idle.since = idle;
-        self.idle.forgetting.extend(&gone);
+        self.idle_since = idle;
+        self.forgetting.extend(&gone);
         let commands = gone.chunks(FORGOTTEN).map(|some| Command::Forget(some.to_vec()));
         if !gone.is_empty() {
             out.propose(commands);

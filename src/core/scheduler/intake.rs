@@ -1,6 +1,8 @@
 //! Requests of clients to the leader (submit, follow) and the answers to them.
 
 use super::Scheduler;
+use super::time_left::check_timeout;
+use crate::MonotonicTime;
 use crate::config::did_you_mean;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
@@ -12,7 +14,6 @@ use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::{MonotonicTime, values};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Scheduler {
         tasks: Vec<Arc<TaskSpec>>,
         out: &mut Outbox,
     ) {
-        let brought = self.brought(state, functions);
+        let brought = self.functions.brought(state, functions);
         let bytes = brought.values().map(|function| function.source.size() as u64).sum();
         let (mut wanted, mut commands) = (BTreeSet::new(), Vec::new());
         for spec in tasks {
@@ -61,33 +62,12 @@ impl Scheduler {
         }
         // Keep only functions that an accepted task uses.
         let kept = brought.into_iter().filter(|(hash, _)| wanted.contains(hash));
-        let mut all: Vec<Command> = kept.map(|(_, function)| self.register(function)).collect();
+        let mut all: Vec<Command> =
+            kept.map(|(_, function)| self.functions.register(function)).collect();
         all.append(&mut commands);
         if !all.is_empty() {
             out.propose(all);
         }
-    }
-
-    /// New functions that the client sent with its tasks. Empty if this cluster does not accept functions from clients.
-    pub(super) fn brought(
-        &self,
-        state: &ClusterState,
-        functions: &[Arc<Function>],
-    ) -> BTreeMap<FunctionHash, Arc<Function>> {
-        let is_new = |function: &&Arc<Function>| !self.holds(state, function.hash);
-        let fresh = functions.iter().filter(|_| self.takes_code).filter(is_new);
-        fresh.map(|function| (function.hash, function.clone())).collect()
-    }
-
-    /// True if the log contains the function, or soon will.
-    fn holds(&self, state: &ClusterState, hash: FunctionHash) -> bool {
-        let stays = state.functions().contains_key(&hash) && !self.idle.forgetting.contains(&hash);
-        stays || self.registering.contains(&hash)
-    }
-
-    pub(super) fn register(&mut self, function: Arc<Function>) -> Command {
-        self.registering.insert(function.hash);
-        Command::Register(function)
     }
 
     /// Checks a task against the limits and resolves its function.
@@ -98,7 +78,7 @@ impl Scheduler {
         (brought, function_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
         spec: Arc<TaskSpec>,
     ) -> Result<Arc<TaskSpec>, Refusal> {
-        let limits = &self.limits;
+        let limits = self.limits.get();
         let oldest_ms =
             self.log_clock.wall_ms(now).saturating_sub(limits.id_memory.as_millis() as u64);
         let may_renew = spec.given_id.as_ref().is_some_and(|given| given.renew);
@@ -112,7 +92,7 @@ impl Scheduler {
             false => spec,
         };
         let spec = without_unused_code(state, spec);
-        self.check_timeout(&spec)?;
+        check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
             if bytes > limit {
@@ -127,9 +107,9 @@ impl Scheduler {
             let what = spec.newest_option().unwrap_or_default();
             return Err(Refusal::BelowLevel { what, needs, level });
         }
-        let tasks = state.live().len() as u64 + self.in_flight;
+        let (tasks, bytes) = self.proposals.unfinished(state);
         let function_bytes = state.function_bytes() + function_bytes;
-        let bytes = state.live_bytes() + self.in_flight_bytes + function_bytes;
+        let bytes = bytes + function_bytes;
         let is_full =
             tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes;
         if is_full && !state.is_replayed(&spec) {
@@ -140,7 +120,8 @@ impl Scheduler {
             return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
         }
         let outcomes = state.retention().bytes();
-        if self.is_overfull && outcomes > limits.outcome_bytes && !state.is_replayed(&spec) {
+        if self.limits.is_overfull() && outcomes > limits.outcome_bytes && !state.is_replayed(&spec)
+        {
             let detail = format!(
                 "outcomes take {outcomes} bytes, and limits.outcome_bytes has fallen to {} with the free disk space of \
                  a voter",
@@ -184,10 +165,10 @@ impl Scheduler {
             let own = || brought.values().find(|f| f.name == *name).map(|f| f.hash);
             match registered {
                 true => Some(by_name),
-                false => own().or(meaning).filter(|_| self.takes_code),
+                false => own().or(meaning).filter(|_| self.functions.takes_code()),
             }
-        } else if self.takes_code {
-            (self.holds(state, *hash) || brought.contains_key(hash)).then_some(*hash)
+        } else if self.functions.takes_code() {
+            (self.functions.holds(state, *hash) || brought.contains_key(hash)).then_some(*hash)
         } else {
             // A client need not send a function that a node has registered with the same hash.
             registered.any(|known| known == *hash).then_some(by_name)
@@ -204,14 +185,11 @@ impl Scheduler {
         function: &FunctionRef,
     ) -> Refusal {
         let FunctionRef { name, hash } = function;
-        let here = |voter| {
-            self.workers.get(voter).is_some_and(|worker| worker.open) || state.is_expelled(*voter)
-        };
-        if now < self.gathers_until && !self.voters.iter().all(here) {
+        if self.voters.are_connecting(now, state, &self.workers) {
             return Refusal::Gathering;
         }
         let registered = state.meaning(name) == Some(FunctionHash(0));
-        let hint = match registered && *hash != FunctionHash(0) && !self.takes_code {
+        let hint = match registered && *hash != FunctionHash(0) && !self.functions.takes_code() {
             true => "; nodes registered another one under that name, and run no code that clients \
                      send (--allow-pickle)"
                 .to_owned(),
@@ -223,11 +201,10 @@ impl Scheduler {
     }
 
     fn submit(&mut self, now: MonotonicTime, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
-        self.in_flight += 1;
-        self.in_flight_bytes += spec_bytes(&spec);
+        self.proposals.add_submission(spec_bytes(&spec));
         // Queued tasks go first: a new task gets a node at once only if no queued one could use it. A known task has
         // its place already, and a delayed task needs none yet.
-        let placed = state.knows(spec.id) || self.places.contains_key(&spec.id);
+        let placed = state.knows(spec.id) || self.pending.place(spec.id).is_some();
         let wanted = !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty();
         let to = if wanted { self.place_at_once(now, state, &spec) } else { None };
         Command::Submit { spec, to }
@@ -252,13 +229,6 @@ impl Scheduler {
         out.tell_client(session, answer);
         if held {
             self.follow_or_deny(state, session, vec![existing], out);
-        }
-    }
-
-    fn follow(&mut self, session: SessionId, task: TaskId) {
-        let sessions = self.followers.entry(task).or_default();
-        if !sessions.contains(&session) {
-            sessions.push(session);
         }
     }
 
@@ -303,8 +273,8 @@ impl Scheduler {
             if let Some(finished) = state.outcome(task) {
                 self.values.on_delivery(session, finished);
                 outcomes.push(finished.clone());
-            } else if state.live().contains_key(&task) || self.places.contains_key(&task) {
-                self.follow(session, task);
+            } else if state.live().contains_key(&task) || self.pending.place(task).is_some() {
+                self.followers.add(session, task);
             } else {
                 unknown.push(task);
             }
@@ -325,7 +295,7 @@ impl Scheduler {
     ) {
         use crate::state::command::Outcome;
         let task = finished.task;
-        self.leave_queue(task);
+        self.pending.remove(task);
         self.deadlines.forget(task);
         self.last_starts.forget(task);
         self.schedules.on_finished(task);
@@ -337,10 +307,10 @@ impl Scheduler {
                 out.tell_worker(node, ToWorker::Revoke(vec![task]));
                 out.tell_worker(node, ToWorker::Kill(vec![task]));
             } else {
-                self.settle.entry(node).or_default().push(task);
+                self.to_workers.settle(node, task);
             }
         }
-        let followers = self.followers.remove(&task).unwrap_or_default();
+        let followers = self.followers.take(task);
         let submitter = (!followers.contains(&session)).then_some(session);
         for session in followers.into_iter().chain(submitter) {
             self.values.on_delivery(session, finished);
@@ -361,7 +331,7 @@ impl Scheduler {
             else {
                 continue;
             };
-            let followers = self.followers.get(&task).map_or(&[][..], Vec::as_slice);
+            let followers = self.followers.of(task);
             let others = followers.iter().filter(|session| **session != live.spec.session);
             for session in others.chain([&live.spec.session]).copied() {
                 let progress = progress.clone();
@@ -372,9 +342,6 @@ impl Scheduler {
 
     pub(super) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
         self.values.on_session_closed(now, session);
-        self.followers.retain(|_, sessions| {
-            sessions.retain(|s| *s != session);
-            !sessions.is_empty()
-        });
+        self.followers.forget(session);
     }
 }

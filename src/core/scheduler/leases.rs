@@ -33,7 +33,7 @@ impl Leases {
         }
     }
 
-    fn next(&self) -> Option<MonotonicTime> {
+    pub(super) fn next(&self) -> Option<MonotonicTime> {
         self.order.first().map(|(due, _)| *due)
     }
 
@@ -46,10 +46,6 @@ impl Leases {
 }
 
 impl Scheduler {
-    pub(super) fn next_lease(&self) -> Option<MonotonicTime> {
-        self.leases.next()
-    }
-
     pub(super) fn check_leases(
         &mut self,
         now: MonotonicTime,
@@ -73,7 +69,7 @@ impl Scheduler {
 
     /// A leader whose timer fires late did not run meanwhile, and so could hear nobody.
     fn excuse_own_pause(&mut self, now: MonotonicTime) {
-        let pause = now.since(self.next_load_record);
+        let pause = now.since(self.load_records.next());
         if pause > self.config.limits.worker_lease / PAUSE_SHARE {
             for node in self.workers.keys().collect::<Vec<_>>() {
                 if let Some(worker) = self.workers.get_mut(&node) {
@@ -161,7 +157,7 @@ impl Scheduler {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         worker.open = false;
         self.steals.forget_revocations(worker);
-        self.moved |= self.reach.relays();
+        self.reach.on_session_changed();
         if refused {
             self.give_up(
                 now,
@@ -198,7 +194,7 @@ impl Scheduler {
         };
         worker.lost = true;
         worker.open = false;
-        self.moved |= self.reach.relays();
+        self.reach.on_session_changed();
         let silence = now.since(worker.heard).as_secs_f64();
         let record = Record::new(RecordKind::MemberLost)
             .subject(node)

@@ -111,10 +111,6 @@ impl PendingSteals {
 }
 
 impl Scheduler {
-    pub fn steals(&self) -> &PendingSteals {
-        &self.steals
-    }
-
     pub(super) fn on_work_asked(
         &mut self,
         now: MonotonicTime,
@@ -180,20 +176,7 @@ impl Scheduler {
         victim.revoking.extend(steal.tasks.iter().map(|task| (*task, Some(thief))));
         self.steals.served.insert(thief, now.after(SERVED));
         self.steals.begun.extend(steal.tasks.iter().map(|task| (*task, now)));
-        self.asked_back.entry(steal.victim).or_default().extend(steal.tasks);
-    }
-
-    /// Asks its node to give back the task, for no thief. Only the node knows whether the task has started.
-    pub(super) fn ask_back(&mut self, state: &ClusterState, task: TaskId) {
-        let Some(holder) = state.live().get(&task).and_then(|live| live.holder) else { return };
-        let Some(worker) = self.workers.get_mut(&holder.node).filter(|worker| worker.open) else {
-            return;
-        };
-        let is_there = worker.holds.get(task).is_some_and(|held| held.token == holder.token);
-        if is_there && !worker.revoking.contains_key(&task) {
-            worker.revoking.insert(task, None);
-            self.asked_back.entry(holder.node).or_default().push(task);
-        }
+        self.to_workers.revoke(steal.victim, steal.tasks);
     }
 
     pub(super) fn on_released(

@@ -1,9 +1,11 @@
 //! Assigns queued tasks to nodes, and keeps the queue and the leader's data about each node up to date.
 
+use super::Scheduler;
 use super::holdings::TaskCost;
+use super::pending_tasks::{Head, NEVER, Place};
 use super::placement::{Candidates, policy};
-use super::queue::{Parked, Queue, Spot};
-use super::{NEVER, Place, Scheduler};
+use super::queue::Parked;
+use super::values::local_bytes;
 use crate::MonotonicTime;
 use crate::config::Placement;
 use crate::ids::{FencingToken, NodeId, TaskId};
@@ -13,7 +15,6 @@ use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{AssignCause, Command, Member, TaskSpec};
 use crate::state::journal::entry::NEVER_MS;
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -36,22 +37,36 @@ impl Scheduler {
     }
 
     pub(super) fn enqueue(&mut self, task: TaskId, live: &ActiveTask) {
-        if self.pauses.hold(&live.spec.function.name, task) {
-            self.places.insert(task, Place::Paused);
-            return;
+        if !self.pending.hold(&live.spec.function.name, task) {
+            let charge = self.cost_of(&live.spec);
+            self.pending.push(live, charge, &self.durations);
         }
-        let charge = self.cost_of(&live.spec);
-        // A task with large inputs goes before others of its priority, because its end makes room in the store.
-        let rank =
-            (live.spec.priority, live.spec.depth() + u32::from(live.spec.has_large_inputs()));
-        if let Some(limit) = &live.spec.limit {
-            let lot = self.limited.push(task, rank, live.ready_ms, charge, &limit.key);
-            self.places.insert(task, Place::Limited(lot));
-            return;
+    }
+
+    /// Takes the function's tasks out of the queue, and asks the nodes for those that have not started.
+    pub(super) fn on_paused(&mut self, state: &ClusterState, function: &str) {
+        self.pending.pause(function);
+        for (task, live) in state.live().iter() {
+            if live.spec.function.name != function {
+                continue;
+            }
+            if let Some(Place::Queued(_) | Place::Limited(_)) = self.pending.place(*task) {
+                self.pending.remove(*task);
+                self.enqueue(*task, live);
+            } else if live.copy.is_none() {
+                self.to_workers.ask_back(&mut self.workers, state, *task);
+            }
         }
-        let length = self.durations.length(charge.kind);
-        let spot = self.queue.push(task, rank, live.ready_ms, charge, length);
-        self.places.insert(task, Place::Queued(spot));
+    }
+
+    /// Queues the function's tasks again, in the order in which they became ready.
+    pub(super) fn on_resumed(&mut self, state: &ClusterState, function: &str) {
+        let held = self.pending.resume(function);
+        let mut waiting: Vec<_> = held.iter().filter_map(|task| state.live().get(task)).collect();
+        waiting.sort_by_key(|live| live.ready_ms);
+        for live in waiting {
+            self.enqueue(live.spec.id, live);
+        }
     }
 
     /// Queues a task, or delays it until it may start.
@@ -71,21 +86,7 @@ impl Scheduler {
         if due <= now {
             return self.enqueue(task, live);
         }
-        self.delayed.insert((due, task));
-        self.places.insert(task, Place::Delayed(due));
-    }
-
-    pub(super) fn leave_queue(&mut self, task: TaskId) {
-        match self.places.remove(&task) {
-            Some(Place::Queued(spot)) => self.queue.remove(spot),
-            Some(Place::Delayed(due)) => {
-                self.delayed.remove(&(due, task));
-            }
-            Some(Place::Limited(lot)) => self.limited.remove(lot),
-            Some(Place::Paused) => self.pauses.forget(task),
-            Some(Place::Proposed(_, Some(lane))) => self.limited.give_back(lane),
-            Some(Place::Proposed(_, None)) | None => {}
-        }
+        self.pending.delay(task, due);
     }
 
     /// A task that was proposed for `node` will not go there.
@@ -97,16 +98,16 @@ impl Scheduler {
 
     /// Frees the slot reserved for a submission that did not become a task.
     pub(super) fn withdraw(&mut self, task: TaskId) {
-        if let Some(&Place::Proposed(node, _)) = self.places.get(&task) {
-            self.leave_queue(task);
+        if let Some(node) = self.pending.proposed_to(task) {
+            self.pending.remove(task);
             self.unburden(node, task);
         }
     }
 
     /// The assignment proposed for `node` is void. The task returns to the queue, if it still exists.
     pub(super) fn requeue_proposed(&mut self, state: &ClusterState, task: TaskId, node: NodeId) {
-        if matches!(self.places.get(&task), Some(Place::Proposed(to, _)) if *to == node) {
-            self.leave_queue(task);
+        if self.pending.proposed_to(task) == Some(node) {
+            self.pending.remove(task);
             let waits = state.live().get(&task).filter(|live| live.holder.is_none());
             if let Some(live) = waits {
                 self.enqueue(task, live);
@@ -122,16 +123,17 @@ impl Scheduler {
         spec: &TaskSpec,
     ) -> Option<NodeId> {
         self.follow_nodes();
-        let is_next = self.queue.is_hopeless() && self.limited.heads.is_hopeless();
+        let is_next = self.pending.is_hopeless();
         let must_queue = spec.limit.is_some()
             || self.values.holds_back(spec)
-            || self.pauses.has(&spec.function.name);
-        if self.place_at.is_some() || !is_next || must_queue {
+            || self.pending.paused(&spec.function.name).is_some();
+        if !self.proposals.may_assign() || !is_next || must_queue {
             return None;
         }
         let charge = self.cost_of(spec);
         let node = self.choose(now, state, &charge, spec, false).ok()?;
-        self.reserve(node, spec.id, charge, None);
+        self.pending.propose_new(spec.id, node);
+        self.reserve(node, spec.id, charge);
         Some(node)
     }
 
@@ -146,14 +148,16 @@ impl Scheduler {
         // If one task finds no place, others with the same needs will not either.
         let mut failed = BTreeSet::new();
         self.follow_nodes();
-        self.limited.follow(now, &self.log_clock, state);
-        while self.place_at.is_none() && failed.len() < MAX_FAILURES {
-            let Some((spot, task, charge, is_limited)) = self.next_waiting() else { break };
+        self.pending.follow_limits(now, &self.log_clock, state);
+        while self.proposals.may_assign() && failed.len() < MAX_FAILURES {
+            let Some((head, charge)) = self.pending.head(self.policy().longest_first()) else {
+                break;
+            };
+            let Head { task, is_limited, .. } = head;
             let waits = state.live().get(&task).filter(|live| live.holder.is_none());
             let Some(live) = waits else {
                 // The log has decided about the task in the meantime; the change will arrive.
-                self.leave_queue(task);
-                self.queue_of(is_limited).remove(spot);
+                self.pending.drop_head(head);
                 continue;
             };
             let function = &live.spec.function;
@@ -161,27 +165,22 @@ impl Scheduler {
             let failing = self.load_failures.of(function).map(|_| function.clone());
             let like = (charge.needs.clone(), able, failing, is_limited, charge.timeout_class);
             if failed.contains(&like) || self.values.holds_back(&live.spec) {
-                self.queue_of(is_limited).park(spot, Parked::NoPlace);
+                self.pending.park(head, Parked::NoPlace);
                 continue;
             }
             match self.choose(now, state, &charge, &live.spec, is_limited) {
                 Ok(to) => {
-                    let lane = match self.places.get(&task) {
-                        Some(&Place::Limited(lot)) => self.limited.take(lot),
-                        _ => None,
-                    };
-                    self.queue_of(is_limited).take(spot);
-                    self.limited.is_next = !is_limited;
+                    self.pending.propose_head(head, to);
                     self.durations.note_proposed(now, task);
-                    self.reserve(to, task, charge, lane);
+                    self.reserve(to, task, charge);
                     if is_limited {
-                        self.limited.follow(now, &self.log_clock, state);
+                        self.pending.follow_limits(now, &self.log_clock, state);
                     }
                     let cause = AssignCause::Placed;
                     commands.push(Command::Assign { task, to, cause, replaces: FencingToken(0) });
                 }
                 Err(why) => {
-                    self.queue_of(is_limited).park(spot, why);
+                    self.pending.park(head, why);
                     // After `NoOffer` the other lines are still tried, so that each is marked as well.
                     if why == Parked::NoPlace {
                         failed.insert(like);
@@ -192,30 +191,6 @@ impl Scheduler {
         if !commands.is_empty() {
             out.propose(commands);
         }
-    }
-
-    /// The next task for a node, and whether it has a limit. Tasks with and without one take turns.
-    fn next_waiting(&self) -> Option<(Spot, TaskId, TaskCost, bool)> {
-        let plain = self.queue.first(self.policy().longest_first());
-        let limited = self.limited.heads.first(false).filter(|(head, ..)| {
-            plain.as_ref().is_none_or(|(first, ..)| match head.class().cmp(&first.class()) {
-                Ordering::Equal => self.limited.is_next,
-                order => order == Ordering::Less,
-            })
-        });
-        let is_limited = limited.is_some();
-        let (spot, task, charge) = limited.or(plain)?;
-        Some((spot, task, charge.clone(), is_limited))
-    }
-
-    fn queue_of(&mut self, is_limited: bool) -> &mut Queue {
-        if is_limited { &mut self.limited.heads } else { &mut self.queue }
-    }
-
-    /// Looks again for nodes for tasks that found none: all of them, or only those without a free place.
-    pub(super) fn unpark(&mut self, all: bool) {
-        self.queue.unpark(all);
-        self.limited.heads.unpark(all);
     }
 
     fn policy(&self) -> &'static dyn super::placement::Policy {
@@ -234,16 +209,22 @@ impl Scheduler {
         let policy = if is_limited { policy(Placement::Lpt, false) } else { self.policy() };
         let (pools, durations) = (&self.pools, &self.durations);
         let cap = self.config.limits.node_queue;
-        let candidates =
-            Candidates::new(&self.workers, pools, durations, charge, cap, self.queue.len())
-                .but(self.load_failures.of(&spec.function))
-                .lasting_until(self.needed_until(now, spec));
+        let candidates = Candidates::new(
+            &self.workers,
+            pools,
+            durations,
+            charge,
+            cap,
+            self.pending.queue().len(),
+        )
+        .but(self.load_failures.of(&spec.function))
+        .lasting_until(self.needed_until(now, spec));
         match policy.choose(&candidates, &mut self.chance) {
             Some(node)
                 if spec.has_large_arguments() && self.config.placement != Placement::Random =>
             {
                 // An idle node that has more of the values on its machine saves their transfer.
-                let local_bytes = self.local_bytes(state, spec);
+                let local_bytes = local_bytes(state, &self.workers, &self.voters, spec);
                 let chosen = self.workers.get(&node).map_or(0, &local_bytes);
                 let better = candidates.idle().filter(|worker| local_bytes(worker) > chosen);
                 Ok(better.max_by_key(|worker| local_bytes(worker)).map_or(node, |w| w.member.id))
@@ -254,11 +235,10 @@ impl Scheduler {
         }
     }
 
-    fn reserve(&mut self, node: NodeId, task: TaskId, charge: TaskCost, lane: Option<u32>) {
+    fn reserve(&mut self, node: NodeId, task: TaskId, charge: TaskCost) {
         if let Some(worker) = self.workers.get_mut(&node) {
             worker.holds.expect(task, charge);
         }
-        self.places.insert(task, Place::Proposed(node, lane));
         self.derive();
     }
 
@@ -276,12 +256,12 @@ impl Scheduler {
         }
         let offers = self.pools.offers_version();
         self.derive();
-        self.unpark(offers != self.pools.offers_version());
+        self.pending.unpark(offers != self.pools.offers_version());
     }
 
     /// Computes again which nodes are in reach, if a node joined, moved or left.
     fn look_around(&mut self) {
-        if !std::mem::take(&mut self.moved) {
+        if !self.reach.take_outdated() {
             return;
         }
         // A leader that is not a member yet is at the origin.

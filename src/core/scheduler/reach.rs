@@ -19,6 +19,8 @@ pub(crate) struct Reach {
     assign: f64,
     steal: f64,
     relays: bool,
+    /// The hops must be computed again, because a node joined, moved or left.
+    is_outdated: bool,
     distances: Arc<Distances>,
 }
 
@@ -28,8 +30,23 @@ impl Reach {
             assign: config.assign_reach,
             steal: config.steal.reach,
             relays: config.out_of_reach == OutOfReach::Relay,
+            is_outdated: true,
             distances: config.distances.clone(),
         }
+    }
+
+    pub(super) fn on_moved(&mut self) {
+        self.is_outdated = true;
+    }
+
+    /// A session has opened or ended, which matters where nodes forward tasks.
+    pub(super) fn on_session_changed(&mut self) {
+        self.is_outdated |= self.relays;
+    }
+
+    /// True once after each change of the hops.
+    pub(super) fn take_outdated(&mut self) -> bool {
+        std::mem::take(&mut self.is_outdated)
     }
 
     /// The distance given by name, or else the one between the positions.

@@ -4,25 +4,52 @@
 //! all that is stored fits below them. Until then nothing is evicted for the lower limits, and work that needs more
 //! room is refused or waits.
 
-use super::Scheduler;
+use crate::config::Limits;
 use crate::feature::Feature;
-use crate::ids::NodeId;
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
-use crate::state::command::{Command, Member, Rules};
-use crate::state::journal;
+use crate::state::command::{Command, Rules};
 use crate::values::capacity::Capacity;
 
-impl Scheduler {
+#[derive(Debug)]
+pub(super) struct FittedLimits {
+    configured: Limits,
+    limits: Limits,
+    /// The rules that this leader found in the log or proposed last.
+    adopted: Option<Rules>,
+    is_overfull: bool,
+    is_outdated: bool,
+}
+
+impl FittedLimits {
+    pub(super) fn new(limits: &Limits, adopted: Option<Rules>) -> Self {
+        let (configured, limits) = (limits.clone(), limits.clone());
+        FittedLimits { configured, limits, adopted, is_overfull: false, is_outdated: true }
+    }
+
+    pub(super) fn get(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// Members, voters or their room have changed, so the feature level or the limits may change.
+    pub(super) fn outdate(&mut self) {
+        self.is_outdated = true;
+    }
+
+    pub(super) fn take_outdated(&mut self) -> bool {
+        std::mem::take(&mut self.is_outdated)
+    }
+
     /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
-    pub(super) fn adopt_rules(
+    pub(super) fn adopt(
         &mut self,
         state: &ClusterState,
+        capacity: Capacity,
         raise: Option<u32>,
         out: &mut Outbox,
     ) {
-        let (capacity, level) = (self.capacity(state), raise.unwrap_or(state.level()));
-        self.limits = capacity.fit(&self.config.limits);
+        let level = raise.unwrap_or(state.level());
+        self.limits = capacity.fit(&self.configured);
         let mut rules = self.rules(level, capacity);
         let logged = state.rules().map_or(0, |rules| rules.capacity.storage);
         self.is_overfull = logged > capacity.storage && state.exceeds(&rules);
@@ -37,42 +64,13 @@ impl Scheduler {
     }
 
     /// True while more is stored than the fallen limits allow.
-    pub fn is_overfull(&self) -> bool {
+    pub(super) fn is_overfull(&self) -> bool {
         self.is_overfull
-    }
-
-    /// True if the voters whose disks have room are no majority.
-    pub(super) fn is_majority_full(&self) -> bool {
-        let room = |voter: &NodeId| self.workers.get(voter)?.status.values.room;
-        let full = self.voters.iter().filter_map(room).filter(|room| room.is_full).count();
-        full > 0 && full * 2 >= self.voters.len()
-    }
-
-    /// The capacity of the smallest voter. A minority with full disks does not count: it only stops itself.
-    fn capacity(&self, state: &ClusterState) -> Capacity {
-        let votes = |member: &&Member| member.voter || self.voters.contains(&member.id);
-        let room = |member: &Member| self.workers.get(&member.id)?.status.values.room;
-        let spares_full = !self.is_majority_full();
-        let capacities = state.members().values().filter(votes).map(|member| {
-            let storage = match room(member) {
-                Some(room) if room.is_full && spares_full => 0,
-                Some(room) => room.storage,
-                None => member.capacity.storage,
-            };
-            Capacity { storage, ..member.capacity }
-        });
-        let present = capacities.fold(Capacity::default(), Capacity::min);
-        // A voter that is away may have the least memory.
-        let Some(logged) = state.rules().filter(|_| !self.has_all_voters(state)) else {
-            return present;
-        };
-        let Capacity { memory, storage } = logged.capacity;
-        present.min(Capacity { memory, storage: if storage == memory { storage } else { 0 } })
     }
 
     /// The limits for this feature level and capacity.
     fn rules(&self, level: u32, capacity: Capacity) -> Rules {
-        let limits = capacity.fit(&self.config.limits);
+        let limits = capacity.fit(&self.configured);
         let lists_uploads = Feature::ListedValues.exists_at(level);
         let with_failures = |bound| if Feature::FailedTasks.exists_at(level) { bound } else { 0 };
         let with_journal = |bound| if Feature::Journal.exists_at(level) { bound } else { 0 };

@@ -3,20 +3,19 @@
 //! `every` uses the clock of the log. `cron` uses the wall clock, which is read before each run and at least once a
 //! minute. If the wall clock is set back, nothing runs twice. If it is set forward, the skipped runs count as missed.
 
-use super::Scheduler;
-use super::calendar::Plan;
-use super::intake::without_unused_code;
+use super::calendar::{Plan, TimeZones};
+use super::workers::Workers;
+use super::{LogClock, View};
 use crate::MonotonicTime;
 use crate::feature::Feature;
-use crate::ids::{FunctionHash, TaskId};
-use crate::messages::{Effect, Refusal};
+use crate::ids::{TaskId, Term};
+use crate::messages::Effect;
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::state::ClusterState;
-use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
-use crate::state::notes::Note;
-use crate::state::schedules::{CatchUp, Fire, MAX_SCHEDULES, Overlap, Pace, Schedule, Scheduled};
+use crate::state::command::{Command, Function};
+use crate::state::schedules::{CatchUp, Fire, Overlap, Pace, Schedule, Scheduled};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,18 +32,19 @@ const LATE_MS: u64 = 1_000;
 /// The leader's data about schedules that is not in the log.
 #[derive(Debug, Default)]
 pub(super) struct Schedules {
+    time_zones: TimeZones,
     plans: BTreeMap<String, (Arc<Schedule>, Plan)>,
     /// `due_ms` of the runs that are proposed but not committed.
     proposed: BTreeMap<String, u64>,
     /// Runs whose end a missed run waits for.
     awaited: BTreeSet<TaskId>,
     /// When to check again.
-    pub(super) next: Option<MonotonicTime>,
+    next: Option<MonotonicTime>,
     /// What the history says of each schedule.
     told: BTreeMap<String, Told>,
     /// The last value of `ClusterState::schedule_changes`, and whether a node has declared schedules since.
     seen: u64,
-    pub(super) declared: bool,
+    declared: bool,
     /// Whether some schedule uses the wall clock, and its last reading.
     has_cron: bool,
     wall: Option<(MonotonicTime, u64)>,
@@ -54,20 +54,6 @@ pub(super) struct Schedules {
 struct Told {
     paused: bool,
     skipped: u64,
-}
-
-impl Schedules {
-    /// What a new leader finds is no news.
-    pub(super) fn taken_over(state: &ClusterState) -> Self {
-        let told = state.schedules().iter().map(|(name, s)| (name.clone(), Told::of(s)));
-        Schedules { told: told.collect(), ..Schedules::default() }
-    }
-
-    pub(super) fn on_finished(&mut self, task: TaskId) {
-        if self.awaited.remove(&task) {
-            self.next = Some(MonotonicTime(0));
-        }
-    }
 }
 
 impl Told {
@@ -100,92 +86,111 @@ pub struct ScheduleRow {
     pub last_ms: u64,
 }
 
-impl Scheduler {
-    /// True if [`Scheduler::see_wall`] must be called.
-    pub(crate) fn wants_wall(&self, now: MonotonicTime) -> bool {
-        let is_due = self.schedules.next.is_some_and(|next| next <= now);
-        self.leading && ((self.schedules.has_cron && is_due) || self.next_load_record <= now)
+impl Schedules {
+    pub(super) fn new(time_zones: TimeZones) -> Self {
+        Schedules { time_zones, ..Schedules::default() }
     }
 
-    /// Notes a reading of the wall clock, in milliseconds since 1970.
-    pub(crate) fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64, out: &mut Outbox) {
-        self.schedules.wall = Some((now, wall_ms));
-        if let Some(offset_ms) = self.log_clock.see_wall(now, wall_ms) {
-            out.propose([Command::Note(Note::WallOffset(offset_ms))]);
+    /// What a new leader finds is no news.
+    pub(super) fn take_over(&mut self, state: &ClusterState) {
+        let told = state.schedules().iter().map(|(name, s)| (name.clone(), Told::of(s)));
+        self.told = told.collect();
+    }
+
+    pub(super) fn on_finished(&mut self, task: TaskId) {
+        if self.awaited.remove(&task) {
+            self.next = Some(MonotonicTime(0));
         }
     }
 
-    fn wall_now(&self, now: MonotonicTime) -> u64 {
-        match self.schedules.wall {
+    pub(super) fn time_zones(&self) -> TimeZones {
+        self.time_zones
+    }
+
+    pub(super) fn next(&self) -> Option<MonotonicTime> {
+        self.next
+    }
+
+    /// A node has sent its declarations. They are compared with the log only if schedules exist.
+    pub(super) fn on_registry(&mut self, state: &ClusterState, registry: &Registry) {
+        self.declared |= !(registry.schedules().is_empty() && state.schedules().is_empty());
+    }
+
+    pub(super) fn wants_wall(&self, now: MonotonicTime) -> bool {
+        self.has_cron && self.next.is_some_and(|next| next <= now)
+    }
+
+    pub(super) fn see_wall(&mut self, now: MonotonicTime, wall_ms: u64) {
+        self.wall = Some((now, wall_ms));
+    }
+
+    pub(super) fn wall_now(&self, now: MonotonicTime, log_clock: &LogClock) -> u64 {
+        match self.wall {
             Some((read, wall_ms)) => wall_ms + now.since(read).as_millis() as u64,
-            None => self.log_clock.wall_ms(now),
+            None => log_clock.wall_ms(now),
         }
     }
 
     /// The current time of the clock that the schedule uses.
-    fn clock_of(&self, now: MonotonicTime, pace: &Pace) -> u64 {
+    fn clock_of(&self, now: MonotonicTime, log_clock: &LogClock, pace: &Pace) -> u64 {
         match pace {
-            Pace::Every(_) => self.log_clock.log_ms(now),
-            Pace::Cron { .. } => self.wall_now(now),
+            Pace::Every(_) => log_clock.log_ms(now),
+            Pace::Cron { .. } => self.wall_now(now, log_clock),
         }
     }
 
-    /// Proposes the runs that are due.
-    pub(super) fn check_schedules(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        out: &mut Outbox,
-    ) {
-        let is_said = self.schedules.declared && state.supports(Feature::Schedules);
+    /// Proposes the runs that are due, if the queue `has_room`.
+    pub(super) fn check(&mut self, view: View<'_>, term: Term, has_room: bool, out: &mut Outbox) {
+        let View { now, state, workers, log_clock } = view;
+        let is_said = self.declared && state.supports(Feature::Schedules);
         if is_said {
-            self.schedules.declared = false;
-            self.compare_declared(now, state, out);
+            self.declared = false;
+            self.compare_declared(view, out);
         }
-        let is_new = self.schedules.seen != state.schedule_changes();
+        let is_new = self.seen != state.schedule_changes();
         if is_new {
-            self.record_changes(state, out);
+            self.record_changes(term, state, out);
         }
         if state.schedules().is_empty() {
-            self.schedules.next = None;
+            self.next = None;
             return;
         }
-        let is_due = self.schedules.next.is_none_or(|next| next <= now);
+        let is_due = self.next.is_none_or(|next| next <= now);
         if !is_due && !is_new && !is_said {
             return;
         }
         if is_new {
-            self.schedules.seen = state.schedule_changes();
-            self.schedules.plans.retain(|name, _| state.schedules().contains_key(name));
-            self.schedules.proposed.retain(|name, _| state.schedules().contains_key(name));
+            self.seen = state.schedule_changes();
+            self.plans.retain(|name, _| state.schedules().contains_key(name));
+            self.proposed.retain(|name, _| state.schedules().contains_key(name));
         }
-        self.schedules.has_cron = false;
+        self.has_cron = false;
         let (mut next, mut commands) = (now.after(LOOK_AGAIN), Vec::new());
         for (name, scheduled) in state.schedules().iter().filter(|(_, s)| !s.paused) {
             let pace = &scheduled.schedule.pace;
-            self.schedules.has_cron |= matches!(pace, Pace::Cron { .. });
-            let clock_ms = self.clock_of(now, pace);
+            self.has_cron |= matches!(pace, Pace::Cron { .. });
+            let clock_ms = self.clock_of(now, log_clock, pace);
             if scheduled.due_ms > clock_ms {
                 let left = Duration::from_millis(scheduled.due_ms - clock_ms);
                 next = next.min(now.after(left));
-            } else if self.schedules.proposed.get(name) == Some(&scheduled.due_ms) {
+            } else if self.proposed.get(name) == Some(&scheduled.due_ms) {
                 // A run is proposed already, and the log will decide.
-            } else if !self.is_declared(scheduled) || !self.has_room(state) {
+            } else if !Self::is_declared(workers, scheduled) || !has_room {
                 next = next.min(now.after(HELD_UP));
-            } else if let Some(mut fire) = self.turn(name, scheduled, clock_ms) {
-                if let Some(last) = self.awaited_run(now, state, scheduled, &fire) {
-                    self.schedules.awaited.insert(last);
+            } else if let Some(mut fire) = self.turn(log_clock, name, scheduled, clock_ms) {
+                if let Some(last) = self.awaited_run(view, scheduled, &fire) {
+                    self.awaited.insert(last);
                     next = next.min(now.after(HELD_UP));
                     continue;
                 }
                 if !state.has_journals() {
                     fire.scheduled_for_ms = 0;
                 }
-                self.schedules.proposed.insert(name.clone(), scheduled.due_ms);
+                self.proposed.insert(name.clone(), scheduled.due_ms);
                 commands.push(Command::FireSchedule(fire));
             }
         }
-        self.schedules.next = Some(next);
+        self.next = Some(next);
         if !commands.is_empty() {
             out.propose(commands);
         }
@@ -194,15 +199,14 @@ impl Scheduler {
     /// The unfinished run that a missed one must wait for, so that `catch_up="all"` makes each.
     fn awaited_run(
         &self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        View { now, state, log_clock, .. }: View<'_>,
         scheduled: &Scheduled,
         fire: &Fire,
     ) -> Option<TaskId> {
         let schedule = &scheduled.schedule;
         let last = scheduled.last_run.filter(|task| state.live().contains_key(task))?;
-        let late_ms = self.clock_of(now, &schedule.pace).saturating_sub(fire.due_ms);
-        let age_ms = self.log_clock.log_ms(now).saturating_sub(scheduled.last_ms);
+        let late_ms = self.clock_of(now, log_clock, &schedule.pace).saturating_sub(fire.due_ms);
+        let age_ms = log_clock.log_ms(now).saturating_sub(scheduled.last_ms);
         // A run counts as missed if its due time precedes the creation of the last run.
         let is_missed = late_ms > age_ms || late_ms > LATE_MS;
         let waits = match schedule.overlap {
@@ -215,12 +219,12 @@ impl Scheduler {
     }
 
     /// Adds to the history which schedules changed, and which left out runs.
-    fn record_changes(&mut self, state: &ClusterState, out: &mut Outbox) {
+    fn record_changes(&mut self, term: Term, state: &ClusterState, out: &mut Outbox) {
         let mut record = |kind, value: u64, detail: String| {
-            let record = Record::new(kind).term(self.term).value(value as f64).detail(detail);
+            let record = Record::new(kind).term(term).value(value as f64).detail(detail);
             out.push(Effect::Record(record));
         };
-        let told = &mut self.schedules.told;
+        let told = &mut self.told;
         for (name, scheduled) in state.schedules() {
             let now = Told::of(scheduled);
             let Some(last) = told.get_mut(name) else {
@@ -248,14 +252,20 @@ impl Scheduler {
     }
 
     /// Decides whether a due schedule runs or is skipped, and when it is due next.
-    fn turn(&mut self, name: &str, scheduled: &Scheduled, now_ms: u64) -> Option<Fire> {
+    fn turn(
+        &mut self,
+        log_clock: &LogClock,
+        name: &str,
+        scheduled: &Scheduled,
+        now_ms: u64,
+    ) -> Option<Fire> {
         let (schedule, due_ms) = (&scheduled.schedule, scheduled.due_ms);
-        let known = self.schedules.plans.get(name).is_some_and(|(of, _)| of.pace == schedule.pace);
+        let known = self.plans.get(name).is_some_and(|(of, _)| of.pace == schedule.pace);
         if !known {
             let plan = Plan::new(&schedule.pace, self.time_zones).ok()?;
-            self.schedules.plans.insert(name.to_owned(), (schedule.clone(), plan));
+            self.plans.insert(name.to_owned(), (schedule.clone(), plan));
         }
-        let (_, plan) = self.schedules.plans.get(name)?;
+        let (_, plan) = self.plans.get(name)?;
         let latest_ms = plan.latest(due_ms, now_ms);
         let (after_ms, run) = match schedule.catch_up {
             CatchUp::All => (due_ms, true),
@@ -265,33 +275,31 @@ impl Scheduler {
         // A pattern that never occurs again gets a time in the far future.
         let next_ms = plan.next(due_ms, after_ms).unwrap_or(u64::MAX);
         let scheduled_for_ms = match schedule.pace {
-            Pace::Every(_) => self.log_clock.on_the_wall(after_ms),
+            Pace::Every(_) => log_clock.on_the_wall(after_ms),
             Pace::Cron { .. } => after_ms,
         };
         Some(Fire { name: name.to_owned(), due_ms, next_ms, run, by_hand: None, scheduled_for_ms })
     }
 
     /// True if a client created the schedule, or a connected node declares it.
-    fn is_declared(&self, scheduled: &Scheduled) -> bool {
+    fn is_declared(workers: &Workers, scheduled: &Scheduled) -> bool {
         let schedule = &scheduled.schedule;
         let says = |registry: &Arc<Registry>| {
             registry.schedules().iter().any(|declared| declared.name == schedule.name)
         };
         schedule.declared_ms == 0
-            || self.workers.values().any(|w| w.open && w.registry.as_ref().is_some_and(says))
-    }
-
-    fn has_room(&self, state: &ClusterState) -> bool {
-        let limits = &self.config.limits;
-        state.live().len() as u64 + self.in_flight < limits.queued_tasks
-            && state.live_bytes() + self.in_flight_bytes < limits.queued_bytes
+            || workers.values().any(|w| w.open && w.registry.as_ref().is_some_and(says))
     }
 
     /// Compares the schedules that nodes declare with the log. Writes the newest declaration of each, and removes those
     /// that newer code no longer declares.
-    fn compare_declared(&self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
+    fn compare_declared(
+        &self,
+        View { now, state, workers, log_clock }: View<'_>,
+        out: &mut Outbox,
+    ) {
         let mut newest: BTreeMap<&str, &Arc<Schedule>> = BTreeMap::new();
-        let registries = || self.workers.values().filter_map(|w| w.registry.as_deref());
+        let registries = || workers.values().filter_map(|w| w.registry.as_deref());
         for schedule in registries().flat_map(Registry::schedules) {
             let known = newest.entry(&schedule.name).or_insert(schedule);
             if known.declared_ms < schedule.declared_ms {
@@ -302,7 +310,7 @@ impl Scheduler {
         for (name, schedule) in &newest {
             let known = state.schedules().get(*name).map(|known| known.schedule.declared_ms);
             if known.is_none_or(|known_ms| known_ms < schedule.declared_ms)
-                && let Some(due_ms) = self.first_due(now, &schedule.pace)
+                && let Some(due_ms) = self.first_due(now, log_clock, &schedule.pace)
             {
                 commands.push(Command::PutSchedule { schedule: (*schedule).clone(), due_ms });
             }
@@ -327,8 +335,13 @@ impl Scheduler {
     }
 
     /// The first run of a schedule that is created now.
-    fn first_due(&self, now: MonotonicTime, pace: &Pace) -> Option<u64> {
-        let clock_ms = self.clock_of(now, pace);
+    pub(super) fn first_due(
+        &self,
+        now: MonotonicTime,
+        log_clock: &LogClock,
+        pace: &Pace,
+    ) -> Option<u64> {
+        let clock_ms = self.clock_of(now, log_clock, pace);
         let plan = Plan::new(pace, self.time_zones).ok()?;
         match plan {
             Plan::Every(every) => Some(clock_ms + every),
@@ -336,119 +349,28 @@ impl Scheduler {
         }
     }
 
-    /// The commands for a change that a client asked for, or an error text.
-    pub fn change_schedule(
-        &mut self,
-        now: MonotonicTime,
+    pub(super) fn rows(
+        &self,
         state: &ClusterState,
-        change: ScheduleChange,
-    ) -> Result<Vec<Command>, String> {
-        if !state.supports(Feature::Schedules) {
-            return Err("schedules need feature level 2: all nodes must run this release".into());
-        }
-        let find = |name: &str| {
-            state.schedules().get(name).ok_or_else(|| {
-                let known = state.schedules().keys().map(String::as_str);
-                format!("no schedule {name:?}{}", crate::config::did_you_mean(name, known))
-            })
-        };
-        match change {
-            ScheduleChange::Put(schedule, functions) => {
-                schedule.check()?;
-                Plan::new(&schedule.pace, self.time_zones)?;
-                if schedule.task.has_blobs() && !state.lists_uploads() {
-                    return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
-                                must run this release"
-                        .into());
-                }
-                if schedule.task.bundle.is_some() && !state.supports(Feature::Bundles) {
-                    return Err(format!(
-                        "code that travels with its tasks needs feature level {}",
-                        Feature::Bundles.level()
-                    ));
-                }
-                self.check_timeout(&schedule.task)
-                    .map_err(|_| "its timeout is over limits.longest_timeout_s")?;
-                if schedule.task.blobs().any(|blob| state.lacks(blob)) {
-                    return Err("its large arguments are not stored; make the call again".into());
-                }
-                let known = state.schedules().get(&schedule.name);
-                if known.is_some_and(|known| known.schedule.declared_ms > 0) {
-                    let name = &schedule.name;
-                    return Err(format!(
-                        "schedule {name:?} is declared by the nodes' own code; change it there, or give name="
-                    ));
-                }
-                if known.is_none() && state.schedules().len() >= MAX_SCHEDULES {
-                    return Err(format!("there are {MAX_SCHEDULES} schedules; remove some first"));
-                }
-                let due_ms = self.first_due(now, &schedule.pace);
-                let due_ms = due_ms.ok_or("cron: that time never comes")?;
-                let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
-                let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
-                let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
-                let task = without_unused_code(state, task);
-                let schedule = Arc::new(Schedule { task, ..schedule });
-                commands.push(Command::PutSchedule { schedule, due_ms });
-                Ok(commands)
-            }
-            ScheduleChange::Remove(name) => {
-                find(&name)?;
-                Ok(vec![Command::DropSchedule { name }])
-            }
-            ScheduleChange::Pause(name, paused) => {
-                let pace = &find(&name)?.schedule.pace;
-                let due_ms = self.first_due(now, pace).unwrap_or(u64::MAX);
-                Ok(vec![Command::PauseSchedule { name, paused, due_ms }])
-            }
-            ScheduleChange::Run(name, task) => {
-                find(&name)?;
-                let by_hand = Some(task);
-                let scheduled_for_ms = if state.has_journals() { self.wall_now(now) } else { 0 };
-                let fire =
-                    Fire { name, due_ms: 0, next_ms: 0, run: true, by_hand, scheduled_for_ms };
-                Ok(vec![Command::FireSchedule(fire)])
-            }
-        }
-    }
-
-    /// Registers the function of a schedule, and returns how its runs refer to it.
-    fn bring(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        functions: &[Arc<Function>],
-        task: &TaskSpec,
-    ) -> Result<(Vec<Command>, FunctionHash), String> {
-        let brought = self.brought(state, functions);
-        let hash =
-            self.bind(now, state, &brought, &task.function).map_err(|refusal| match refusal {
-                Refusal::UnknownFunction { name, hint } => {
-                    format!("no node knows a function {name:?}{hint}")
-                }
-                other => format!("function {:?}: {other:?}", task.function.name),
-            })?;
-        let kept = brought.into_iter().filter(|(known, _)| *known == hash);
-        Ok((kept.map(|(_, function)| self.register(function)).collect(), hash))
-    }
-
-    pub fn schedule_rows(&self, state: &ClusterState) -> Vec<ScheduleRow> {
+        workers: &Workers,
+        log_clock: &LogClock,
+    ) -> Vec<ScheduleRow> {
         let row = |scheduled: &Scheduled| {
             let due_ms = scheduled.due_ms;
             let next_ms = match scheduled.schedule.pace {
-                Pace::Every(_) => self.log_clock.on_the_wall(due_ms),
+                Pace::Every(_) => log_clock.on_the_wall(due_ms),
                 Pace::Cron { .. } => due_ms,
             };
             let last = (scheduled.last_ms > 0).then_some(scheduled.last_ms);
             // The clocks of two leaders may differ a little.
-            let soon =
-                self.schedules.wall.map(|(read, _)| read.after(Duration::from_millis(GRACE_MS)));
-            let first_ms = soon.and_then(|soon| self.first_due(soon, &scheduled.schedule.pace));
+            let soon = self.wall.map(|(read, _)| read.after(Duration::from_millis(GRACE_MS)));
+            let first_ms =
+                soon.and_then(|soon| self.first_due(soon, log_clock, &scheduled.schedule.pace));
             ScheduleRow {
                 is_ahead: !scheduled.paused && first_ms.is_some_and(|first_ms| first_ms < due_ms),
                 next_ms,
-                undeclared: !self.is_declared(scheduled),
-                last_ms: last.map_or(0, |ms| self.log_clock.on_the_wall(ms)),
+                undeclared: !Self::is_declared(workers, scheduled),
+                last_ms: last.map_or(0, |ms| log_clock.on_the_wall(ms)),
                 scheduled: scheduled.clone(),
             }
         };

@@ -124,9 +124,7 @@ impl Scheduler {
         self.load_failures.forget_node(node);
         let is_new = |name: &&String| state.meaning(name) != Some(FunctionHash(0));
         let names: Vec<String> = registry.functions().keys().filter(is_new).cloned().collect();
-        // Compare only if schedules exist.
-        self.schedules.declared |=
-            !(registry.schedules().is_empty() && state.schedules().is_empty());
+        self.schedules.on_registry(state, &registry);
         worker.registry = Some(registry);
         let offers = names.chunks(NAMES).map(|names| Command::Offer(names.to_vec()));
         if !names.is_empty() {
@@ -150,7 +148,7 @@ impl Scheduler {
         worker.heard = now;
         (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
-        self.moved |= self.reach.relays();
+        self.reach.on_session_changed();
         let there: BTreeSet<(TaskId, FencingToken)> = held.iter().copied().collect();
         // Attempts that the node gave back are on their way to another node. If they were sent again, they would run on
         // both.
@@ -171,8 +169,8 @@ impl Scheduler {
         };
         let assignments: Vec<Assignment> = missing.into_iter().filter_map(again).collect();
         // Sent at the end of this step, if this leader may dispatch.
-        if !assignments.is_empty() {
-            self.dispatch.entry(node).or_default().extend(assignments);
+        for assignment in assignments {
+            self.to_workers.assign(node, assignment);
         }
         if !stale.is_empty() {
             out.tell_worker(node, ToWorker::Revoke(stale.iter().map(|(task, _)| *task).collect()));
@@ -206,10 +204,13 @@ impl Scheduler {
         let begun = worker.holds.note_running(now, &status.running, &self.durations, speed);
         worker.holds.note_paused(&status.paused);
         let waiting_changed = worker.status.values.waiting != status.values.waiting;
-        self.regrouped |= worker.status.values.room != status.values.room;
+        if worker.status.values.room != status.values.room {
+            self.limits.outdate();
+        }
         worker.status = status;
         if waiting_changed {
-            self.throttle(state);
+            let limit = self.limits.get().blobs_bytes;
+            self.values.throttle(state, &self.workers, limit, &mut self.pending);
         }
         for task in begun {
             if let Some(live) = state.live().get(&task) {
@@ -234,7 +235,7 @@ impl Scheduler {
             let (task, token) = (ended.task, ended.token);
             let repeated = state.retention().get(task).is_some_and(|done| done.reported == token);
             if repeated {
-                self.settle.entry(node).or_default().push(task);
+                self.to_workers.settle(node, task);
             } else {
                 self.learn(now, node, &ended);
                 self.note_end(now, state, node, (task, token));
@@ -250,7 +251,7 @@ impl Scheduler {
                         self.on_not_loaded(now, state, node, (task, token), failure)
                     }
                     Report::Stopped if !state.supports(Feature::RetryReports) => {
-                        self.settle.entry(node).or_default().push(task);
+                        self.to_workers.settle(node, task);
                         let cause = ReleaseCause::HandedBack;
                         Command::Release { task, replaces: token, cause }
                     }
@@ -328,7 +329,7 @@ impl Scheduler {
             worker.speed.learn(usual_us, took);
         }
         if self.durations.learn(kind, took) {
-            self.queue.set_length(kind, self.durations.length(kind));
+            self.pending.on_duration(kind, &self.durations);
         }
     }
 
@@ -352,7 +353,7 @@ impl Scheduler {
         let me = self.workers.get(&self.me).map(|worker| &worker.member);
         match me.filter(|_| node != self.me && !self.reach.relays()) {
             Some(me) => worker.hops = self.reach.may_assign(me, &worker.member).then_some(1),
-            None => self.moved = true,
+            None => self.reach.on_moved(),
         }
         if node != self.me {
             let due = worker.heard.after(self.config.limits.worker_lease);

@@ -95,7 +95,7 @@ impl Scheduler {
         state: &ClusterState,
         out: &mut Outbox,
     ) {
-        if self.place_at.is_some() || self.copies.paused.is_some_and(|until| until > now) {
+        if !self.proposals.may_assign() || self.copies.paused.is_some_and(|until| until > now) {
             return;
         }
         self.copies.paused = None;
@@ -153,7 +153,7 @@ impl Scheduler {
             return Verdict::Full;
         }
         if let Some(limit) = &live.spec.limit
-            && !self.limited.may_copy(state, &limit.key, self.log_clock.log_ms(now))
+            && !self.pending.limited().may_copy(state, &limit.key, self.log_clock.log_ms(now))
         {
             return Verdict::Later(now.after(LOOK_AGAIN));
         }

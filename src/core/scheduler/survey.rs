@@ -51,7 +51,7 @@ impl Survey {
             &leader.durations,
             &charge,
             cap,
-            leader.queue.len(),
+            leader.pending.queue().len(),
         );
         let fails = |worker: &WorkerState| {
             leader.load_failures.passes_over(&spec.function, worker.member.id)

@@ -1,7 +1,10 @@
 //! The leader's part in large values: it admits uploads, tracks downloads, and keeps a full store from stalling tasks.
 
-use super::Scheduler;
-use super::workers::WorkerState;
+use super::View;
+use super::pending_tasks::PendingTasks;
+use super::rules::FittedLimits;
+use super::voters::Voters;
+use super::workers::{WorkerState, Workers};
 use crate::MonotonicTime;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
@@ -29,7 +32,7 @@ const DELIVERED_PER_COMMAND: usize = 4_096;
 /// The leader's state about values that is not in the log.
 #[derive(Debug, Default)]
 pub(super) struct ValueTracker {
-    pub(super) uploads: Uploads,
+    uploads: Uploads,
     /// Connected clients that confirm their downloads, with the results that they have not confirmed yet.
     downloads: BTreeMap<SessionId, BTreeSet<TaskId>>,
     /// Undelivered results, with the time from which they count as delivered unless a client downloads them.
@@ -39,7 +42,7 @@ pub(super) struct ValueTracker {
     /// The task that the last check would have abandoned, and the bytes that could not be freed.
     deadlock: Option<(TaskId, u64)>,
     /// An upload was refused since the last check.
-    pub(super) was_full: bool,
+    was_full: bool,
     next_check: MonotonicTime,
     next_sweep: MonotonicTime,
 }
@@ -94,27 +97,30 @@ impl ValueTracker {
         };
         undelivered.iter().filter(is_due).copied().collect()
     }
-}
 
-impl Scheduler {
+    /// True once after an upload was refused for lack of room.
+    pub(super) fn take_was_full(&mut self) -> bool {
+        std::mem::take(&mut self.was_full)
+    }
+
     /// Admits an upload and returns its stamp. `nonce` is a random number.
-    pub fn begin_upload(
+    pub(super) fn begin_upload(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        View { now, state, workers, .. }: View<'_>,
+        (voters, limits): (&Voters, &FittedLimits),
         upload: (BlobRef, Purpose),
         nonce: u64,
     ) -> Result<Stamp, Denial> {
         let will_rise = state.supports(Feature::ListedValues)
             || state
-                .next_level(&self.voters)
+                .next_level(voters.ids())
                 .is_some_and(|level| Feature::ListedValues.exists_at(level))
-            || (now < self.gathers_until && !self.has_all_voters(state));
+            || voters.are_joining(now, state);
         if will_rise && !state.lists_uploads() {
             // The value would not be listed, and its task would be refused a moment later.
             return Err(Denial::Busy);
         }
-        if self.is_majority_full() {
+        if voters.is_majority_full(workers) {
             let text = "the disks of a majority of the voters are full; see `hustings status`";
             return Err(Denial::Full(text.to_owned()));
         }
@@ -123,95 +129,106 @@ impl Scheduler {
             Purpose::Result(Some(task)) => state.freed_by(task),
             Purpose::Result(None) | Purpose::Argument => 0,
         };
-        let store = (state.blobs(), state.lists_uploads() && !self.is_overfull, frees);
-        let begun = self.values.uploads.begin(store, &self.limits, upload, stamp);
+        let store = (state.blobs(), state.lists_uploads() && !limits.is_overfull(), frees);
+        let begun = self.uploads.begin(store, limits.get(), upload, stamp);
         if begun.is_err() {
-            self.values.next_check = now;
-            self.values.was_full |= matches!(begun, Err(Denial::Full(_)));
+            self.next_check = now;
+            self.was_full |= matches!(begun, Err(Denial::Full(_)));
         }
         begun.map(|()| stamp)
     }
 
     /// The command that lists an uploaded value; `None` if the upload must be repeated.
-    pub fn finish_upload(
+    pub(super) fn finish_upload(
         &mut self,
         stamp: Stamp,
         lease: Lease,
         holders: &BTreeSet<NodeId>,
+        voters: &Voters,
     ) -> Option<ValueCommand> {
-        self.values.uploads.finish(stamp, lease, holders, &self.voters)
+        self.uploads.finish(stamp, lease, holders, voters.ids())
     }
 
-    pub fn end_upload(&mut self, stamp: Stamp) {
-        self.values.uploads.end(stamp);
+    pub(super) fn end_upload(&mut self, stamp: Stamp) {
+        self.uploads.end(stamp);
     }
 
     /// Proposes what has become due. Nothing here is urgent, so it needs no timer of its own.
-    pub(super) fn check_values(
+    pub(super) fn check(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        view: View<'_>,
+        limits: &mut FittedLimits,
+        pending: &mut PendingTasks,
         out: &mut Outbox,
     ) {
-        if now < self.values.next_check {
+        let (View { now, state, workers, log_clock }, limit) = (view, limits.get().blobs_bytes);
+        if now < self.next_check {
             return;
         }
-        self.values.next_check = now.after(CHECK_EVERY);
-        self.throttle(state);
+        self.next_check = now.after(CHECK_EVERY);
+        self.throttle(state, workers, limit, pending);
         if !state.lists_uploads() {
             return;
         }
-        let delivered = self.values.take_delivered(now, state);
+        let delivered = self.take_delivered(now, state);
         let delivered = delivered.chunks(DELIVERED_PER_COMMAND).map(<[TaskId]>::to_vec);
         let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
-        if now >= self.values.next_sweep {
-            self.values.next_sweep = now.after(SWEEP_EVERY);
-            self.regrouped |= self.is_overfull;
-            let is_asked = self.workers.values().any(|worker| worker.status.values.needs_sweep);
-            if is_asked || state.is_overdue(self.log_ms(now)) {
-                let floor = self.values.uploads.floor(state.applied());
+        if now >= self.next_sweep {
+            self.next_sweep = now.after(SWEEP_EVERY);
+            if limits.is_overfull() {
+                limits.outdate();
+            }
+            let is_asked = workers.values().any(|worker| worker.status.values.needs_sweep);
+            if is_asked || state.is_overdue(log_clock.log_ms(now)) {
+                let floor = self.uploads.floor(state.applied());
                 commands.push(ValueCommand::Sweep { floor });
             }
-            commands.extend(self.break_deadlock(state, out));
+            commands.extend(self.break_deadlock(state, workers, limit, out));
         }
         if !commands.is_empty() {
             out.propose(commands.into_iter().map(Command::Value));
         }
     }
 
-    /// Results that wait on their nodes for room, with their sizes.
-    fn waiting_results(&self) -> impl Iterator<Item = (TaskId, u64)> {
-        let living = self.workers.values().filter(|worker| !worker.lost);
-        living.flat_map(|worker| worker.status.values.waiting.iter().copied())
-    }
-
     /// A waiting result takes no slot. So that they do not fill the memory of the nodes, their functions are not
     /// started again while too many wait.
-    pub(super) fn throttle(&mut self, state: &ClusterState) {
-        let bytes: u64 = self.waiting_results().map(|(_, size)| size).sum();
-        let is_many = bytes > self.limits.blobs_bytes / HEADROOM;
-        let tasks = self.waiting_results().filter(|_| is_many);
+    pub(super) fn throttle(
+        &mut self,
+        state: &ClusterState,
+        workers: &Workers,
+        limit: u64,
+        pending: &mut PendingTasks,
+    ) {
+        let bytes: u64 = waiting_results(workers).map(|(_, size)| size).sum();
+        let is_many = bytes > limit / HEADROOM;
+        let tasks = waiting_results(workers).filter(|_| is_many);
         let live = tasks.filter_map(|(task, _)| state.live().get(&task));
         let throttled: BTreeSet<FunctionRef> =
             live.map(|live| live.spec.function.clone()).collect();
-        if throttled != self.values.throttled {
-            self.values.throttled = throttled;
-            self.unpark(false);
+        if throttled != self.throttled {
+            self.throttled = throttled;
+            pending.unpark(false);
         }
     }
 
     /// Fails the task with the most values if no waiting result can ever get room, because the tasks that hold the
     /// store wait for those results themselves.
-    fn break_deadlock(&mut self, state: &ClusterState, out: &mut Outbox) -> Option<ValueCommand> {
-        let found = self.find_deadlock(state);
+    fn break_deadlock(
+        &mut self,
+        state: &ClusterState,
+        workers: &Workers,
+        limit: u64,
+        out: &mut Outbox,
+    ) -> Option<ValueCommand> {
+        let found = self.find_deadlock(state, workers, limit);
         // The statuses of the nodes may be outdated, so the same deadlock must be found twice.
-        let before = std::mem::replace(&mut self.values.deadlock, found);
+        let before = std::mem::replace(&mut self.deadlock, found);
         let (task, bytes) = found.filter(|_| before == found)?;
         let live = state.live().get(&task)?;
         for holder in live.holder.iter().chain(&live.copy) {
             out.tell_worker(holder.node, ToWorker::Kill(vec![task]));
         }
-        let (own, limit) = (distinct_bytes(state.blobs_of(live)), self.limits.blobs_bytes);
+        let own = distinct_bytes(state.blobs_of(live));
         let reason = format!(
             "the store of large values is full: tasks that wait for each other's results hold \
              {bytes} bytes, this one {own} of them, and the limit is {limit} \
@@ -220,23 +237,27 @@ impl Scheduler {
         Some(ValueCommand::Abandon { task, reason })
     }
 
-    fn find_deadlock(&self, state: &ClusterState) -> Option<(TaskId, u64)> {
-        let limit = self.limits.blobs_bytes;
+    fn find_deadlock(
+        &self,
+        state: &ClusterState,
+        workers: &Workers,
+        limit: u64,
+    ) -> Option<(TaskId, u64)> {
         let admits_none = |taken: u64| {
             let admits = |(task, size)| {
                 admits_result(taken.saturating_sub(state.freed_by(task)), size, limit)
             };
-            !self.waiting_results().any(admits)
+            !waiting_results(workers).any(admits)
         };
-        if self.waiting_results().next().is_none()
+        if waiting_results(workers).next().is_none()
             || !admits_none(state.blobs().bytes_for(Use::Work))
         {
             return None;
         }
-        let mut next: Vec<TaskId> = self.waiting_results().map(|(task, _)| task).collect();
-        if !self.values.throttled.is_empty() {
+        let mut next: Vec<TaskId> = waiting_results(workers).map(|(task, _)| task).collect();
+        if !self.throttled.is_empty() {
             let queued = state.live().values().filter(|live| live.holder.is_none());
-            next.extend(queued.filter(|l| self.values.holds_back(&l.spec)).map(|l| l.spec.id));
+            next.extend(queued.filter(|l| self.holds_back(&l.spec)).map(|l| l.spec.id));
         }
         let mut stuck = BTreeSet::new();
         while let Some(task) = next.pop() {
@@ -250,25 +271,32 @@ impl Scheduler {
         let largest = stuck().max_by_key(|live| distinct_bytes(state.blobs_of(live)))?;
         admits_none(bytes).then_some((largest.spec.id, bytes))
     }
+}
 
-    /// Returns a function that tells how many bytes of the task's values a node has on its machine. Voters have all
-    /// values, and a node that computed a result has that one.
-    pub(super) fn local_bytes<'a>(
-        &'a self,
-        state: &ClusterState,
-        spec: &TaskSpec,
-    ) -> impl Fn(&WorkerState) -> u64 + use<'a> {
-        let host_of = |node: &NodeId| self.workers.get(node).map(|worker| worker.member.host());
-        let mut bytes: BTreeMap<&str, u64> = BTreeMap::new();
-        for input in &spec.inputs {
-            let size = input.value.as_ref().and_then(|value| value.blob).map(|blob| blob.size);
-            let host = state.outcome(input.task).and_then(|finished| host_of(&finished.node));
-            if let (Some(size), Some(host)) = (size, host) {
-                *bytes.entry(host).or_default() += size;
-            }
+/// Results that wait on their nodes for room, with their sizes.
+fn waiting_results(workers: &Workers) -> impl Iterator<Item = (TaskId, u64)> {
+    let living = workers.values().filter(|worker| !worker.lost);
+    living.flat_map(|worker| worker.status.values.waiting.iter().copied())
+}
+
+/// Returns a function that tells how many bytes of the task's values a node has on its machine. Voters have all
+/// values, and a node that computed a result has that one.
+pub(super) fn local_bytes<'a>(
+    state: &ClusterState,
+    workers: &'a Workers,
+    voters: &Voters,
+    spec: &TaskSpec,
+) -> impl Fn(&WorkerState) -> u64 + use<'a> {
+    let host_of = |node: &NodeId| workers.get(node).map(|worker| worker.member.host());
+    let mut bytes: BTreeMap<&str, u64> = BTreeMap::new();
+    for input in &spec.inputs {
+        let size = input.value.as_ref().and_then(|value| value.blob).map(|blob| blob.size);
+        let host = state.outcome(input.task).and_then(|finished| host_of(&finished.node));
+        if let (Some(size), Some(host)) = (size, host) {
+            *bytes.entry(host).or_default() += size;
         }
-        let all = spec.blobs().map(|blob| blob.size).sum();
-        bytes.extend(self.voters.iter().filter_map(host_of).map(|host| (host, all)));
-        move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
     }
+    let all = spec.blobs().map(|blob| blob.size).sum();
+    bytes.extend(voters.ids().iter().filter_map(host_of).map(|host| (host, all)));
+    move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
 }

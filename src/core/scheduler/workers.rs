@@ -8,7 +8,7 @@ use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::NodeStatus;
 use crate::registry::{Code, Registry};
 use crate::state::command::Member;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// A node may hold this much work in advance, and what it does in a round trip to the leader, so that short tasks run
@@ -16,6 +16,8 @@ use std::sync::Arc;
 const WINDOW_US: u64 = 5_000;
 /// Assumed time to start a runner process with its imports.
 const START_US: u64 = 100_000;
+/// Former members whose names are kept.
+const MAX_FORMER: usize = 256;
 
 #[derive(Clone, Debug)]
 pub struct WorkerState {
@@ -165,6 +167,8 @@ impl WorkerState {
 pub struct Workers {
     states: SortedVecMap<NodeId, Box<WorkerState>>,
     touched: Vec<NodeId>,
+    /// Names of the last members that have left, for the histories of tasks.
+    former: VecDeque<(NodeId, String)>,
 }
 
 impl Workers {
@@ -190,6 +194,20 @@ impl Workers {
     pub fn remove(&mut self, node: &NodeId) -> Option<WorkerState> {
         self.touched.push(*node);
         self.states.remove(*node).map(|worker| *worker)
+    }
+
+    /// Keeps the name of a member that has left.
+    pub(super) fn remember(&mut self, member: Member) {
+        if self.former.len() == MAX_FORMER {
+            self.former.pop_front();
+        }
+        self.former.push_back((member.id, member.name));
+    }
+
+    pub(super) fn name_of(&self, node: NodeId) -> String {
+        let former = || self.former.iter().find(|(id, _)| *id == node).map(|(_, name)| name);
+        let name = self.get(&node).map(|worker| &worker.member.name).or_else(former);
+        name.map_or_else(|| node.to_string(), String::clone)
     }
 
     pub fn contains_key(&self, node: &NodeId) -> bool {

@@ -1,0 +1,222 @@
+//! The tasks that have no node yet, and where each of them waits.
+
+use super::LogClock;
+use super::durations::{Durations, Kind};
+use super::holdings::TaskCost;
+use super::limited::{Limited, Lot};
+use super::queue::{Parked, Queue, Spot};
+use crate::MonotonicTime;
+use crate::ids::{NodeId, TaskId};
+use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Until when a task is delayed that waits for a signal without a timeout.
+pub(super) const NEVER: MonotonicTime = MonotonicTime(u64::MAX);
+
+/// The place of a queued task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// In `queue`.
+    Queued(Spot),
+    /// In `delayed`, until this time.
+    Delayed(MonotonicTime),
+    /// In `limited`.
+    Limited(Lot),
+    /// In `paused`.
+    Paused,
+    /// In a proposal for this node. `Some`: the place of its limit that it will take.
+    Proposed(NodeId, Option<u32>),
+}
+
+/// Each task is in the collection that its [`Place`] names, and in no other.
+#[derive(Debug, Default)]
+pub(super) struct PendingTasks {
+    places: BTreeMap<TaskId, Place>,
+    queue: Queue,
+    limited: Limited,
+    delayed: BTreeSet<(MonotonicTime, TaskId)>,
+    /// For each paused function, its tasks that would be queued otherwise. The log refuses to assign them in any case.
+    paused: BTreeMap<String, BTreeSet<TaskId>>,
+}
+
+/// The task whose turn it is.
+#[derive(Clone, Copy)]
+pub(super) struct Head {
+    pub task: TaskId,
+    pub is_limited: bool,
+    spot: Spot,
+}
+
+impl PendingTasks {
+    pub(super) fn place(&self, task: TaskId) -> Option<&Place> {
+        self.places.get(&task)
+    }
+
+    /// The node for which the task is proposed.
+    pub(super) fn proposed_to(&self, task: TaskId) -> Option<NodeId> {
+        if let Place::Proposed(node, _) = self.place(task)? { Some(*node) } else { None }
+    }
+
+    pub(super) fn queue(&self) -> &Queue {
+        &self.queue
+    }
+
+    pub(super) fn limited(&self) -> &Limited {
+        &self.limited
+    }
+
+    pub(super) fn delayed(&self) -> impl Iterator<Item = TaskId> {
+        self.delayed.iter().map(|(_, task)| *task)
+    }
+
+    /// The waiting tasks of a function, if it is paused.
+    pub(super) fn paused(&self, function: &str) -> Option<&BTreeSet<TaskId>> {
+        self.paused.get(function)
+    }
+
+    /// True if no queued task can use a node now.
+    pub(super) fn is_hopeless(&self) -> bool {
+        self.queue.is_hopeless() && self.limited.heads.is_hopeless()
+    }
+
+    /// When the next delay ends or the next limit opens.
+    pub(super) fn next(&self) -> Option<MonotonicTime> {
+        let delayed = self.delayed.first().map(|(due, _)| *due).filter(|due| *due != NEVER);
+        delayed.into_iter().chain(self.limited.next()).min()
+    }
+
+    pub(super) fn push(&mut self, live: &ActiveTask, charge: TaskCost, durations: &Durations) {
+        let (spec, task) = (&live.spec, live.spec.id);
+        // A task with large inputs goes before others of its priority, because its end makes room in the store.
+        let rank = (spec.priority, spec.depth() + u32::from(spec.has_large_inputs()));
+        let place = match &spec.limit {
+            Some(limit) => {
+                Place::Limited(self.limited.push(task, rank, live.ready_ms, charge, &limit.key))
+            }
+            None => {
+                let length = durations.length(charge.kind);
+                Place::Queued(self.queue.push(task, rank, live.ready_ms, charge, length))
+            }
+        };
+        self.places.insert(task, place);
+    }
+
+    pub(super) fn delay(&mut self, task: TaskId, due: MonotonicTime) {
+        self.delayed.insert((due, task));
+        self.places.insert(task, Place::Delayed(due));
+    }
+
+    /// Removes a task whose delay is over.
+    pub(super) fn pop_due(&mut self, now: MonotonicTime) -> Option<TaskId> {
+        self.delayed.first().filter(|(due, _)| *due <= now)?;
+        let (_, task) = self.delayed.pop_first()?;
+        self.places.remove(&task);
+        Some(task)
+    }
+
+    /// Keeps the task and returns true if its function is paused.
+    pub(super) fn hold(&mut self, function: &str, task: TaskId) -> bool {
+        let Some(tasks) = self.paused.get_mut(function) else { return false };
+        tasks.insert(task);
+        self.places.insert(task, Place::Paused);
+        true
+    }
+
+    pub(super) fn pause(&mut self, function: &str) {
+        self.paused.entry(function.to_owned()).or_default();
+    }
+
+    /// Returns the tasks of the function, which the caller queues again.
+    pub(super) fn resume(&mut self, function: &str) -> BTreeSet<TaskId> {
+        self.paused.remove(function).unwrap_or_default()
+    }
+
+    pub(super) fn remove(&mut self, task: TaskId) {
+        match self.places.remove(&task) {
+            Some(Place::Queued(spot)) => self.queue.remove(spot),
+            Some(Place::Delayed(due)) => {
+                self.delayed.remove(&(due, task));
+            }
+            Some(Place::Limited(lot)) => self.limited.remove(lot),
+            Some(Place::Paused) => {
+                for tasks in self.paused.values_mut() {
+                    tasks.remove(&task);
+                }
+            }
+            Some(Place::Proposed(_, Some(lane))) => self.limited.give_back(lane),
+            Some(Place::Proposed(_, None)) | None => {}
+        }
+    }
+
+    /// The next task for a node. Tasks with and without a limit take turns.
+    pub(super) fn head(&self, longest_first: bool) -> Option<(Head, TaskCost)> {
+        let plain = self.queue.first(longest_first);
+        let limited = self.limited.heads.first(false).filter(|(head, ..)| {
+            plain.as_ref().is_none_or(|(first, ..)| match head.class().cmp(&first.class()) {
+                Ordering::Equal => self.limited.is_next,
+                order => order == Ordering::Less,
+            })
+        });
+        let is_limited = limited.is_some();
+        let (spot, task, charge) = limited.or(plain)?;
+        Some((Head { task, is_limited, spot }, charge.clone()))
+    }
+
+    /// The task is proposed for `node`.
+    pub(super) fn propose_head(&mut self, head: Head, node: NodeId) {
+        let lane = match self.place(head.task) {
+            Some(&Place::Limited(lot)) => self.limited.take(lot),
+            _ => None,
+        };
+        self.queue_of(head).take(head.spot);
+        self.limited.is_next = !head.is_limited;
+        self.places.insert(head.task, Place::Proposed(node, lane));
+    }
+
+    /// A new submission is proposed for `node`, without having been queued.
+    pub(super) fn propose_new(&mut self, task: TaskId, node: NodeId) {
+        self.places.insert(task, Place::Proposed(node, None));
+    }
+
+    pub(super) fn drop_head(&mut self, head: Head) {
+        self.remove(head.task);
+        self.queue_of(head).remove(head.spot);
+    }
+
+    /// The task has found no node, so others go first.
+    pub(super) fn park(&mut self, head: Head, why: Parked) {
+        self.queue_of(head).park(head.spot, why);
+    }
+
+    /// Looks again for nodes for tasks that found none: all of them, or only those without a free place.
+    pub(super) fn unpark(&mut self, all: bool) {
+        self.queue.unpark(all);
+        self.limited.heads.unpark(all);
+    }
+
+    /// The usual duration of `kind` has changed.
+    pub(super) fn on_duration(&mut self, kind: Kind, durations: &Durations) {
+        self.queue.set_length(kind, durations.length(kind));
+    }
+
+    /// The limit `key` has changed, or has a free place.
+    pub(super) fn touch_limit(&mut self, key: &str) {
+        self.limited.touch(key);
+    }
+
+    /// Updates which tasks their limits allow to start.
+    pub(super) fn follow_limits(
+        &mut self,
+        now: MonotonicTime,
+        clock: &LogClock,
+        state: &ClusterState,
+    ) {
+        self.limited.follow(now, clock, state);
+    }
+
+    fn queue_of(&mut self, head: Head) -> &mut Queue {
+        if head.is_limited { &mut self.limited.heads } else { &mut self.queue }
+    }
+}

@@ -1,0 +1,134 @@
+//! What drivers, operators and autoscalers read of the scheduler.
+
+use super::holdings::TaskCost;
+use super::limited::Limited;
+use super::pending_steals::PendingSteals;
+use super::queue::PRIORITIES;
+use super::schedules::ScheduleRow;
+use super::workers::Workers;
+use super::{LogClock, Scheduler};
+use crate::MonotonicTime;
+use crate::config::Limits;
+use crate::feature::FIRST_LEVEL;
+use crate::ids::Term;
+use crate::state::ClusterState;
+use std::collections::BTreeMap;
+
+impl Scheduler {
+    pub fn leads(&self) -> bool {
+        self.leading
+    }
+
+    /// 0 if this node has never led.
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// The clock of the log, in milliseconds since 1970. This leader's entries carry it.
+    pub fn log_ms(&self, now: MonotonicTime) -> u64 {
+        self.log_clock.log_ms(now)
+    }
+
+    /// Converts a time of the log to the wall clock, for people.
+    pub fn on_the_wall(&self, at_ms: u64) -> u64 {
+        self.log_clock.on_the_wall(at_ms)
+    }
+
+    pub fn log_clock(&self) -> LogClock {
+        self.log_clock
+    }
+
+    pub fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
+    /// Number of tasks without a node by priority, from 0 to 9.
+    pub fn waiting(&self) -> [usize; PRIORITIES] {
+        let (plain, limited) = (self.pending.queue().depths(), self.pending.limited().depths());
+        std::array::from_fn(|priority| plain[priority] + limited[priority])
+    }
+
+    /// Waiting tasks that have a limit.
+    pub fn limited(&self) -> &Limited {
+        self.pending.limited()
+    }
+
+    /// Arrival of the oldest of them, by the clock of the log.
+    pub fn oldest_ms(&self) -> Option<u64> {
+        self.pending.queue().oldest_ms().into_iter().chain(self.pending.limited().oldest_ms()).min()
+    }
+
+    /// Number of tasks that were never tried because their `delay` has not passed, or that are suspended.
+    pub fn postponed(&self, state: &ClusterState) -> usize {
+        let delayed = self.pending.delayed().filter_map(|task| state.live().get(&task));
+        delayed.filter(|live| live.attempt == 0 || live.is_suspended).count()
+    }
+
+    /// The limits that hold in the cluster while this node leads.
+    pub fn limits(&self) -> &Limits {
+        self.limits.get()
+    }
+
+    /// True while the feature level is about to rise: all members know a higher one, or a founder is still to join.
+    pub fn is_gathering(&self, now: MonotonicTime, state: &ClusterState) -> bool {
+        let is_new = state.level() == FIRST_LEVEL && self.voters.are_joining(now, state);
+        self.leading && (is_new || state.next_level(self.voters.ids()).is_some())
+    }
+
+    pub fn steals(&self) -> &PendingSteals {
+        &self.steals
+    }
+
+    /// True while more is stored than the fallen limits allow.
+    pub fn is_overfull(&self) -> bool {
+        self.limits.is_overfull()
+    }
+
+    /// Number of tasks that wait because this function is paused.
+    pub fn paused_tasks(&self, function: &str) -> usize {
+        self.pending.paused(function).map_or(0, |tasks| tasks.len())
+    }
+
+    pub fn schedule_rows(&self, state: &ClusterState) -> Vec<ScheduleRow> {
+        self.schedules.rows(state, &self.workers, &self.log_clock)
+    }
+
+    /// The waiting tasks by function and by the labels that they need, as `name=value,...`. Tasks behind a limit count
+    /// only as far as it has room, since more nodes would not start the others.
+    pub fn backlog(&self, state: &ClusterState) -> BTreeMap<(String, String), usize> {
+        let mut backlog = BTreeMap::new();
+        for (charge, tasks) in self.lines(state) {
+            let labels = charge.needs.iter().flat_map(|needs| &needs.labels);
+            let labels: Vec<_> = labels.map(|(name, value)| format!("{name}={value}")).collect();
+            *backlog.entry((charge.code.name.to_string(), labels.join(","))).or_default() += tasks;
+        }
+        backlog
+    }
+
+    /// Number of waiting tasks that more nodes like the present ones would start.
+    pub fn runnable_backlog(&self, state: &ClusterState) -> usize {
+        let can_run = |charge: &TaskCost| {
+            self.workers.values().any(|worker| {
+                let needs = charge.needs.as_ref();
+                worker.runs(&charge.code)
+                    && needs.is_none_or(|needs| needs.is_met_by(&worker.member))
+            })
+        };
+        self.lines(state).filter(|(charge, _)| can_run(charge)).map(|(_, tasks)| tasks).sum()
+    }
+
+    /// The waiting tasks of the functions that no member can run.
+    pub fn missing_functions(&self, state: &ClusterState) -> BTreeMap<String, usize> {
+        let mut missing = BTreeMap::new();
+        for (charge, tasks) in self.lines(state) {
+            if !self.workers.values().any(|worker| !worker.lost && worker.runs(&charge.code)) {
+                *missing.entry(charge.code.name.to_string()).or_default() += tasks;
+            }
+        }
+        missing
+    }
+
+    fn lines(&self, state: &ClusterState) -> impl Iterator<Item = (&TaskCost, usize)> {
+        self.pending.queue().lines().chain(self.pending.limited().startable(state))
+    }
+}

@@ -1,0 +1,57 @@
+//! Collects the messages of one step to the workers, so that each gets one message of a kind.
+
+use super::workers::Workers;
+use crate::ids::{NodeId, TaskId};
+use crate::messages::{Assignment, ToWorker};
+use crate::outbox::Outbox;
+use crate::state::ClusterState;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(super) struct WorkerOutbox {
+    dispatch: BTreeMap<NodeId, Vec<Assignment>>,
+    asked_back: BTreeMap<NodeId, Vec<TaskId>>,
+    settle: BTreeMap<NodeId, Vec<TaskId>>,
+}
+
+impl WorkerOutbox {
+    pub(super) fn assign(&mut self, node: NodeId, assignment: Assignment) {
+        self.dispatch.entry(node).or_default().push(assignment);
+    }
+
+    /// Asks `node` for the tasks of a steal.
+    pub(super) fn revoke(&mut self, node: NodeId, tasks: Vec<TaskId>) {
+        self.asked_back.entry(node).or_default().extend(tasks);
+    }
+
+    /// Asks its node to give back the task, for no thief. Only the node knows whether the task has started.
+    pub(super) fn ask_back(&mut self, workers: &mut Workers, state: &ClusterState, task: TaskId) {
+        let Some(holder) = state.live().get(&task).and_then(|live| live.holder) else { return };
+        let Some(worker) = workers.get_mut(&holder.node).filter(|worker| worker.open) else {
+            return;
+        };
+        let is_there = worker.holds.get(task).is_some_and(|held| held.token == holder.token);
+        if is_there && !worker.revoking.contains_key(&task) {
+            worker.revoking.insert(task, None);
+            self.asked_back.entry(holder.node).or_default().push(task);
+        }
+    }
+
+    /// Tells `node` that it need not repeat its report.
+    pub(super) fn settle(&mut self, node: NodeId, task: TaskId) {
+        self.settle.entry(node).or_default().push(task);
+    }
+
+    pub(super) fn flush(&mut self, out: &mut Outbox) {
+        while let Some((node, assignments)) = self.dispatch.pop_first() {
+            out.tell_worker(node, ToWorker::Assign(assignments));
+        }
+        // After the assignments, because a task may be assigned and asked back in the same step.
+        while let Some((node, tasks)) = self.asked_back.pop_first() {
+            out.tell_worker(node, ToWorker::Revoke(tasks));
+        }
+        while let Some((node, tasks)) = self.settle.pop_first() {
+            out.tell_worker(node, ToWorker::Settle(tasks));
+        }
+    }
+}
