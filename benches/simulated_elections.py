@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import hustings as hs
-from hustings._local.failures import KINDS, SIMULATED_KINDS
+from hustings._base.random_failures import KINDS, SIMULATED_KINDS
 
 DAY_S = 86_400.0
 

@@ -20,7 +20,7 @@ from typing import Any
 
 import hustings as hs
 from hustings import _core
-from hustings._local.failures import DISK_KINDS, KINDS, SIMULATED_KINDS
+from hustings._base.random_failures import DISK_KINDS, KINDS, SIMULATED_KINDS
 from hustings.simulation.verdict import check_history
 
 EVERYTHING = (*KINDS, *SIMULATED_KINDS, *DISK_KINDS)

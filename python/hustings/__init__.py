@@ -22,11 +22,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from . import certs, errors, loads, scenes, testing, viz
-    from ._client.members import Leader, Member, Snapshot, StealCounts
+    from ._base.random_failures import RandomFailures
     from ._client.schedules import Schedule
     from ._client.stream import Stream
-    from ._local.failures import RandomFailures
-    from ._local.group import NodeGroup
+    from ._local.scoring import NodeLoad
     from .cluster import Cluster, current_cluster
     from .config import Config, ElectionConfig, Limits, ScoreWeights, StealPolicy
     from .context import Progress, TaskContext, get_context
@@ -36,12 +35,13 @@ if TYPE_CHECKING:
     from .history.elections import Election, Failover, Handover, LeadershipPeriod, Reign
     from .history.events import EventLog, ScoreHistory, Steal
     from .history.faults import Fault
+    from .history.members import Leader, Member, Snapshot, StealCounts
     from .history.summary import LeadershipStats, Steadiness, Summary
     from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
-    from .leadership import Leadership
     from .node import Node
+    from .node.group import NodeGroup
+    from .node.leadership import Leadership
     from .options import Limit
-    from .scoring import NodeLoad
     from .simulation import (
         WORKLOADS,
         LeaderChange,
@@ -85,7 +85,7 @@ _HOMES = {
     "FailedGroup": "history.tasks",
     "FailedTask": "history.tasks",
     "FailedTasks": "history.tasks",
-    "RandomFailures": "_local.failures",
+    "RandomFailures": "_base.random_failures",
     "LeaderChange": "simulation",
     "SimulationResult": "simulation",
     "Run": "simulation",
@@ -97,14 +97,14 @@ _HOMES = {
     "as_completed": "future",
     "gather": "future",
     "wait": "future",
-    "Leader": "_client.members",
-    "Member": "_client.members",
-    "Snapshot": "_client.members",
-    "StealCounts": "_client.members",
-    "Leadership": "leadership",
+    "Leader": "history.members",
+    "Member": "history.members",
+    "Snapshot": "history.members",
+    "StealCounts": "history.members",
+    "Leadership": "node.leadership",
     "Node": "node",
-    "NodeGroup": "_local.group",
-    "NodeLoad": "scoring",
+    "NodeGroup": "node.group",
+    "NodeLoad": "_local.scoring",
     "Limit": "options",
     "Schedule": "_client.schedules",
     "Stream": "_client.stream",
@@ -123,24 +123,36 @@ _HOMES = {
     "Steadiness": "history.summary",
 }
 _MODULES = ("certs", "errors", "loads", "scenes", "testing", "viz")
-# Modules that were attributes of this package before they moved; see `_moved`.
+# Modules that were attributes of this package before they moved; see `_base.moved`.
 _MOVED_ATTRIBUTES = (
     "changes",
+    "codec",
     "controls",
     "digest",
+    "exceptions",
     "failures",
     "faults",
+    "imports",
+    "leadership",
     "live",
     "live_page",
     "local",
+    "logs",
     "main_guard",
     "members",
+    "names",
+    "parts",
+    "pickling",
+    "registry",
     "runners",
     "schedules",
+    "scoring",
     "script",
     "signals",
     "stream",
     "submission",
+    "text_file",
+    "tracing",
 )
 _ERRORS = (
     "AuthError",
@@ -229,7 +241,7 @@ class _OldPaths:
         """Part of the import protocol."""
         if not name.startswith("hustings."):
             return None
-        from ._moved import find
+        from ._base.moved import find
 
         return find(name)
 
@@ -247,7 +259,7 @@ def _rebuild(failure: dict[str, Any]) -> BaseException:
 
 def _real_hooks() -> tuple[Callable[[str, bytes], Any], Callable[[dict[str, Any]], BaseException]]:
     """The first result brings the codec in; from then on the native half calls it directly."""
-    from . import codec
+    from ._serialization import codec
 
     _core.set_codec_hooks(codec.decode, codec.rebuild)
     return codec.decode, codec.rebuild

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from . import _core
-from ._durations import Duration, as_seconds
+from ._base.durations import Duration, as_seconds
 from .errors import AuthError, ConfigError
 
 DAYS = 365

@@ -19,20 +19,15 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _core
+from ._base.durations import Duration, as_seconds
+from ._base.imports import asyncio
 from ._client import current, selection
 from ._client.current import current_cluster
 from ._client.current import has_opened_cluster as has_opened_cluster
 from ._client.kept_tasks import MAX_KEPT, KeptTasks
-from ._client.members import (
-    Leader,
-    Member,
-    Snapshot,
-    html_table,
-    quorum_text,
-)
+from ._client.registry import check_modules, warn_of_undeclared
 from ._client.stream import Stream
 from ._client.submission import BaseCluster, Submission
-from ._durations import Duration, as_seconds
 from ._local.arguments import (
     MAX_VOTERS,
     Position,
@@ -59,10 +54,11 @@ from ._local.nodes import (
     wait_admitted,
 )
 from ._local.runners import pack_initializer, runner_env, runner_settings
+from ._local.scoring import ScoreFn, check_score_fn
 from ._local.seats import wait_seat
 from ._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
-from ._portable import refuse_import
 from ._runner.limits import DOOR
+from ._serialization.portable import refuse_import
 from .certs import check_folder
 from .config import Config
 from .errors import (
@@ -77,17 +73,15 @@ from .errors import (
 )
 from .errors import NoClusterError as NoClusterError
 from .future import Deadline
+from .history.members import Leader, Member, Snapshot, html_table, quorum_text
 from .history.tasks import FailedTasks, When, build_failed, build_filter
-from .imports import asyncio
 from .loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
 from .options import check_labels, check_resources, task_id_bytes
-from .registry import check_modules, warn_of_undeclared
-from .scoring import ScoreFn, check_score_fn
 
 if TYPE_CHECKING:
     from ._dashboard.server import LivePage
     from ._launch.attachment import Attachment
-    from ._shipping.shipment import Shipment
+    from ._serialization.shipping.shipment import Shipment
     from .executor import Executor
     from .history.events import EventLog, Row
     from .history.tasks import AnyTask
@@ -1414,7 +1408,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
 
 def _shipment(files: object, ship_code: bool, *, has_script: bool) -> Shipment:
-    from ._shipping.shipment import Shipment
+    from ._serialization.shipping.shipment import Shipment
 
     return Shipment(files, ship_code=bool(ship_code), has_script=has_script)
 

@@ -13,10 +13,11 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any
 
-from . import _core, _ineffective
-from ._local.failures import RandomFailures
+from . import _core
+from ._base import ineffective
+from ._base.random_failures import RandomFailures
+from ._base.text_file import read_text
 from .errors import ConfigError, did_you_mean
-from .text_file import read_text
 
 PROFILES = ("lan", "lan_fast", "wan", "ci", "raft", "classic")
 TOML_LIMIT_BYTES = 1 << 20
@@ -238,18 +239,18 @@ class Config(_Section):
             object.__setattr__(self, name, _section(cls, name, resolved))
         defaults = _core.resolve_config(str(self.profile), {})
         changed = {name for name, value in resolved.items() if value != defaults[name]}
-        _ineffective.warn(changed, *_ineffective.switched_off(resolved))
+        ineffective.warn(changed, *ineffective.switched_off(resolved))
         # The environment and the file are for the whole process, so they need not fit each use.
         faults = {"faults"} if self.faults else set()
         object.__setattr__(self, "_arguments", changed & given.keys() | faults)
 
-    def _warn_unused(self, *rules: _ineffective.Rule, has_score_fn: bool = False) -> None:
+    def _warn_unused(self, *rules: ineffective.Rule, has_score_fn: bool = False) -> None:
         """Warn of the arguments that have no effect where this configuration is used."""
-        own = [_ineffective.OWN_SCORE] if has_score_fn else []
-        own += [_ineffective.OWN_CLASSIC_SCORE] if has_score_fn and self.score.classic else []
+        own = [ineffective.OWN_SCORE] if has_score_fn else []
+        own += [ineffective.OWN_CLASSIC_SCORE] if has_score_fn and self.score.classic else []
         given = self.__dict__.get("_arguments", set()) | ({"score_fn"} if has_score_fn else set())
-        own += [_ineffective.PLAIN_OWN_SCORE] if self.election.plain else []
-        _ineffective.warn(given, *rules, *own)
+        own += [ineffective.PLAIN_OWN_SCORE] if self.election.plain else []
+        ineffective.warn(given, *rules, *own)
 
     def _with(self, settings: Mapping[str, Any]) -> Config:
         """Return a copy with other values of these settings, given by their full names."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 
-from ._durations import Duration
+from ._base.durations import Duration
 from .errors import NoTaskError
 
 if TYPE_CHECKING:

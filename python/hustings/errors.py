@@ -72,7 +72,7 @@ import difflib
 from collections.abc import Iterable
 from concurrent.futures import CancelledError
 
-from ._durations import MAX_S, Duration, as_seconds, show
+from ._base.durations import MAX_S, Duration, as_seconds, show
 
 
 class HustingsError(Exception):

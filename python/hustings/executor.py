@@ -16,17 +16,18 @@ from itertools import islice
 from types import TracebackType
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 
-from . import _core, _initializers
-from ._capture.watch import begin_loop
+from . import _core
+from ._base.imports import asyncio
+from ._base.tracing import pinned
 from ._client.current import current_cluster
+from ._client.std_future import StdFuture
 from ._client.submission import BaseCluster, Send, Series, Submission
 from ._platform.processes import after_fork
-from ._std_future import StdFuture
+from ._serialization import initializers
+from ._serialization.capture.watch import begin_loop
 from .errors import ConfigError, QueueFullError
 from .future import Deadline, check_map, chunks
-from .imports import asyncio
 from .tasks import Task, chunked
-from .tracing import pinned
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -112,7 +113,7 @@ class Executor(concurrent.futures.Executor):
         usual = "pickle" if cluster._allow_pickle else "safe"
         if initializer is not None and (options.get("codec") or usual) != usual:
             raise ConfigError(f"initializer: on this connection it needs codec={usual!r}")
-        self._initializer = _initializers.for_calls(cluster, initializer, initargs)
+        self._initializer = initializers.for_calls(cluster, initializer, initargs)
         self._max_workers = max_workers
         self._changed = threading.Condition()
         self._open: set[ExecutorFuture[Any]] = set()

@@ -15,12 +15,12 @@ from concurrent.futures import ALL_COMPLETED, FIRST_COMPLETED, FIRST_EXCEPTION
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, cast
 
+from ._base.durations import Duration, as_seconds
+from ._base.imports import asyncio
+from ._client.room import RoomInTask
+from ._client.std_future import without_slot
 from ._core import CompletionQueue, Future, call_paused
-from ._durations import Duration, as_seconds
-from ._room import RoomInTask
-from ._std_future import without_slot
 from .errors import ConfigError, QueueFullError, WaitTimeoutError
-from .imports import asyncio
 
 if TYPE_CHECKING:
     from .options import TaskOptions

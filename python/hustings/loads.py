@@ -19,9 +19,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from ._numbers import plain
+from ._base.numbers import plain
+from ._base.text_file import read_text
 from .errors import ConfigError
-from .text_file import read_text
 
 PERIOD_S = 0.25
 """Spacing of generated samples: the rate at which nodes measure themselves."""

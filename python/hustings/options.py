@@ -15,11 +15,11 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
-from . import codec as codecs
-from ._durations import MAX_S, Duration, as_seconds, show
+from ._base.durations import MAX_S, Duration, as_seconds, show
+from ._base.tracing import read_traceparent
+from ._serialization import codec as codecs
+from ._serialization.names import class_names, is_one_line
 from .errors import ConfigError, InvalidTaskIdError, did_you_mean
-from .names import class_names, is_one_line
-from .tracing import read_traceparent
 
 V = TypeVar("V")
 

@@ -29,18 +29,18 @@ from typing import (
     overload,
 )
 
+from ._base.imports import asyncio
 from ._client.current import current_cluster, has_local_cluster
 from ._client.schedules import Every, Pace, take_pace, warn_never_runs
+from ._serialization.names import find, is_one_line, named, reference_of, unwrap
 from .errors import ConfigError
-from .imports import asyncio
-from .names import find, is_one_line, named, reference_of, unwrap
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
-    from ._capture.script import CallPacker
     from ._client.stream import Stream
     from ._client.submission import Bound
     from ._core import Future
+    from ._serialization.capture.script import CallPacker
     from .future import Results
 
 P = ParamSpec("P")
@@ -280,7 +280,7 @@ class Task(Generic[P, R]):
     def packer(self) -> CallPacker:
         """Packs calls of the function."""
         if self._packer is None:
-            from ._capture.script import CallPacker
+            from ._serialization.capture.script import CallPacker
 
             self._packer = CallPacker(self._travels_as or self._function, self._name)
         return self._packer

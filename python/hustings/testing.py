@@ -23,17 +23,17 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from . import _core, cluster
+from ._base.durations import MAX_S, Duration, as_seconds
 from ._client import current
+from ._client.registry import check_modules, import_tasks
 from ._client.stream import Stream
 from ._client.submission import BaseCluster
-from ._durations import MAX_S, Duration, as_seconds
-from ._portable import PortableFunction
 from ._runner import branches, coroutine, execution, threads
 from ._runner.limits import here
+from ._serialization.names import find
+from ._serialization.portable import PortableFunction
 from .errors import ConfigError, StoppedError, WaitTimeoutError
 from .future import Deadline
-from .names import find
-from .registry import check_modules, import_tasks
 
 if TYPE_CHECKING:
     from .executor import Executor

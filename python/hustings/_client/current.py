@@ -31,7 +31,7 @@ find_task_cluster: Callable[[], Cluster | None] = _no_cluster
 find_module_cluster: Callable[[], Cluster | None] = _no_cluster
 """Returns the cluster for a module that a runner is importing, or ``None``."""
 find_group_cluster: Callable[[], Cluster | None] = _no_cluster
-"""Returns the connection of a group of nodes that runs, or ``None``. Set by ``_local.group``."""
+"""Returns the connection of a group of nodes that runs, or ``None``. Set by ``node.group``."""
 
 
 def current_cluster() -> Cluster:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import HustingsWarning
 
 if TYPE_CHECKING:
-    from .._capture.script import FunctionSnapshot
+    from .._serialization.capture.script import FunctionSnapshot
 
 _by_function: weakref.WeakValueDictionary[int, Registration] = weakref.WeakValueDictionary()
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 
-from .._durations import MAX_S, Duration, as_seconds, show
+from .._base.durations import MAX_S, Duration, as_seconds, show
 from ..errors import ConfigError, HustingsWarning, did_you_mean
 
 if TYPE_CHECKING:

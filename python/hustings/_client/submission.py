@@ -14,12 +14,15 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, overload
 
-from .. import _core, _inputs, parts
-from .._capture.watch import begin_loop
+from .. import _core
+from .._base.durations import MAX_S, Duration, as_seconds
+from .._base.tracing import carrying, current
 from .._core import Future
-from .._durations import MAX_S, Duration, as_seconds
-from .._portable import PortableFunction
-from ..codec import encode_call, encode_pickle, encode_value
+from .._serialization import future_arguments, parts
+from .._serialization.capture.watch import begin_loop
+from .._serialization.codec import encode_call, encode_pickle, encode_value
+from .._serialization.parts import Ref, bring, forget
+from .._serialization.portable import PortableFunction
 from ..errors import (
     ConfigError,
     HustingsError,
@@ -31,15 +34,13 @@ from ..errors import (
 from ..future import Deadline, Results, check_map, chunks, gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
-from ..parts import Ref, bring, forget
 from ..tasks import Task, as_task, chunked
-from ..tracing import carrying, current
 from .registered import registration_of
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
 
 if TYPE_CHECKING:
-    from .._capture.script import Checked, FunctionSnapshot
+    from .._serialization.capture.script import Checked, FunctionSnapshot
 
 R = TypeVar("R")
 
@@ -81,7 +82,7 @@ class NamedCall:
 
 
 class Shipping(Protocol):
-    """Sends code and data with the tasks of a cluster; see ``_shipping.shipment``."""
+    """Sends code and data with the tasks of a cluster; see ``shipping.shipment``."""
 
     def note(self, fn: Callable[..., Any] | None) -> None:
         """Prepare for the tasks of this function."""
@@ -454,7 +455,7 @@ class BaseCluster:
             return bound.pack(call, args, kwargs, checked)
         except TypeError:
             # No codec takes a future, so other calls need not be searched for one.
-            futures = _inputs.find_futures((args, kwargs))
+            futures = future_arguments.find_futures((args, kwargs))
             if not futures:
                 raise
         return bound.pack_waiting(call, (args, kwargs), futures, checked)
@@ -649,7 +650,7 @@ class Bound:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         checked: Checked | None,
-        told: _inputs.Call | None = None,
+        told: future_arguments.Call | None = None,
     ) -> tuple[Send, bytes]:
         """Serialize a call, and return its send function and payload. ``told``: the arguments that
         identify the call, if these are others."""
@@ -670,17 +671,21 @@ class Bound:
     def pack_waiting(
         self,
         call: Task[..., Any] | NamedCall,
-        given: _inputs.Call,
-        futures: Mapping[_inputs.Path, Future[Any]],
+        given: future_arguments.Call,
+        futures: Mapping[future_arguments.Path, Future[Any]],
         checked: Checked | None,
     ) -> tuple[Send, bytes]:
         """Like ``pack``, for a call with futures among its arguments."""
-        args, kwargs = _inputs.replace(given, [(path, None) for path in futures])
+        args, kwargs = future_arguments.replace(given, [(path, None) for path in futures])
         as_asked = self.cluster._is_nested
         names = [(path, _name_of(future, as_asked=as_asked)) for path, future in futures.items()]
-        send, payload = self.pack(call, args, kwargs, checked, _inputs.replace(given, names))
+        send, payload = self.pack(
+            call, args, kwargs, checked, future_arguments.replace(given, names)
+        )
         shift = self._pickles and self._packer is not None and self._packer.is_carried
-        inputs = [(x, *_inputs.place_of(path, kwargs, shift)) for path, x in futures.items()]
+        inputs = [
+            (x, *future_arguments.place_of(path, kwargs, shift)) for path, x in futures.items()
+        ]
         return functools.partial(send, inputs=inputs), payload
 
     def _encode(
@@ -746,7 +751,7 @@ def _call_digest(
     taken: FunctionSnapshot | None,
 ) -> bytes:
     """Return the digest that identifies a call; it is the same in every process."""
-    from .._capture import digest
+    from .._serialization.capture import digest
 
     fn = None if isinstance(call, NamedCall) else call._function
     return digest.call(fn, {} if taken is None else taken.used, args, kwargs)

@@ -6,9 +6,9 @@ from collections import deque
 from typing import Any, Protocol
 
 from .. import _core
-from .._client.members import Snapshot
 from .._local.controller import FaultController
 from .._local.nodes import LocalNode, LocalNodes
+from ..history.members import Snapshot
 
 
 class DashboardSource(Protocol):

@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from .. import _core
+from .._client.registry import check_modules
 from .._local.arguments import check_slots
 from ..config import Config
 from ..errors import BindError, ConfigError
 from ..options import check_labels, check_resources
-from ..registry import check_modules
 
 PORTS = range(20_000, 32_000)
 """Ports that no system, by default, gives to a program that asks for any port. So a node that stops

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core, certs
-from .._durations import Duration, as_seconds
+from .._base.durations import Duration, as_seconds
 from .._local.arguments import MAX_VOTERS, check_voters
 from .._local.runners import package_env, runner_argv
 from ..errors import ConfigError, HustingsError, LaunchError

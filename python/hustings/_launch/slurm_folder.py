@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ..names import in_one_line
+from .._serialization.names import in_one_line
 from .records import write_private
 from .slurm_queue import Queue
 

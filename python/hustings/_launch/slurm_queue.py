@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._serialization.names import in_one_line
 from ..errors import HustingsError
-from ..names import in_one_line
 
 JOB_MODULE = "hustings._launch.slurm_job"
 _COMMAND_S = 120.0

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from .. import _core
+from .._serialization.names import is_one_line
 from ..errors import ConfigError
-from ..names import is_one_line
 from .host_agent import HostError, this_platform
 from .ssh_session import Session
 

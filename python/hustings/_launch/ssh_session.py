@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from .._platform import environments
-from .._unpickling import VERSION
+from .._serialization.names import in_one_line
+from .._serialization.unpickling import VERSION
 from ..errors import ConfigError
-from ..names import in_one_line
 from . import host_agent
 from .host_agent import MARK, HostError
 from .node_options import free_ports

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import TypeAlias, TypeVar
 
 from .. import _core
-from .._numbers import plain
+from .._base.numbers import plain
 from ..errors import ConfigError, HustingsWarning
 
 Position: TypeAlias = "tuple[float, float] | tuple[float] | float"

@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import Generic, Protocol, TypeVar
 
-from .._client.members import ClockFault, LinkFault, Snapshot
+from .._base.random_failures import RandomFailures
 from ..errors import ConfigError, HustingsError
-from .failures import RandomFailures
+from ..history.members import ClockFault, LinkFault, Snapshot
 from .faults import CALL_TIMEOUT_S, AnyNode, LinkFaults, NodeAccess, OwnNode, unknown_node
 from .injector import FailureInjector
 

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol, TypeAlias
 
-from .._client.members import ClockFault, Leader, LinkFault, Member, Snapshot
 from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError, did_you_mean
+from ..history.members import ClockFault, Leader, LinkFault, Member, Snapshot
 from .injector import FailureInjector as FailureInjector
 
 

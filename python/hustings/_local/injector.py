@@ -12,9 +12,9 @@ from random import Random
 from types import TracebackType
 from typing import Any, Protocol
 
-from .._client.members import Snapshot
+from .._base.random_failures import KINDS, RandomFailures
 from ..errors import ConfigError, HustingsError
-from .failures import KINDS, RandomFailures
+from ..history.members import Snapshot
 
 MAX_TROUBLES = 100
 """Maximum number of injector errors that are kept."""

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from .. import _core, errors
+from .._client.registry import declare_schedules, import_tasks, own_options
 from .._platform import processes
 from ..errors import (
     BindError,
@@ -28,12 +29,11 @@ from ..errors import (
 )
 from ..history.missing import describe_clusters
 from ..options import check_labels, check_resources
-from ..registry import declare_schedules, import_tasks, own_options
-from ..scoring import ScoreFn, keep_scoring
 from .arguments import MAX_VOTERS, Position, check_position, check_voters, per_node
 from .arguments import PerNode as PerNode
 from .recovery import KnownNode, Recovery
 from .runners import name_gpus, node_argv, package_env, python_path, runner_argv
+from .scoring import ScoreFn, keep_scoring
 
 MAX_NODES = 256
 """Maximum number of nodes in a local cluster."""

@@ -13,12 +13,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from .. import _initializers, parts
+from .._client.registry import search_folder
 from .._platform import require_processes
 from .._platform.files import TemporaryPath
+from .._serialization import initializers, parts
+from .._serialization.names import reference_of, unwrap
 from ..errors import ConfigError, NotSerializableError
-from ..names import reference_of, unwrap
-from ..registry import search_folder
 
 _THREADS = (
     "OMP_NUM_THREADS",
@@ -40,7 +40,7 @@ def runner_argv() -> list[str]:
 
 def node_argv(descriptor: int) -> list[str]:
     """Return the command line of a node in an isolated local cluster."""
-    return [*runner_argv()[:-1], "hustings._node_main", str(descriptor)]
+    return [*runner_argv()[:-1], "hustings._local.node_main", str(descriptor)]
 
 
 def python_path() -> list[str]:
@@ -105,12 +105,12 @@ def pack_initializer(
         ConfigError: It cannot be called.
         NotSerializableError: An argument cannot travel.
     """
-    _initializers.check(initializer, initargs)
+    initializers.check(initializer, initargs)
     if initializer is None:
         return ""
     require_processes("initializer=", "call the function before the nodes start")
-    from .._capture.script import CallPacker
-    from .._unpickling import call_carried
+    from .._serialization.capture.script import CallPacker
+    from .._serialization.unpickling import call_carried
 
     fn = unwrap(initializer)
     try:

@@ -12,9 +12,9 @@ from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
 from .. import _core
+from .._base.imports import asyncio
 from .._platform import signals
 from ..errors import TaskTimeoutError
-from ..imports import asyncio
 from . import coroutine
 
 R = TypeVar("R")

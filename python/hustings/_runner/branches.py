@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
-from ..imports import asyncio
+from .._base.imports import asyncio
 
 _ATTRIBUTE = "_hustings_branch"
 _serials = itertools.count()

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from ..imports import asyncio
+from .._base.imports import asyncio
 from . import branches
 
 R = TypeVar("R")

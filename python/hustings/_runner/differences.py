@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Any
 
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
-from .._shipping.packages import package_of
+from .._serialization.shipping.packages import package_of
 from ..errors import HustingsWarning
 from .limits import here
 
 if TYPE_CHECKING:
-    from .._shipping.bundle import Bundle
+    from .._serialization.shipping.bundle import Bundle
     from .shipped import Finder
 
 Packages = Mapping[str, tuple[str, str]]
@@ -61,7 +61,7 @@ def other_versions(packages: Packages) -> list[str]:
 def other_sources(name: str, content: Any) -> list[str]:
     """Return a warning if a task in a thread of its node may have used older modules."""
     if HAS_PROCESSES and _stale.get(name, (0, []))[0] != len(sys.modules):
-        from .._shipping.bundle import Bundle
+        from .._serialization.shipping.bundle import Bundle
         from .shipped import stale_modules
 
         stale = ", ".join(stale_modules(Bundle(memoryview(content))))
@@ -78,7 +78,7 @@ def require_same_files(name: str, content: Any) -> None:
     """On Windows, where no runner unpacks a bundle: raise ``PlatformError`` if a task needs it."""
     global _same
     if _same != name:
-        from .._shipping.bundle import Bundle
+        from .._serialization.shipping.bundle import Bundle
 
         bundle = Bundle(memoryview(content))
         if bundle.manifest.folder is not None:
@@ -91,7 +91,7 @@ def require_same_files(name: str, content: Any) -> None:
 
 def _has_source(module: str, bundle: Bundle) -> bool:
     """Return True if this process has, or would import, the bundle's version of a module."""
-    from .._shipping.project import is_edited
+    from .._serialization.shipping.project import is_edited
 
     with contextlib.suppress(ImportError, OSError, ValueError):
         spec = importlib.util.find_spec(module)

@@ -32,13 +32,15 @@ from types import (
 )
 from typing import TYPE_CHECKING, Any, cast
 
-from .. import _core, _inputs, _mapped_pickle, exceptions, tracing
-from .._portable import PortableFunction, load
-from .._seeds import ignoring_seeds
-from .._unpickling import check_version
+from .. import _core
+from .._base import tracing
+from .._base.imports import asyncio
+from .._base.seeds import ignoring_seeds
+from .._serialization import exceptions, future_arguments, mapped_pickle
+from .._serialization.names import class_names, find, unwrap
+from .._serialization.portable import PortableFunction, load
+from .._serialization.unpickling import check_version
 from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
-from ..imports import asyncio
-from ..names import class_names, find, unwrap
 from . import alarm, coroutine, messages, process
 from .limits import here, payload_limit, pickle_allowed, require_pickle, too_large
 
@@ -80,7 +82,7 @@ _began_at = time.time()
 _initializer = ""
 """The initializer of this process, as ``pack_initializer`` has written it."""
 _EXECUTOR_INITIALIZER = "\0initializer"
-"""``_initializers.ARGUMENT``; that module is not imported, so that runners start quickly."""
+"""``initializers.ARGUMENT``; that module is not imported, so that runners start quickly."""
 started_at = 0.0
 """When it started, in seconds since 1970."""
 
@@ -380,7 +382,7 @@ def arguments_of(attempt: dict[str, Any], codec: str, payload: Any) -> tuple[Any
     args, kwargs = decode_arguments(codec, payload, attempt.get("shared"))
     if inputs := attempt.get("inputs"):
         values = [(at, name, decode_value(kind, body)) for at, name, kind, body in inputs]
-        args, kwargs = _inputs.put_values((tuple(args), kwargs), values)
+        args, kwargs = future_arguments.put_values((tuple(args), kwargs), values)
     if kwargs and _EXECUTOR_INITIALIZER in kwargs:
         from .preparation import prepare_for
 
@@ -392,7 +394,7 @@ def decode_value(codec: str, body: Any) -> Any:
     """A value that a task returned."""
     if codec == "pickle":
         require_pickle("an argument")
-        return load(*_mapped_pickle.split(body))
+        return load(*mapped_pickle.split(body))
     return _core.safe_loads(body) if codec == "safe" else _DECODER.decode(str(body, "utf-8"))
 
 
@@ -424,16 +426,16 @@ def encode_result(codec: str, value: Any, what: str = "result") -> bytes:
 def _pickle_outcome(value: Any) -> Body:
     """Like ``encode_result``, but large buffers are not copied."""
     require_pickle("result")
-    buffers = _mapped_pickle.LargeBuffers()
+    buffers = mapped_pickle.LargeBuffers()
     body = _pickle(value, buffers)
-    pieces = _mapped_pickle.join(body, buffers) if buffers else None
+    pieces = mapped_pickle.join(body, buffers) if buffers else None
     size = sum(map(len, pieces)) if pieces else len(body)
     if size > payload_limit():
         raise too_large(f"{size} bytes", payload_limit())
     return pieces or body
 
 
-def _pickle(value: Any, buffers: _mapped_pickle.LargeBuffers | None = None) -> bytes:
+def _pickle(value: Any, buffers: mapped_pickle.LargeBuffers | None = None) -> bytes:
     """Protocol 5; what other processes cannot import travels by value."""
     try:
         body = pickle.dumps(value, 5, buffer_callback=buffers)
@@ -442,7 +444,7 @@ def _pickle(value: Any, buffers: _mapped_pickle.LargeBuffers | None = None) -> b
     else:
         if not _core.mentions(body, b"__main__"):
             return body
-    from ..pickling import dumps_result
+    from .._serialization.pickling import dumps_result
 
     if buffers:
         buffers.clear()
@@ -577,7 +579,7 @@ def _pickle_exception(exc: BaseException) -> bytes:
         if type(exc).__module__ == "builtins" and is_plain:
             body = _pickle(exc)
         else:
-            from ..pickling import dumps_result
+            from .._serialization.pickling import dumps_result
 
             body = dumps_result(exc)
         if len(body) > payload_limit() or type(pickle.loads(body)) is not type(exc):

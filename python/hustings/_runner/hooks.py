@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from .. import codec
 from .._client import current
+from .._serialization import codec
 from . import limits
 
 if TYPE_CHECKING:

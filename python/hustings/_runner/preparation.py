@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import _core
+from .._serialization.names import find, here, unwrap
 from ..errors import TaskNotRegisteredError
-from ..names import find, here, unwrap
 from . import messages, process
 
 _lock = threading.RLock()
@@ -20,7 +20,7 @@ its changes to the process. An earlier one may have lost its globals to it, so i
 
 
 def prepare_for(given: list[Any]) -> None:
-    """Prepares this process; ``given`` is the value of ``_initializers.ARGUMENT``."""
+    """Prepares this process; ``given`` is the value of ``initializers.ARGUMENT``."""
     global _last
     executor, *call = given
     with _lock:
@@ -34,7 +34,7 @@ def prepare_for(given: list[Any]) -> None:
 
 def _open(call: list[Any]) -> tuple[Callable[..., Any], Any]:
     if len(call) == 1:
-        from ..parts import rebuild
+        from .._serialization.parts import rebuild
 
         initializer, arguments = rebuild(*call[0])
         return initializer, arguments
@@ -49,7 +49,7 @@ def _open(call: list[Any]) -> tuple[Callable[..., Any], Any]:
 
 @functools.cache
 def _registered() -> frozenset[str]:
-    from ..registry import ENVIRONMENT, import_tasks
+    from .._client.registry import ENVIRONMENT, import_tasks
 
     modules = [name for name in os.environ.get(ENVIRONMENT, "").split(",") if name]
     return frozenset(import_tasks(modules).values())

@@ -13,7 +13,7 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from typing import Any
 
-from .._shipping.bundle import Bundle, Manifest
+from .._serialization.shipping.bundle import Bundle, Manifest
 from .unpacked import UnpackedCopy
 
 

@@ -15,11 +15,11 @@ from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
-from .. import tracing
+from .._base import tracing
+from .._base.imports import asyncio
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
-from .._portable import PortableFunction, entered
+from .._serialization.portable import PortableFunction, entered
 from ..errors import HustingsError, PlatformError, TaskTimeoutError
-from ..imports import asyncio
 from . import alarm, coroutine, execution, hooks
 from .limits import here
 

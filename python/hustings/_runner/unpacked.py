@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from .._platform.files import lock, private_folder
-from .._shipping.bundle import Bundle
+from .._serialization.shipping.bundle import Bundle
 
 _PREFIX = "hustings-code"
 _EARLIER_S = 2

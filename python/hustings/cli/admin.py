@@ -17,18 +17,18 @@ from datetime import datetime, timezone
 from typing import Any
 
 from .. import _core
+from .._base.durations import as_seconds
 from .._client import selection
-from .._client.members import Member, Snapshot
 from .._client.schedules import Schedule, find_schedule
 from .._client.selection import MAX_LISTED
-from .._durations import as_seconds
+from .._serialization.names import in_one_line
 from ..cluster import Cluster
 from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
 from ..future import wait
 from ..history.events import KINDS, EventLog
+from ..history.members import Member, Snapshot
 from ..history.ordering import natural_order
 from ..history.tasks import FailedGroup, FailedTask, build_filter, parse_when, show_time
-from ..names import in_one_line
 from ..options import task_id_bytes
 from . import recovery, table, terminal
 from .certificates import show_date

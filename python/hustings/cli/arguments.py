@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn
 
-from .._durations import parse_duration
+from .._base.durations import parse_duration
 from . import terminal
 from .help import add_examples, format_overview, paint_help
 

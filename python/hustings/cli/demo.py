@@ -20,7 +20,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from .._client.members import Leader, Snapshot
 from .._core import Client, Future
 from .._local.nodes import LocalNode
 from ..cluster import Cluster
@@ -28,6 +27,7 @@ from ..config import Config, Limits
 from ..errors import HustingsError, WaitTimeoutError
 from ..future import Deadline, start_bar
 from ..history.events import COLUMNS, EventLog
+from ..history.members import Leader, Snapshot
 from ..tasks import task
 
 LOADS = (0.75, 0.6, 0.95, 0.4, 0.85)

@@ -15,6 +15,8 @@ import warnings
 from pathlib import Path
 
 from .. import _core, certs, loads
+from .._base.text_file import read_text
+from .._client.registry import import_initializer
 from .._platform.signals import CUT_SHORT, SignalWaiter
 from ..config import Config, read_toml
 from ..errors import (
@@ -29,8 +31,6 @@ from ..errors import (
 )
 from ..node import Node
 from ..options import check_labels, check_resources
-from ..registry import import_initializer
-from ..text_file import read_text
 from .service import ServiceManager
 
 OK = 0

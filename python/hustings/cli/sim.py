@@ -10,8 +10,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from .._durations import parse_duration
-from .._local.failures import RandomFailures
+from .._base.durations import parse_duration
+from .._base.random_failures import RandomFailures
 from ..config import Config
 from ..errors import ConfigError
 from ..simulation import Run, Simulation, Step

@@ -11,10 +11,10 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
+from .._base.text_file import decode_text, read_text
 from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
 from ..future import as_completed
-from ..text_file import decode_text, read_text
 from . import terminal
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from .._client.members import Member, Snapshot, quorum_text
+from .._serialization.names import in_one_line
 from ..cluster import Cluster
 from ..errors import ConfigError, HustingsError
+from ..history.members import Member, Snapshot, quorum_text
 from ..history.ordering import natural_order
-from ..names import in_one_line
 from . import recovery, table
 
 MIN_INTERVAL_S = 0.1

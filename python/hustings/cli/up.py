@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._client.registry import check_modules, import_tasks
 from .._launch.node_options import free_ports
 from .._launch.records import state_dir as state_dir
 from .._local.nodes import FIRST_LOOK_S, node_dir, plan_voters, refuse_incomplete
@@ -20,7 +21,6 @@ from .._local.runners import package_env, runner_argv
 from .._platform.processes import start_time
 from ..config import Config
 from ..errors import ConfigError, HustingsError
-from ..registry import check_modules, import_tasks
 
 STATE_LIMIT_BYTES = 1 << 20
 ASK_TIMEOUT_S = 2.0

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from .._client.members import Member, Snapshot
 from .fields import with_fields
+from .members import Member, Snapshot
 
 _HEARD_AGAIN = ("false_suspicion", "member_joined")
 

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._client.members import html_table
 from .elections import Election, ElectionHistory, milliseconds
 from .faults import Fault
+from .members import html_table
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,8 @@ from dataclasses import asdict, fields
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .._client.members import html_table
 from ..errors import HustingsError
+from .members import html_table
 
 if TYPE_CHECKING:
     import pandas  # type: ignore[import-untyped,unused-ignore]

@@ -24,6 +24,7 @@ from .._client.schedules import take_pace
 from .._client.submission import check_options
 from .._runner.limits import here
 from .._runner.nested import find_cluster
+from .._serialization.exceptions import causes
 from ..cluster import Cluster, current_cluster
 from ..errors import (
     ConfigError,
@@ -36,7 +37,6 @@ from ..errors import (
     TaskNotFoundError,
     TaskTimeoutError,
 )
-from ..exceptions import causes
 from ..options import MAX_TIMEOUT_S
 from ..testing import InlineCluster
 

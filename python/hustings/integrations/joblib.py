@@ -16,11 +16,11 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
     ThreadingBackend,
 )
 
-from .. import names
-from .._capture.watch import begin_loop
 from .._client.current import current_cluster, has_opened_cluster
 from .._runner import execution
 from .._runner.limits import here
+from .._serialization import names
+from .._serialization.capture.watch import begin_loop
 from ..cluster import Cluster
 from ..executor import Executor
 from . import _memmaps

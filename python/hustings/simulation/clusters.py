@@ -6,15 +6,16 @@ import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from .. import _core, _ineffective
+from .. import _core
+from .._base import ineffective
+from .._base.numbers import plain
+from .._base.random_failures import RandomFailures
 from .._local.arguments import PerNode, Position, check_position, cores, per_node
-from .._local.failures import RandomFailures
-from .._numbers import plain
+from .._local.scoring import ScoreFn, check_score_fn
 from ..config import Config
 from ..errors import ConfigError, HustingsWarning, did_you_mean
 from ..history.events import EventLog
 from ..loads import LoadsArgument, choose_load, constant, resolve
-from ..scoring import ScoreFn, check_score_fn
 from .results import (
     LeaderChange,
     Run,
@@ -167,11 +168,11 @@ class Simulation:
             raise ConfigError(f'disk={disk!r}: give True, False or "simulated"')
         config = config or Config()
         failures = failures or config.faults
-        unused = [_ineffective.SIMULATION] if tasks_per_s or workers else [_ineffective.NO_TASKS]
-        unused += [] if config.distances or positions is not None else [_ineffective.ONE_PLACE]
-        unused.append(_ineffective.NO_SCRIPTS)
+        unused = [ineffective.SIMULATION] if tasks_per_s or workers else [ineffective.NO_TASKS]
+        unused += [] if config.distances or positions is not None else [ineffective.ONE_PLACE]
+        unused.append(ineffective.NO_SCRIPTS)
         if config.faults is not None and failures != config.faults:
-            unused.append(_ineffective.Rule("failures= replaces it", "faults"))
+            unused.append(ineffective.Rule("failures= replaces it", "faults"))
         config._warn_unused(*unused, has_score_fn=check_score_fn(score_fn) is not None)
         self.nodes = nodes
         self.seed = _seed(seed)

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .. import _core
-from .._client.members import html_table
+from .._local.scoring import SimulatedScore
 from ..errors import HustingsError
 from ..history.events import EventLog
-from ..scoring import SimulatedScore
+from ..history.members import html_table
 
 if TYPE_CHECKING:
     from ..replay import Replay

@@ -9,12 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
-from .. import _core, _ineffective
-from .._client.members import html_table
-from .._numbers import plain
+from .. import _core
+from .._base import ineffective
+from .._base.numbers import plain
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
+from ..history.members import html_table
 from ..node import Position, check_position, cores
 from .workloads import Workload, number, whole
 
@@ -183,8 +184,8 @@ class TaskSimulation:
         if not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
         positions = plain(positions)
-        one_place = [] if positions or config.distances else [_ineffective.ONE_PLACE]
-        config._warn_unused(_ineffective.TASK_SIMULATION, *one_place)
+        one_place = [] if positions or config.distances else [ineffective.ONE_PLACE]
+        config._warn_unused(ineffective.TASK_SIMULATION, *one_place)
         count = whole("workers", workers, 1, MAX_WORKERS)
         if isinstance(positions, Mapping):
             if unknown := positions.keys() - {f"w{i + 1}" for i in range(count)}:

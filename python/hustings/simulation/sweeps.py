@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, fields
 from typing import TYPE_CHECKING, Any
 
-from .._client.members import html_table
+from ..history.members import html_table
 from ..history.tables import optional_module
 from .results import LeaderChange, SimulationResult, UnfinishedElection, Violation
 

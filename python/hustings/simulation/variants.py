@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from .._numbers import plain
+from .._base.numbers import plain
 from ..config import Config, ScoreWeights
 from ..errors import ConfigError
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from .._numbers import plain
+from .._base.numbers import plain
 from ..errors import ConfigError, did_you_mean
 
 SIZES = ("constant", "uniform", "exponential", "pareto", "bimodal")

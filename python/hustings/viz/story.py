@@ -8,12 +8,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._local.group import NodeGroup
 from ..history.elections import Election, Handover
 from ..history.events import EventLog
 from ..history.faults import Fault
 from ..history.ordering import natural_order
 from ..node import Node
+from ..node.group import NodeGroup
 
 MAX_LANES = 64
 """Nodes drawn; more would be unreadable."""

@@ -12,7 +12,7 @@ import pytest
 
 import hustings as hs
 from hustings import codec
-from hustings._capture.script import CallPacker
+from hustings._serialization.capture.script import CallPacker
 
 
 def test_json_carries_data_as_it_is() -> None:

@@ -261,7 +261,7 @@ def test_text_that_is_not_utf_8_is_refused(body: bytes) -> None:
 
 
 def test_the_examples_in_the_code_hold() -> None:
-    found = doctest.testmod(importlib.import_module("hustings._arrow"))
+    found = doctest.testmod(importlib.import_module("hustings._serialization.arrow"))
     assert (found.failed, found.attempted) == (0, 2)
 
 

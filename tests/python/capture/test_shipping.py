@@ -16,7 +16,7 @@ import pytest
 import hustings as hs
 from harness import eventually, running_node
 from hustings._launch.node_options import free_ports
-from hustings._shipping import bundle
+from hustings._serialization.shipping import bundle
 
 ON_THE_NODE = {
     "helper.py": "VERSION = 'node'\ndef version():\n    return VERSION\n",

@@ -15,8 +15,8 @@ import fault_tasks
 import hustings as hs
 from harness import run_command
 from hustings import cli
-from hustings._client.members import Snapshot
 from hustings.cli import admin, table, top
+from hustings.history.members import Snapshot
 from rows import IDS
 
 

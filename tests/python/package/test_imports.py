@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from hustings._moved import MOVED
+from hustings._base.moved import MOVED
 
 PINNED = [
     "_portable",
@@ -37,9 +37,9 @@ PINNED = [
 TYPE_ONLY_BACK_EDGES = [
     ("_client.current", "cluster"),  # current_cluster() returns a Cluster
     ("tasks", "_client.submission"),  # a task caches its binding to a cluster
-    ("names", "_portable"),  # the main module of the running task
-    ("_local.group", "node"),  # Node.start_all() returns a group of nodes
-    ("_local.group_access", "node"),
+    ("_serialization.names", "_serialization.portable"),  # the main module of the running task
+    ("node.group", "node"),  # Node.start_all() returns a group of nodes
+    ("node.group_access", "node"),
     ("replay", "history.events"),  # EventLog.replay() passes itself
     ("replay.scenes", "history.events"),
 ]
@@ -93,8 +93,12 @@ def test_a_pickled_task_names_only_modules_that_earlier_releases_have() -> None:
 
 
 @pytest.mark.parametrize("name", PINNED)
-def test_a_module_that_stored_pickles_name_has_not_moved(name: str) -> None:
-    assert importlib.import_module(f"hustings.{name}").__name__ == f"hustings.{name}"
+def test_what_stored_pickles_name_keeps_its_module_name(name: str) -> None:
+    assert Path(hs.__file__).with_name(f"{name}.py").is_file()
+    module = importlib.import_module(f"hustings.{name}")
+    statements = ast.parse(Path(module.__file__).read_bytes()).body
+    defined = [x.name for x in statements if isinstance(x, (ast.FunctionDef, ast.ClassDef))]
+    assert {getattr(module, x).__module__ for x in defined} == {f"hustings.{name}"}
 
 
 def imports_in(node: ast.AST, for_types: bool = False) -> Iterator[tuple[ast.stmt, bool]]:

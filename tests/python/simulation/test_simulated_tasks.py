@@ -11,7 +11,7 @@ import pytest
 
 import hustings as hs
 from hustings import _core
-from hustings._local.failures import DISK_KINDS, KINDS, SIMULATED_KINDS
+from hustings._base.random_failures import DISK_KINDS, KINDS, SIMULATED_KINDS
 
 EVERYTHING = (*KINDS, *SIMULATED_KINDS, *DISK_KINDS)
 

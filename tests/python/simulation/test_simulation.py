@@ -11,7 +11,7 @@ import pytest
 import hustings as hs
 from harness import ROOT, run_command
 from hustings import _core
-from hustings._local.failures import KINDS, SIMULATED_KINDS
+from hustings._base.random_failures import KINDS, SIMULATED_KINDS
 from hustings.simulation.hours import run_hours
 
 EVERYTHING = hs.RandomFailures(6, 1.5, kinds=(*KINDS, *SIMULATED_KINDS), seed=7)

@@ -196,7 +196,7 @@ def test_a_task_that_maps_over_more_than_the_store_holds_waits_without_its_slot(
 
 
 def test_a_task_that_holds_the_room_for_its_own_children_fails_and_names_the_setting(monkeypatch):
-    monkeypatch.setattr("hustings._room.PATIENCE_S", 0.5)
+    monkeypatch.setattr("hustings._client.room.PATIENCE_S", 0.5)
     with small_store() as cluster:
         parent = cluster.options(run_in="thread")
         future = parent.submit(lambda held: total_of_children(1, 9 * MIB), bytes(9 * MIB))

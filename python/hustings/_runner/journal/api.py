@@ -11,8 +11,8 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..._durations import MAX_S, as_seconds, show
-from ...names import unwrap
+from ..._base.durations import MAX_S, as_seconds, show
+from ..._serialization.names import unwrap
 from ...options import check_key
 from .. import branches, children, running
 from . import calls

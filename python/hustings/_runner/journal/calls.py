@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Literal, NamedTuple
 
-from ..._capture import digest
 from ..._core import Future
-from ...names import unwrap
+from ..._serialization.capture import digest
+from ..._serialization.names import unwrap
 
 MAX_NAME = 60
 """Characters of a function's name that count."""

@@ -8,8 +8,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ..._capture.digest import hash_of
 from ..._core import JournalEntry
+from ..._serialization.capture.digest import hash_of
 from ...errors import HustingsWarning, StepError
 from .calls import FUNCTION_BYTES, Call
 

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 from ... import _core
 from ..._client import current
-from ..._room import RoomInTask
-from ...codec import rebuild
+from ..._client.room import RoomInTask
+from ..._serialization.codec import rebuild
+from ..._serialization.exceptions import DATA
 from ...errors import NoTaskError, QueueFullError
-from ...exceptions import DATA
 from .. import execution
 from ..limits import here, pickle_allowed
 from .matching import Place

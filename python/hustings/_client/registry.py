@@ -1,0 +1,173 @@
+"""Finds the tasks of an application: ``--tasks MODULE`` names modules that set it up and hold its
+tasks, or import them."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import sys
+import traceback
+import warnings
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from .. import _core
+from .._serialization.codec import encode_call
+from .._serialization.names import find
+from ..errors import ConfigError, HustingsWarning, NoQuorumError
+from ..tasks import Task
+from .schedules import warn_never_runs
+
+ENVIRONMENT = "HUSTINGS_TASKS"
+"""Tells runners which modules to import before anything else, with commas in between."""
+
+
+def check_modules(value: object) -> tuple[str, ...]:
+    """Names of modules; one text is one module."""
+    names = (value,) if isinstance(value, str) else value
+    if not isinstance(names, Iterable):
+        raise ConfigError(f"tasks={value!r}: give the names of modules, e.g. ['app.tasks']")
+    checked = tuple(names)
+    for name in checked:
+        if not isinstance(name, str) or not all(map(str.isidentifier, name.split("."))):
+            raise ConfigError(f"tasks={name!r}: give the name of a module, e.g. 'app.tasks'")
+    return checked
+
+
+def import_tasks(modules: Sequence[str]) -> dict[str, str]:
+    """Imports the modules; every task they hold or have imported, as name and reference.
+
+    Raises ``ConfigError`` for a module that fails, or that leads to no task.
+    """
+    found: dict[str, str] = {}
+    for name in modules:
+        for task, reference in _tasks_behind(name):
+            known = found.setdefault(task, reference)
+            if known != reference:
+                warnings.warn(
+                    f"--tasks {name}: the name {task!r} means {known} and {reference}; the last "
+                    "one is run: give one of them another name",
+                    HustingsWarning,
+                    stacklevel=2,
+                )
+                found[task] = reference
+    return found
+
+
+def import_initializer(reference: str) -> Any:
+    """Imports the function that ``--initializer`` names. Raises ``ConfigError``."""
+    search_folder()
+    try:
+        return find(reference if ":" in reference else ":".join(reference.rsplit(".", 1)))
+    except Exception as error:
+        text = f"{type(error).__name__}: {error}; give MODULE:FUNCTION"
+        raise ConfigError(f"--initializer {reference}: {text}") from error
+
+
+def declare_schedules(node: _core.Node, functions: Mapping[str, str], allow_pickle: bool) -> None:
+    """Tells a node which of these tasks, by name and reference, run by themselves and when."""
+    codec = "pickle" if allow_pickle else "safe"
+    for name, reference in functions.items():
+        task = find(reference)
+        if _is_a(task, Task) and task.pace is not None:
+            own = task._options.codec or codec
+            options, pace = (
+                task._options.to_json(),
+                task.pace.to_json(name, reference.split(":")[0]),
+            )
+            node.declare(name, own, encode_call(own, (), {}), options, pace)
+
+
+def warn_of_undeclared(modules: Sequence[str]) -> None:
+    """Warns of the script's periodic tasks, unless the nodes import the script by these modules."""
+    main = sys.modules.get("__main__")
+    file = getattr(main, "__file__", None)
+    if main is None or (modules and file and Path(file).stem in {*modules, *sys.modules}):
+        return
+    for value in list(vars(main).values()):
+        if _is_a(value, Task) and value.pace is not None and value.__module__ == "__main__":
+            warn_never_runs(value.name, stacklevel=4)
+
+
+def own_options(reference: str) -> str:
+    """The options that the task at ``module:qualname`` declares, for whoever
+    submits it by its name alone: fields of ``TaskSpec``, as JSON."""
+    module, _, qualname = reference.partition(":")
+    found: Any = sys.modules.get(module)
+    for part in qualname.split("."):
+        found = getattr(found, part, None)
+    return found._options.to_json() if _is_a(found, Task) else "{}"
+
+
+def _tasks_behind(name: str) -> list[tuple[str, str]]:
+    before = set(sys.modules)
+    module = _import(name)
+    # Also what it imports by name at run time, as frameworks do that look for tasks themselves.
+    fresh = [m for n, m in list(sys.modules.items()) if n not in before and _is_a(m, ModuleType)]
+    holders = {id(m): m for m in (*fresh, *_reached(module)) if not _is_ours(m)}
+    # Its own names win.
+    holders.pop(id(module), None)
+    tasks = [pair for holder in (*holders.values(), module) for pair in _tasks_in(holder)]
+    if not tasks:
+        place = getattr(module, "__file__", None) or name
+        raise ConfigError(
+            f"--tasks {name}: no @hustings.task at the top of {place}, nor of what it imports"
+        )
+    return tasks
+
+
+def search_folder() -> None:
+    """Lets imports find the modules of the current folder."""
+    if os.getcwd() not in sys.path:
+        sys.path.insert(0, os.getcwd())
+
+
+def _import(name: str) -> ModuleType:
+    search_folder()
+    try:
+        return importlib.import_module(name)
+    except ImportError as error:
+        is_missing = isinstance(error, ModuleNotFoundError) and error.name == name.split(".")[0]
+        places = f"; it is looked for in {os.getcwd()} and in PYTHONPATH" if is_missing else ""
+        raise ConfigError(f"--tasks {name}: {error}{places}") from error
+    except NoQuorumError as error:
+        raise ConfigError(
+            f"--tasks {name}: it connects to a cluster while it is imported ({error}). A node may "
+            "wait for itself then: connect in the program that submits"
+        ) from error
+    except Exception as error:
+        last = traceback.extract_tb(error.__traceback__)[-1]
+        text = f"{type(error).__name__}: {error} ({last.filename}, line {last.lineno})"
+        raise ConfigError(f"--tasks {name}: {text}") from error
+
+
+def _reached(module: ModuleType) -> Iterator[ModuleType]:
+    """The module, what it imports, what that imports, and so on."""
+    seen, ahead = {id(module)}, [module]
+    while ahead:
+        module = ahead.pop()
+        yield module
+        for value in list(vars(module).values()):
+            if _is_a(value, ModuleType) and id(value) not in seen:
+                seen.add(id(value))
+                ahead.append(value)
+
+
+def _is_ours(module: ModuleType) -> bool:
+    return module.__name__.partition(".")[0] == "hustings"
+
+
+def _tasks_in(module: ModuleType) -> Iterator[tuple[str, str]]:
+    for attribute, value in list(vars(module).items()):
+        if _is_a(value, Task):
+            yield value.name, value.reference() or f"{module.__name__}:{attribute}"
+
+
+def _is_a(value: object, kind: type) -> bool:
+    # isinstance() asks the value, which wakes lazy objects such as settings and connections.
+    return issubclass(type(value), kind)
+
+
+__all__ = ["check_modules", "declare_schedules", "import_tasks", "own_options"]

@@ -1,0 +1,257 @@
+"""Remembers the values of globals, and finds out at each call whether the script changed one."""
+
+from __future__ import annotations
+
+import operator
+import pickle
+import sys
+import threading
+import time
+import warnings
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from types import CellType, FrameType, FunctionType
+from typing import Any
+
+from ... import _core
+from ...errors import HustingsWarning
+from . import changes
+
+SMALL_BYTES = 4 << 10
+"""Data with smaller pickles is compared in every loop, however tight."""
+TIGHT_LOOP_S = 1.0
+"""How long a tight loop compares larger data without finding a change before it stops and warns."""
+ABSENT = object()
+"""Value of a global that does not exist."""
+
+
+class _Loop(threading.local):
+    """The calls that a thread has submitted without a pause, and without waiting for a result."""
+
+    compared_s = 0.0
+    ended = 0.0
+    waits = 0
+
+
+_loop = _Loop()
+
+
+def begin_loop() -> None:
+    """Makes the next call of this thread compare all data."""
+    _loop.compared_s = 0.0
+
+
+class _Fingerprints(list[int]):
+    """A file that keeps only hashes of the pickle written to it."""
+
+    def write(self, data: Any) -> None:
+        """Pickle calls it for each frame, and for large buffers."""
+        view = data.raw() if isinstance(data, pickle.PickleBuffer) else memoryview(data)
+        if view.nbytes:
+            self.append(_core.fingerprint(view))
+
+
+def _fingerprints_of(value: Any) -> _Fingerprints:
+    found = _Fingerprints()
+    pickle.dump(value, found, 5)
+    return found
+
+
+@dataclass
+class _Large:
+    """Data that takes a while to compare."""
+
+    name: str
+    value: Any
+    digest: bytes
+    fingerprints: _Fingerprints | None
+    """Of its pickle, if that tells whether it has changed. They are made faster than a digest."""
+
+    def is_same(self) -> bool:
+        """Returns True if the value is as it was."""
+        if self.fingerprints is not None:
+            now = _fingerprints_of(self.value)
+            if now == self.fingerprints:
+                return True
+        else:
+            now = None
+        # Equal values may have different pickles.
+        if changes.content_of(self.value).digest != self.digest:
+            return False
+        self.fingerprints = now
+        return True
+
+
+class GlobalsWatch:
+    """Remembers the values of some globals, to find out later if one was changed."""
+
+    def __init__(self, names: Mapping[str, Any]) -> None:
+        self._names = names
+        self.values: dict[str, Any] = {}
+        self.unpicklable: set[str] = set()
+        self._attributes: list[tuple[Mapping[str, Any], tuple[Any, ...]]] = []
+        """Attributes of classes and functions."""
+        self._variables: list[tuple[CellType, Any]] = []
+        """Variables of closures."""
+        self._small: list[tuple[Any, bytes]] = []
+        """Data with their pickles."""
+        self._odd: list[tuple[Any, bytes]] = []
+        """Values that pickle refuses or knows by name only, with their digests."""
+        self.large: list[_Large] = []
+        self.sizes: dict[str, int] = {}
+        """Approximate bytes of the globals that hold data."""
+        self._versions: dict[str, dict[str, bytes]] = {}
+        self._comparison_s = 0.0
+        self._has_warned = False
+        self._seen: set[int] = set()
+        self._is_bound: Callable[[Mapping[str, Any]], bool] = lambda _: True
+
+    def add(self, name: str) -> dict[str, bytes]:
+        """Adds a global. Returns its version, and those of the data of a class."""
+        if name not in self._versions:
+            self._versions[name] = self._add(name)
+        return self._versions[name]
+
+    def _add(self, name: str) -> dict[str, bytes]:
+        value = self.values[name] = self._names.get(name, ABSENT)
+        if value is ABSENT:
+            return {name: b""}
+        if not changes.is_code(value):
+            return {name: self._add_data(name, value)}
+        found = {name: changes.version(name, value, changes.content_of(value).digest)}
+        if isinstance(value, type) and value.__module__ == "__main__":
+            self._watch_class(value)
+            for attribute, held in changes.data_attributes(value).items():
+                found[f"{name}.{attribute}"] = self._add_data(f"{name}.{attribute}", held)
+        else:
+            self._watch_function(value)
+        return found
+
+    def _add_data(self, name: str, value: Any) -> bytes:
+        found = changes.content_of(value)
+        if not found.is_pickled:
+            self.unpicklable.add(name)
+        self.sizes[name] = found.size
+        self._watch_data(name, value, found)
+        return changes.version(name, value, found.digest)
+
+    def _watch_data(self, name: str, value: Any, found: changes.Content) -> None:
+        if isinstance(value, changes.IMMUTABLE):
+            return
+        if found.size > SMALL_BYTES:
+            # The first comparison makes them: made now, they might be newer than the digest.
+            fingerprints = _Fingerprints() if found.is_plain else None
+            self.large.append(_Large(name, value, found.digest, fingerprints))
+        elif found.is_plain:
+            self._small.append((value, pickle.dumps(value, 5)))
+        else:
+            self._odd.append((value, found.digest))
+
+    def _watch_class(self, cls: type) -> None:
+        """Watches which attributes a class of the script has, and what its methods refer to."""
+        if id(cls) in self._seen:
+            return
+        self._seen.add(id(cls))
+        self._attributes.append((vars(cls), tuple(vars(cls).values())))
+        for held in list(vars(cls).values()):
+            fn = getattr(held, "__func__", held)
+            if isinstance(held, type) and held.__qualname__.startswith(f"{cls.__qualname__}."):
+                self._watch_class(held)
+            elif type(fn) is FunctionType and (fn.__defaults__ or fn.__closure__ or fn.__dict__):
+                self._watch_function(fn)
+
+    def _watch_function(self, value: Any) -> None:
+        """Watches what a function of the script refers to besides globals."""
+        fn = getattr(value, "__wrapped__", value) if not isinstance(value, FunctionType) else value
+        if type(fn) is not FunctionType or fn.__module__ != "__main__" or id(fn) in self._seen:
+            return
+        self._seen.add(id(fn))
+        self._attributes.append((vars(fn), tuple(vars(fn).values())))
+        held = [*(fn.__defaults__ or ()), *(fn.__kwdefaults__ or {}).values(), *vars(fn).values()]
+        for cell in fn.__closure__ or ():
+            try:
+                self._variables.append((cell, cell.cell_contents))
+            except ValueError:
+                continue
+            held.append(cell.cell_contents)
+        for part in held:
+            if changes.is_code(part):
+                self._watch_function(part)
+            else:
+                self._watch_data(fn.__qualname__, part, changes.content_of(part))
+
+    def finish(self) -> None:
+        """Call it after the last ``add``."""
+        tests, values = ["True"], {}
+        for i, (name, value) in enumerate(self.values.items()):
+            test = f"{name!r} not in names" if value is ABSENT else f"names[{name!r}] is v{i}"
+            tests.append(test)
+            values[f"v{i}"] = value
+        # Each submit calls it, and generated code takes a tenth of the time of a loop.
+        self._is_bound = eval(f"lambda names: {' and '.join(tests)}", values)
+
+    def is_same(self) -> bool:
+        """Returns True if nothing was changed, except perhaps the inside of ``large`` data."""
+        try:
+            return self._is_bound(self._names) and self._is_unchanged()
+        except Exception:
+            # A name is gone, or pickle refuses what is new in an object.
+            return False
+
+    def _is_unchanged(self) -> bool:
+        for attributes, before in self._attributes:
+            if len(attributes) != len(before):
+                return False
+            if not all(map(operator.is_, attributes.values(), before)):
+                return False
+        for cell, content in self._variables:
+            if cell.cell_contents is not content:
+                return False
+        for value, body in self._small:
+            if pickle.dumps(value, 5) != body:
+                return False
+        for value, found in self._odd:  # noqa: SIM110 (a generator costs each submit 0.3 us)
+            if changes.content_of(value).digest != found:
+                return False
+        return True
+
+    def is_all_same(self, *, warns: bool = True) -> bool:
+        """Returns True if both ``is_same`` and ``is_large_same`` do."""
+        return self.is_same() and (not self.large or self.is_large_same(warns=warns))
+
+    def is_large_same(self, *, warns: bool = True) -> bool:
+        """Returns True if the ``large`` data is as it was, or is not compared in a tight loop."""
+        began, waits = time.perf_counter(), _core.count_waits()
+        if waits != _loop.waits or began - _loop.ended > self._comparison_s:
+            _loop.compared_s, _loop.waits = 0.0, waits
+        if _loop.compared_s > TIGHT_LOOP_S:
+            if warns and not self._has_warned:
+                self._warn()
+            _loop.ended = time.perf_counter()
+            return True
+        try:
+            is_same = all(data.is_same() for data in self.large)
+        except Exception:  # pickle refuses what is new in an object
+            is_same = False
+        _loop.ended = time.perf_counter()
+        self._comparison_s = _loop.ended - began
+        _loop.compared_s = _loop.compared_s + self._comparison_s if is_same else 0.0
+        return is_same
+
+    def _warn(self) -> None:
+        names = ", ".join(dict.fromkeys(repr(data.name) for data in self.large))
+        warn(
+            f"comparing the large global {names} for each call has taken this loop over "
+            f"{TIGHT_LOOP_S:g} s; until it pauses or waits for a result, tasks do not see changes "
+            "inside of that data. Use map() with a list, or pass cluster.put(data) as an argument"
+        )
+        self._has_warned = True
+
+
+def warn(text: str) -> None:
+    """Gives a ``HustingsWarning`` at the line of the user's code."""
+    level = 2
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("hustings."):
+        level, frame = level + 1, frame.f_back
+    warnings.warn(text, HustingsWarning, stacklevel=level)

@@ -1,0 +1,165 @@
+"""Finds functions and classes by their names, and names for them."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import re
+import sys
+import threading
+from collections.abc import Callable
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+from .._base.pinning import pin_module
+from .._platform.references import name_in_os
+
+if TYPE_CHECKING:
+    from .portable import MainModule
+
+
+class _Here(threading.local):
+    """State of this thread."""
+
+    main: MainModule | None = None
+    """Set while a task of a script runs. ``None``: the main module is that of this process."""
+    reduce: Callable[[Any], Any] | None = None
+    """Set by an integration while it submits: reduces an object, or returns ``NotImplemented``."""
+
+
+here = _Here()
+
+_TRICKS = "\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
+"""Characters that move the cursor, end a line, turn the writing direction, or are none."""
+_tricky = re.compile(f"[{_TRICKS}]")
+
+
+def is_one_line(text: str) -> bool:
+    """Whether a terminal, a log and a page show ``text`` as it is, in one line. Letters of all
+    scripts, their joiners and wide spaces may be in it."""
+    return _tricky.search(text) is None
+
+
+def in_one_line(text: str) -> str:
+    """``text`` with escapes in place of what :func:`is_one_line` refuses."""
+    return _tricky.sub(lambda found: ascii(found[0])[1:-1], text)
+
+
+def main_module() -> ModuleType:
+    """Returns the main module of the script whose task runs in this thread."""
+    return sys.modules["__main__"] if here.main is None else here.main.module
+
+
+def named(value: Any) -> Any:
+    """Looks up the name of a function or class in its module. Returns ``None`` if it is missing."""
+    module, qualname = getattr(value, "__module__", None), getattr(value, "__qualname__", None)
+    found: Any = main_module() if module == "__main__" else sys.modules.get(module or "")
+    if not isinstance(qualname, str):
+        return None
+    for part in qualname.split("."):
+        found = getattr(found, part, None)
+    return found
+
+
+def is_named(fn: Any) -> bool:
+    """Returns True if a function, or the task made of it, is found in its module by its name."""
+    found = named(fn)
+    return found is not None and unwrap(found) is fn
+
+
+def reference_of(fn: Any) -> str | None:
+    """Returns ``module:qualname`` if another process can import the function, else ``None``."""
+    module = getattr(fn, "__module__", None)
+    if not module or module == "__main__" or not is_named(fn) or not can_be_imported(module):
+        return None
+    return name_in_os(fn) or f"{module}:{fn.__qualname__}"
+
+
+@functools.lru_cache(maxsize=4096)
+def can_be_imported(module: str) -> bool:
+    """Returns True if another process finds the module by its name.
+
+    It does not find modules made by hand, nor those that were loaded from a file outside of
+    ``sys.path``, as pytest may do.
+    """
+    if getattr(sys.modules.get(module), "__spec__", None) is None:
+        return False
+    top = module.partition(".")[0]
+    finders = (getattr(finder, "find_spec", None) for finder in sys.meta_path)
+    return any(find is not None and find(top, None) is not None for find in finders)
+
+
+def class_names(cls: type) -> tuple[str, ...]:
+    """Returns ``module.Class`` of a class and of those it is derived from."""
+    return tuple(f"{c.__module__}.{c.__qualname__}" for c in cls.__mro__[:-1])
+
+
+def unwrap(found: Any) -> Any:
+    """Returns the function of a task, and any other value as it is."""
+    # Only our own wrapper is taken off: functools.wraps sets __wrapped__ on everybody's.
+    return found.__wrapped__ if is_task(found) and hasattr(found, "__wrapped__") else found
+
+
+def is_task(value: Any) -> bool:
+    """Returns True for a ``Task``, without importing that class."""
+    cls = type(value)
+    return cls.__name__ == "Task" and cls.__module__.partition(".")[0] == "hustings"
+
+
+def find(reference: str) -> Any:
+    """Imports ``module:qualname``. Raises ``ImportError`` or ``AttributeError``."""
+    module, _, qualname = reference.partition(":")
+    found: Any = importlib.import_module(module)
+    for part in qualname.split("."):
+        found = getattr(found, part)
+    return found
+
+
+def sentinel_name(value: object) -> tuple[str, str] | None:
+    """Returns module and name of a global such as ``MISSING = object()``, or ``None``."""
+    known = _sentinels.get(id(value))
+    if known is None:
+        modules = [("__main__", main_module()), *list(sys.modules.items())]
+        names = (
+            (module, name)
+            for module, found in modules
+            if isinstance(found, ModuleType) and module != "__mp_main__"
+            for name, x in list(vars(found).items())
+            if x is value
+        )
+        known = _sentinels[id(value)] = value, next(names, None)
+        if len(_sentinels) > MAX_SENTINELS:
+            _sentinels.clear()
+    return known[1]
+
+
+MAX_SENTINELS = 1024
+_sentinels: dict[int, tuple[object, tuple[str, str] | None]] = {}
+"""Answers by ``id``. The objects are kept, so that no other one gets their ``id``."""
+
+
+@functools.cache
+def _installed_folders() -> tuple[str, ...]:
+    import site
+    import sysconfig
+
+    paths = sysconfig.get_paths()
+    folders = [paths[name] for name in ("stdlib", "platstdlib", "purelib", "platlib", "scripts")]
+    return tuple({*folders, site.getusersitepackages()})
+
+
+def is_installed(module: ModuleType) -> bool:
+    """Returns True if the module belongs to Python or an installed package, not to the user."""
+    file = getattr(module, "__file__", None)
+    if file is None or module.__name__.partition(".")[0] == "hustings":
+        return True
+    return is_installed_path(str(file))
+
+
+def is_installed_path(file: str) -> bool:
+    """Return True if the file lies among those of Python or of installed packages."""
+    is_in_site = not {"site-packages", "dist-packages"}.isdisjoint(file.split("/"))
+    return is_in_site or file.startswith(_installed_folders())
+
+
+pin_module(__name__, "hustings.names")

@@ -1,0 +1,416 @@
+"""Pickles values, by value also the functions and classes that other processes cannot import."""
+
+from __future__ import annotations
+
+import enum
+import functools
+import io
+import marshal
+import sys
+import weakref
+import zlib
+from collections import ChainMap
+from collections.abc import Callable, Iterable, Mapping
+from types import CellType, CodeType, FunctionType, ModuleType
+from typing import Any, ClassVar
+
+import cloudpickle  # type: ignore[import-untyped,unused-ignore]
+
+from .._base.pinning import pin_module
+from .._platform import HAS_PROCESSES
+from .._platform.references import name_in_os
+from . import exceptions, typing_objects, unpickling
+from .names import can_be_imported, find, here, is_installed, is_task, named, sentinel_name, unwrap
+
+DEFINITION_BYTES = 64 << 10
+"""Largest definition of a class that is sent along with results, for readers without the script."""
+ATTRIBUTE_BYTES = 16 << 10
+"""Larger attributes of an exception travel as text."""
+
+
+def _reduce_code(code: CodeType) -> tuple[Any, ...]:
+    return unpickling.load_code, (unpickling.VERSION, marshal.dumps(code))
+
+
+def _reduce_cell(cell: CellType) -> tuple[Any, ...]:
+    # The cell is made before its content, so that functions go on sharing their variables.
+    try:
+        content = cell.cell_contents
+    except ValueError:
+        return CellType, ()
+    return CellType, (), (content,), None, None, unpickling.fill_cell
+
+
+def _reduce_cached_property(made: functools.cached_property[Any]) -> tuple[Any, ...]:
+    # Python 3.10 and 3.11 keep a lock in it.
+    state = {"attrname": made.attrname, "__doc__": made.__doc__}
+    return functools.cached_property, (made.func,), state
+
+
+def _reduce_marker(value: Any) -> Any:
+    """Pickles ``dataclasses.MISSING`` and its like by name, since ``is`` recognises them."""
+    names = (name for name, x in vars(sys.modules["dataclasses"]).items() if x is value)
+    name = next(names, None)
+    return NotImplemented if name is None else (unpickling.global_value, ("dataclasses", name))
+
+
+def _says_how(kind: Any) -> bool:
+    """Returns True if a class has a reducer of its own."""
+    usual: Any = object
+    return not (kind.__reduce__ is usual.__reduce__ and kind.__reduce_ex__ is usual.__reduce_ex__)
+
+
+def _reduce_cached(_: Any, fn: Any) -> tuple[Any, ...]:
+    parameters = fn.cache_parameters()
+    made = fn.__wrapped__, parameters["maxsize"], parameters["typed"]
+    return unpickling.make_cached, made
+
+
+def _reduce_task(_: Any, task: Any) -> tuple[Any, ...]:
+    return type(task), (task.__wrapped__, task.name, task._options)
+
+
+def _reduce_weak_dict(made: weakref.WeakKeyDictionary[Any, Any]) -> tuple[Any, ...]:
+    return type(made), (dict(made),)
+
+
+class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
+    """Pickles globals of the script by name, and notes these names in ``needs``."""
+
+    dispatch_table: ClassVar[Any] = ChainMap(
+        {
+            CodeType: _reduce_code,
+            CellType: _reduce_cell,
+            functools.cached_property: _reduce_cached_property,
+            weakref.WeakKeyDictionary: _reduce_weak_dict,
+        },
+        cloudpickle.Pickler.dispatch_table,
+    )
+
+    _reducers: Mapping[type, Callable[[Any, Any], Any]]
+
+    def __init__(self, file: io.BytesIO, share: Any = None) -> None:
+        super().__init__(file, protocol=5, buffer_callback=share)
+        self.needs: dict[str, None] = {}
+        """Globals of the script that must exist where the pickle is loaded."""
+        self._globals: dict[int, Any] = {}
+        self._special = here.reduce
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Pickle calls it for each object that is not plain data."""
+        kind = type(obj)
+        if kind is object:
+            return self._reduce_sentinel(obj)
+        if not HAS_PROCESSES and (reference := name_in_os(obj)):
+            return find, (reference,)
+        reduce = self._reducers.get(kind)
+        if reduce is None:
+            if issubclass(kind, type):
+                reduce = type(self)._reduce_class
+            elif is_task(obj):
+                reduce = _reduce_task
+            elif self._special and (reduced := self._special(obj)) is not NotImplemented:
+                return reduced
+            elif kind.__module__ in ("typing", "annotationlib"):
+                return typing_objects.reduce(obj)
+            elif kind.__module__ == "dataclasses":
+                return _reduce_marker(obj)
+            elif kind.__module__ == "hustings.parts":
+                self.needs.update(getattr(obj, "needs", {}))
+            elif kind.__module__ == "__main__" and _says_how(kind):
+                return self._reduce_singleton(obj)
+        return NotImplemented if reduce is None else self._reduce_named(obj, reduce)
+
+    def _reduce_named(self, obj: Any, reduce: Any) -> Any:
+        """Pickles by name if the object is found by its name, else by ``reduce``."""
+        found, module = named(obj), obj.__module__
+        if module == "__main__":
+            if found is None or unwrap(found) is not unwrap(obj):
+                return reduce(self, obj)
+            self.needs[obj.__qualname__.partition(".")[0]] = None
+        elif found is None or not can_be_imported(module):
+            return reduce(self, obj)
+        if found is obj:
+            return NotImplemented
+        return (unwrap, (found,)) if unwrap(found) is obj else reduce(self, obj)
+
+    def _reduce_sentinel(self, obj: object) -> Any:
+        """Pickles a global such as ``MISSING = object()`` by name, so that ``is`` works."""
+        found = sentinel_name(obj)
+        if found is None:
+            return NotImplemented
+        module, name = found
+        if module != "__main__":
+            return unpickling.global_value, (module, name)
+        self.needs[name] = None
+        return self._name_sentinel(name)
+
+    def _name_sentinel(self, name: str) -> Any:
+        return unpickling.global_value, ("__main__", name)
+
+    def _reduce_singleton(self, obj: Any) -> Any:
+        """Calls the reducer of an object, which may name a global of the script."""
+        reduced = obj.__reduce_ex__(5)
+        if isinstance(reduced, str):
+            self.needs[reduced.partition(".")[0]] = None
+        return reduced
+
+    def _reduce_class(self, cls: type) -> Any:
+        reduced = super().reducer_override(cls)
+        if not isinstance(reduced, tuple) or len(reduced) != 6:
+            return reduced
+        make, arguments, state, _, _, setter = reduced
+        if sys.version_info >= (3, 14):
+            typing_objects.evaluate_annotations(cls, state[0])
+        slots = vars(cls).get("__slots__")
+        if not issubclass(cls, enum.Enum):
+            # Rules for retries name exceptions so.
+            arguments[3]["__qualname__"] = cls.__qualname__
+            if slots:
+                arguments[3]["__slots__"] = slots
+        if issubclass(cls, enum.Enum):
+            members = {member.name: _own_attributes(member) for member in cls}
+            if any(members.values()):
+                state[0][unpickling.MEMBERS] = members
+        identity = unpickling.identity_of(cls)
+        # The last but one is cloudpickle's id of the class. It stays the same if the class changes.
+        made = identity, make, *arguments[:-2], None, arguments[-1]
+        filled = identity, setter, state
+        return unpickling.make_class, made, filled, None, None, unpickling.fill_class
+
+    def _reduce_function(self, fn: FunctionType) -> Any:
+        names, values = self._globals_of(fn)
+        state = {
+            "globals": values,
+            "modules": _submodules(fn, values),
+            "dict": dict(vars(fn)),
+            "__qualname__": fn.__qualname__,
+            "__module__": fn.__module__,
+            "__doc__": fn.__doc__,
+            "__defaults__": fn.__defaults__,
+            "__kwdefaults__": fn.__kwdefaults__,
+            "__annotations__": typing_objects.annotations_of(fn),
+        }
+        if parameters := getattr(fn, "__type_params__", ()):
+            state["__type_params__"] = parameters
+        made = fn.__code__, names, fn.__name__, fn.__closure__
+        return unpickling.make_function, made, state, None, None, unpickling.fill_function
+
+    def _globals_of(self, fn: FunctionType) -> tuple[Any, dict[str, Any]]:
+        """Returns the globals that the function will have, and the values to add to them."""
+        used = global_names(fn.__code__)
+        kind = self._globals.get(id(fn.__globals__))
+        if kind is None:
+            kind = self._globals[id(fn.__globals__)] = self._kind_of(fn.__globals__)
+        if isinstance(kind, _Globals):
+            if kind.name is None:
+                # Also those that are missing: the script may define them later.
+                self.needs.update(dict.fromkeys(used))
+            return kind, {}
+        return kind, {name: fn.__globals__[name] for name in used if name in fn.__globals__}
+
+    def _kind_of(self, names: dict[str, Any]) -> Any:
+        if names is unpickling.script_globals():
+            return _Globals(None)
+        module = sys.modules.get(names.get("__name__", ""))
+        if module is not None and vars(module) is names and is_installed(module):
+            return _Globals(module.__name__)
+        # Nodes may lack the user's module, so the function brings the globals that it uses.
+        own = ("__name__", "__package__", "__path__", "__file__")
+        return {name: names[name] for name in own if name in names}
+
+
+def _own_attributes(member: enum.Enum) -> dict[str, Any]:
+    """Returns what the script's ``__init__`` or ``__new__`` has set in a member of an enum."""
+    return {name: x for name, x in vars(member).items() if not name.startswith("_")}
+
+
+Pickler._reducers = {
+    FunctionType: Pickler._reduce_function,
+    type(functools.lru_cache(lambda: None)): _reduce_cached,
+}
+
+
+class _Globals:
+    """Stands for the globals of a module that exists where a function is loaded."""
+
+    def __init__(self, name: str | None) -> None:
+        self.name = name
+        """``None`` stands for the main module of the script."""
+
+    def __reduce__(self) -> Any:
+        if self.name is None:
+            return unpickling.script_globals, ()
+        return unpickling.module_globals, (self.name,)
+
+
+class GlobalsPickler(Pickler):
+    """Pickles globals of the script by value."""
+
+    def __init__(self, file: io.BytesIO) -> None:
+        super().__init__(file)
+        self.classes: dict[str, None] = {}
+        """Classes of the script whose objects were pickled."""
+
+    def _reduce_named(self, obj: Any, reduce: Any) -> Any:
+        if obj.__module__ != "__main__":
+            return super()._reduce_named(obj, reduce)
+        reduced = reduce(self, obj)
+        if named(obj) is not obj or "." in obj.__qualname__:
+            return reduced
+        make, arguments, state, _, _, setter = (*reduced, None, None, None, None)[:6]
+        name = obj.__qualname__
+        if isinstance(obj, type):
+            self.classes[name] = None
+        make_it, its_arguments = unpickling.keep_or_make, (name, make, *(arguments or ()))
+        if state is None:
+            return make_it, its_arguments
+        return make_it, its_arguments, (name, setter, state), None, None, unpickling.fill
+
+    def _name_sentinel(self, name: str) -> Any:
+        return unpickling.keep_or_make, (name, object)
+
+    def _reduce_singleton(self, obj: Any) -> Any:
+        reduced = obj.__reduce_ex__(5)
+        if not isinstance(reduced, str):
+            return reduced
+        state = reduced, unpickling.fill_object, getattr(obj, "__dict__", {})
+        made = unpickling.keep_or_make, (reduced, unpickling.make_object, type(obj))
+        return *made, state, None, None, unpickling.fill
+
+
+class ResultPickler(Pickler):
+    """Pickles results, also for readers that do not have the script's classes."""
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Pickle calls it for each object that is not plain data."""
+        if isinstance(obj, BaseException):
+            return exceptions.reduce(obj, is_small)
+        return super().reducer_override(obj)
+
+    def _reduce_named(self, obj: Any, reduce: Any) -> Any:
+        if obj.__module__ != "__main__" or named(obj) is not obj:
+            return super()._reduce_named(obj, reduce)
+        if obj not in _definitions:
+            _definitions[obj] = _define(obj)
+        return unpickling.script_name, (unpickling.home(), obj.__qualname__, _definitions[obj])
+
+
+class _DefinitionPickler(Pickler):
+    """Pickles a function or class together with the globals that it uses."""
+
+    def _reduce_named(self, obj: Any, reduce: Any) -> Any:
+        if obj.__module__ == "__main__":
+            return reduce(self, obj)
+        return super()._reduce_named(obj, reduce)
+
+    def _kind_of(self, names: dict[str, Any]) -> Any:
+        if names is unpickling.script_globals():
+            return {"__name__": "__main__"}
+        return super()._kind_of(names)
+
+
+_definitions: weakref.WeakKeyDictionary[Any, bytes] = weakref.WeakKeyDictionary()
+
+
+def _define(obj: Any) -> bytes:
+    """Returns the compressed definition of a function or class; empty if it is too large."""
+    with Bounded() as file:
+        file.start(DEFINITION_BYTES)
+        try:
+            _DefinitionPickler(file).dump(obj)
+        except Exception:
+            return b""
+        return zlib.compress(file.getvalue())
+
+
+class TooLargeError(ValueError):
+    """A pickle is larger than allowed."""
+
+
+class Bounded(io.BytesIO):
+    """A buffer that refuses pickles over a limit."""
+
+    _limit = _end = sys.maxsize
+
+    def start(self, limit: int) -> None:
+        """Sets the limit, in bytes, for what follows."""
+        self._limit, self._end = limit, self.tell() + limit
+
+    def write(self, data: Any) -> int:
+        """Pickle calls it for each frame, and for large buffers."""
+        if self.tell() + memoryview(data).nbytes > self._end:
+            raise TooLargeError(f"it is larger than {self._limit} bytes")
+        return super().write(data)
+
+
+def is_small(value: Any) -> bool:
+    """Returns True if an attribute of an exception can be pickled and is not too large."""
+    with Bounded() as file:
+        file.start(ATTRIBUTE_BYTES)
+        try:
+            ResultPickler(file).dump(value)
+        except Exception:
+            return False
+    return True
+
+
+@functools.lru_cache(maxsize=4096)
+def global_names(code: CodeType) -> tuple[str, ...]:
+    """Returns the globals that code refers to, also in nested functions."""
+    import dis
+
+    names = dict.fromkeys(
+        i.argval for i in dis.get_instructions(code) if i.opname in _GLOBAL_OPERATIONS
+    )
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            names.update(dict.fromkeys(global_names(inner)))
+    return tuple(names)
+
+
+_GLOBAL_OPERATIONS = ("LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME")
+
+
+def _submodules(fn: FunctionType, values: Iterable[str]) -> list[str]:
+    """Returns modules that a function reaches through a package, as in ``os.path``."""
+    used = global_names(fn.__code__)
+    packages = [x for x in map(fn.__globals__.get, used) if isinstance(x, ModuleType)]
+    packages = [x for x in packages if hasattr(x, "__path__")]
+    if not packages:
+        return []
+    words = set(_words(fn.__code__))
+    loaded = list(sys.modules)
+    return [
+        name
+        for package in packages
+        for name in loaded
+        if name.startswith(package.__name__ + ".")
+        and words.issuperset(name[len(package.__name__) + 1 :].split("."))
+    ]
+
+
+def _words(code: CodeType) -> Iterable[str]:
+    yield from code.co_names
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _words(inner)
+
+
+def dumps_result(value: Any, share: Any = None) -> bytes:
+    """Pickles a result or an exception. ``share``: as the ``buffer_callback`` of pickle."""
+    with io.BytesIO() as file:
+        ResultPickler(file, share).dump(value)
+        return file.getvalue()
+
+
+def dumps(value: Any, share: Any = None) -> tuple[bytes, dict[str, None]]:
+    """Pickles a value. Also returns the globals of the script that it refers to. ``share``: as the
+    ``buffer_callback`` of pickle."""
+    with io.BytesIO() as file:
+        pickler = Pickler(file, share)
+        pickler.dump(value)
+        return file.getvalue(), pickler.needs
+
+
+pin_module(__name__, "hustings.pickling")

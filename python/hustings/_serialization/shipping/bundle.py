@@ -1,0 +1,225 @@
+"""The archive in which modules and data files travel: a zip file with a manifest.
+
+All files keep their places relative to each other and to the script's working folder. The same
+files always give the same bytes, and so the same name in the cluster.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import shutil
+import stat
+import sys
+import zipfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import IO
+
+from ...errors import ConfigError, PayloadTooLargeError
+
+MAX_FILES = 100_000
+"""Files and folders in one bundle."""
+MAX_BYTES = 2 << 30
+"""Their size, unpacked."""
+
+_MANIFEST = "manifest.json"
+_TREE = "tree/"
+_SKIPPED = frozenset({".git", "__pycache__"})
+
+
+@dataclass(frozen=True)
+class Manifest:
+    """The layout of a bundle, for runners. Paths are relative to its root."""
+
+    modules: dict[str, str]
+    """The file of each module."""
+    namespaces: dict[str, str]
+    """The folder of each package that has no ``__init__.py``."""
+    search_path: list[str]
+    """The entries of the script's ``sys.path``."""
+    folder: str | None
+    """The working folder; ``None`` without data files."""
+    origin: str | None
+    """Where the root is on the script's machine; ``None`` without data files."""
+
+
+class DataFiles:
+    """The contents of ``files=``, as they were when this object was made."""
+
+    def __init__(self, given: object) -> None:
+        """Raises ``ConfigError`` for a file that cannot be read, and beyond the limits."""
+        paths = [given] if isinstance(given, (str, os.PathLike)) else given
+        if not isinstance(paths, Sequence) or not all(_is_path(path) for path in paths):
+            raise ConfigError(f"files={given!r}: give a list of paths of files and folders")
+        self.folder = os.getcwd() if paths else ""
+        self.contents: dict[str, tuple[int, bytes]] = {}
+        """Mode and content, by absolute path."""
+        size = 0
+        try:
+            found = {}
+            for path in paths:
+                for name, status in _walk(os.path.abspath(os.path.expanduser(path)), frozenset()):
+                    if name not in found:
+                        found[name] = status.st_mode
+                        size += 0 if stat.S_ISDIR(status.st_mode) else status.st_size
+                        _check_limits(f"files: with {os.fspath(path)}", len(found), size)
+            for name, mode in found.items():
+                self.contents[name] = mode, b"" if stat.S_ISDIR(mode) else Path(name).read_bytes()
+        except OSError as error:
+            raise ConfigError(f"files: {error.filename}: {error.strerror}") from None
+
+
+def _is_path(value: object) -> bool:
+    return (
+        isinstance(value, (str, os.PathLike)) and isinstance(os.fspath(value), str) and value != ""
+    )
+
+
+def _walk(path: str, above: frozenset[tuple[int, int]]) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield a file, or a folder with all that is in it. Follows links, except in a circle."""
+    status = os.stat(path)
+    identity = status.st_dev, status.st_ino
+    if any("\ud800" <= letter <= "\udfff" for letter in path):
+        raise ConfigError(f"files: the name {path!a} is not text in UTF-8; rename it")
+    if stat.S_ISREG(status.st_mode):
+        yield path, status
+    elif not stat.S_ISDIR(status.st_mode):
+        raise ConfigError(f"files: {path} is neither a file nor a folder")
+    elif identity not in above:
+        yield path, status
+        for name in os.listdir(path):
+            if name not in _SKIPPED:
+                yield from _walk(os.path.join(path, name), above | {identity})
+
+
+def _check_limits(what: str, count: int, size: int) -> None:
+    if count > MAX_FILES or size > MAX_BYTES:
+        raise PayloadTooLargeError(
+            f"{what} there are more than {MAX_FILES} files or {MAX_BYTES} bytes to send, the "
+            "limit; name fewer, or put them on storage that the nodes can read"
+        )
+
+
+def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryview:
+    """Return the archive of modules, each with its path and source, and of data files."""
+    sources = {path: (stat.S_IFREG, source) for path, source in modules.values()}
+    contents = data.contents | sources
+    _check_limits("with the modules", len(contents), sum(len(x) for _, x in contents.values()))
+    namespaces = dict(_namespaces(modules))
+    code = [path for path in contents if path.endswith(".py")]
+    entries = dict.fromkeys(os.path.abspath(entry) for entry in sys.path if isinstance(entry, str))
+    search_path = [x for x in entries if any(path.startswith(os.path.join(x, "")) for path in code)]
+    folders = [*map(os.path.dirname, contents), *namespaces.values(), *search_path]
+    try:
+        root = os.path.commonpath([*folders, data.folder] if data.folder else folders)
+    except ValueError:
+        raise ConfigError("they are on several drives; put them on one") from None
+
+    def relative(path: str) -> str:
+        return os.path.relpath(path, root).replace(os.sep, "/")
+
+    manifest = Manifest(
+        modules={name: relative(path) for name, (path, _) in modules.items()},
+        namespaces={name: relative(path) for name, path in namespaces.items()},
+        search_path=[relative(path) for path in search_path],
+        folder=relative(data.folder) if data.folder else None,
+        origin=root if data.folder else None,
+    )
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr(zipfile.ZipInfo(_MANIFEST), json.dumps(asdict(manifest), sort_keys=True))
+        for path, (mode, content) in sorted(contents.items()):
+            ending = "/" if stat.S_ISDIR(mode) else ""
+            entry = zipfile.ZipInfo(_TREE + relative(path) + ending)
+            entry.external_attr = (mode & stat.S_IXUSR) << 16
+            # Data may be large, and compressing it would take longer than sending it.
+            how = zipfile.ZIP_DEFLATED if path in sources else zipfile.ZIP_STORED
+            archive.writestr(entry, content, how)
+    return file.getbuffer()
+
+
+def _namespaces(modules: Mapping[str, tuple[str, bytes]]) -> Iterator[tuple[str, str]]:
+    for module, (path, _) in modules.items():
+        name, folder = module, os.path.dirname(path)
+        if os.path.basename(path) == "__init__.py":
+            folder = os.path.dirname(folder)
+        while (name := name.rpartition(".")[0]) and name not in modules:
+            yield name, folder
+            folder = os.path.dirname(folder)
+
+
+class _Reader(io.RawIOBase):
+    """A buffer as a file. ``BytesIO`` would copy it."""
+
+    def __init__(self, content: memoryview) -> None:
+        self._content, self._at = content, 0
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        self._at = max(0, offset + (0, self._at, len(self._content))[whence])
+        return self._at
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
+        piece = self._content[self._at : self._at + len(buffer)]
+        buffer[: len(piece)] = piece
+        self._at += len(piece)
+        return len(piece)
+
+
+class Bundle:
+    """An archive that a node has received."""
+
+    def __init__(self, content: memoryview) -> None:
+        """Raises ``ValueError`` if a path leads outside, or the archive is beyond the limits."""
+        file: IO[bytes] = io.BufferedReader(_Reader(content))
+        self._archive = zipfile.ZipFile(file)
+        entries = self._archive.infolist()
+        self._entries = [entry for entry in entries if entry.filename != _MANIFEST]
+        # `zipfile` returns no more of an entry than this size.
+        size = sum(entry.file_size for entry in self._entries)
+        size = max(size, self._archive.getinfo(_MANIFEST).file_size)
+        _check_limits("in the files of the task", len(self._entries), size)
+        self.manifest = found = Manifest(**json.loads(self._archive.read(_MANIFEST)))
+        paths = [*found.modules.values(), *found.namespaces.values(), *found.search_path]
+        for path in [*paths, found.folder or "", *map(_path_of, self._entries)]:
+            if os.path.isabs(path) or ".." in path.split("/"):
+                raise ValueError(f"the files of the task have the path {path!r}, outside of them")
+
+    def source_of(self, module: str) -> bytes:
+        """Return the source of one of its modules."""
+        return self._archive.read(_TREE + self.manifest.modules[module])
+
+    def unpack(self, root: Path, time: int) -> None:
+        """Write its files and folders below ``root``, and make no links. The files get this time of
+        modification; one that has it already is left alone."""
+        (root / (self.manifest.folder or "")).mkdir(parents=True, exist_ok=True)
+        for entry in self._entries:
+            path = root / _path_of(entry)
+            (path if entry.is_dir() else path.parent).mkdir(parents=True, exist_ok=True)
+            if entry.is_dir():
+                continue
+            with suppress(FileNotFoundError):
+                found = path.lstat()
+                if (found.st_size, found.st_mtime) == (entry.file_size, time):
+                    continue
+            # Tasks of other clients may be reading the file.
+            fresh = path.with_name(f".{os.urandom(8).hex()}")
+            with self._archive.open(entry) as source, fresh.open("xb") as target:
+                shutil.copyfileobj(source, target, 1 << 20)
+            if entry.external_attr >> 16 & stat.S_IXUSR:
+                fresh.chmod(0o700)
+            os.utime(fresh, (time, time))
+            fresh.replace(path)
+
+
+def _path_of(entry: zipfile.ZipInfo) -> str:
+    return entry.filename.removeprefix(_TREE)

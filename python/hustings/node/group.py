@@ -1,0 +1,367 @@
+"""Single nodes that were started together."""
+
+from __future__ import annotations
+
+import atexit
+import itertools
+import threading
+import time
+import uuid
+import warnings
+import weakref
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property, partial
+from types import TracebackType
+from typing import TYPE_CHECKING, Any
+
+from .. import _core
+from .._base.durations import Duration
+from .._client import current
+from .._client.kept_tasks import KeptTasks
+from .._local.controller import FaultController, FaultMethods
+from .._local.faults import AnyNode, LinkFaults
+from .._local.seats import wait_seat
+from ..errors import ConfigError, HustingsWarning, StoppedError, WaitTimeoutError
+from ..future import Deadline, Results
+from ..history.members import Leader, Member, Snapshot, html_table, score_text
+from ..history.tasks import TaskEvent
+from ..tasks import Task, task
+from .group_access import GroupAccess
+from .single import NAMES
+
+if TYPE_CHECKING:
+    from ..cluster import Cluster
+    from ..history.events import EventLog
+    from . import Node
+
+_POLL_S = 0.01
+_NO_MAJORITY = ". Too many voters are down; restart() them"
+
+_started: list[weakref.ref[NodeGroup]] = []
+"""The groups of ``Node.start_all``, oldest first."""
+
+
+class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
+    """The nodes of ``Node.start_all``, by index or by name. They run tasks, break and are plotted
+    as those of ``Cluster.local`` are.
+
+    The end of its ``with`` waits for the tasks that were submitted through it, and stops the nodes.
+    They can be inspected and plotted afterwards, and started again.
+    """
+
+    def __init__(self, nodes: Iterable[Node]) -> None:
+        self._nodes = list(nodes)
+        self._access = GroupAccess(self._nodes)
+        self._connection: Cluster | None = None
+        self._connecting = threading.Lock()
+        self._is_superseded = False
+        self._last_status: dict[str, Any] | None = None
+        """The leader's view before :meth:`stop` took the nodes away one by one."""
+
+    # --- inspection
+
+    @property
+    def addresses(self) -> list[str]:
+        """The addresses for clients: ``Cluster.connect(*nodes.addresses)``."""
+        return [str(node.client_address) for node in self._nodes]
+
+    @property
+    def leader(self) -> Leader | None:
+        """The leader of the newest term that a running node knows, or ``None``. One that this group
+        has cut off from the majority does not count."""
+        running = self._access.running()
+        ended = {node.id for node in self._nodes if node not in running}
+        known = [leader for node in running if (leader := node.leader) is not None]
+        alive = [x for x in known if x.id not in ended and not self._is_replaced(x)]
+        newest = max(alive, key=lambda leader: leader.term, default=None)
+        return None if newest is None or self._is_cut_off(newest) else newest
+
+    def _is_replaced(self, leader: Leader) -> bool:
+        return any(x.name == leader.name and x.id != leader.id for x in self._nodes)
+
+    def _is_cut_off(self, leader: Leader) -> bool:
+        if "_faults" not in vars(self):
+            return False
+        voters = [node.name for node in self._nodes if node._votes]
+        cut = sum(self._faults.links.are_cut(leader.name, voter) for voter in voters)
+        return cut > 0 and 2 * cut >= len(voters)
+
+    def wait_leader(self, timeout: Duration = 30.0) -> Leader:
+        """Block until a node leads. Raises ``WaitTimeoutError``."""
+        deadline = Deadline(timeout)
+        while (leader := self.leader) is None:
+            if deadline.passed():
+                advice = "" if self._access.has_majority() else _NO_MAJORITY
+                raise WaitTimeoutError(f"no leader is known after {timeout} s: {self!r}{advice}")
+            time.sleep(_POLL_S)
+        return leader
+
+    @property
+    def term(self) -> int:
+        """The highest term that one of the nodes knows."""
+        return max(node.term for node in self._nodes)
+
+    @property
+    def events(self) -> EventLog:
+        """The history of all nodes, also of those that have ended."""
+        from ..history.events import EventLog
+
+        return EventLog((row for node in self._nodes for row in node._single.rows()), NAMES)
+
+    def snapshot(self) -> Snapshot:
+        """The cluster as its leader or best informed node sees it; after the end, as it was."""
+        if self._last_status is not None and not self._access.running():
+            return Snapshot.from_status(self._last_status)
+        return Snapshot.from_status(self._access.status(None))
+
+    def members(self) -> list[Member]:
+        """The members of :meth:`snapshot`."""
+        return list(self.snapshot().members)
+
+    def metrics(self) -> dict[str, int]:
+        """The cluster-wide counters, as ``Cluster.metrics`` has them."""
+        return self._access.best_informed().metrics()
+
+    def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
+        """Tasks as ``Cluster.tasks`` has them; after the end, the latest 5 000."""
+        return self._access.best_informed().tasks(state, limit)
+
+    def history(self, task: _core.Future[Any] | uuid.UUID | str) -> list[TaskEvent]:
+        """Return the events of a task; after the end, of one of the latest 5 000."""
+        if self._access.running():
+            return self.cluster.history(task)
+        return self._kept_tasks.history(str(getattr(task, "task_id", task)))
+
+    @property
+    def _kept_tasks(self) -> KeptTasks:
+        return self._access.best_informed()._kept_tasks
+
+    # --- tasks
+
+    def register(self, name: str, fn: Callable[..., Any] | str) -> None:
+        """``Node.register`` on all nodes, also on those that are stopped or are added later."""
+        for node in self._nodes:
+            node.register(name, fn)
+
+    def task(self, fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
+        """``@nodes.task``: makes a function a task and registers it on all nodes."""
+
+        def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:
+            made: Task[..., Any] = task(**options)(wrapped)
+            for node in self._nodes:
+                node._register_task(made)
+            return made
+
+        return decorate if fn is None else decorate(fn)
+
+    @property
+    def cluster(self) -> Cluster:
+        """The group's own connection, for all that ``Cluster`` offers besides. It allows pickle if
+        all nodes do. ``task.submit`` uses it while no other cluster is open."""
+        from .group_connection import GroupConnection
+
+        with self._connecting:
+            if self._connection is None or not self._connection._open:
+                if not self._access.running():
+                    raise StoppedError(f"no node runs: {self!r}; start them again")
+                self._connection = GroupConnection(self._access, self._faults)
+            return self._connection
+
+    def submit(
+        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
+    ) -> _core.Future[Any]:
+        """``Cluster.submit`` for a registered function or its name; for any function if all nodes
+        have ``allow_pickle=True``."""
+        return self.cluster.submit(fn, *args, **kwargs)
+
+    def map(
+        self, fn: Callable[..., Any] | str, *iterables: Iterable[Any], **how: Any
+    ) -> Results[Any]:
+        """``Cluster.map``, for the same functions as :meth:`submit`."""
+        return self.cluster.map(fn, *iterables, **how)
+
+    # --- members and faults
+
+    @cached_property
+    def _faults(self) -> FaultController[Node]:  # type: ignore[override]
+        faults = FaultController(self._access, self._access)
+        for node in self._nodes:
+            _keep_faults(faults.links, node)
+        return faults
+
+    def restart(self, node: AnyNode | None) -> Node:
+        """Start a killed or stopped node again. Without a data directory it starts empty, under a
+        new id; a voter then returns when it votes again, unless faults prevent that."""
+        fresh = super().restart(node)
+        if fresh._votes and not self._faults.links:
+            single = fresh._single
+            wait_seat(fresh.name, lambda: self._access.has_majority() and single.awaits_seat())
+        return fresh
+
+    def add_node(
+        self,
+        name: str | None = None,
+        *,
+        voter: bool = False,
+        timeout: Duration = 60.0,
+        **options: Any,
+    ) -> Node:
+        """Start one more node, and wait until it is a member, and with ``voter`` until it votes.
+
+        It has the functions that all nodes have, and the first node's ``config``, ``slots``,
+        ``tasks``, ``score_fn``, permissions and settings of runners. ``options`` are further
+        arguments of :class:`Node`.
+
+        Raises:
+            ConfigError: A bad argument, or a name in use.
+            WaitTimeoutError: It was not admitted in time, and is stopped.
+        """
+        deadline, taken = Deadline(timeout), {node.name for node in self._nodes}
+        if name in taken:
+            raise ConfigError(f"name={name!r}: a node of this group has that name")
+        join = [str(node.address) for node in self._nodes]
+        name = name or next(
+            x for i in itertools.count(len(self) + 1) if (x := f"n{i}") not in taken
+        )
+        first = self._nodes[0]
+        fresh = type(first)(name, **{**first._inherited, "join": join, "voter": voter, **options})
+        for function in set.intersection(*(set(x._single.functions) for x in self._nodes)):
+            fresh._single.set_up(function, first._single.functions[function])
+        try:
+            fresh.start(timeout)
+            while voter and not (fresh._single.has_seat and self._lists_as_voter(fresh)):
+                if deadline.passed():
+                    raise WaitTimeoutError(f"node {name} is not a voter after {timeout} s")
+                time.sleep(_POLL_S)
+        except BaseException:
+            fresh.abort()
+            raise
+        self._nodes.append(fresh)
+        self._access.recover_with(fresh)
+        _keep_faults(self._faults.links, fresh)
+        return fresh
+
+    def _lists_as_voter(self, node: Node) -> bool:
+        return any(member.id == node.id and member.voter for member in self.members())
+
+    # --- the end
+
+    def stop(self, grace: float = 30.0) -> None:
+        """Wait up to ``grace`` seconds for the tasks, and stop all nodes, the leader last."""
+        # What the group's own connection has not finished is cancelled, and no node waits for it.
+        connection = self._connection
+        is_own = connection is not None and connection._owns_nodes
+        try:
+            if connection is not None and is_own and connection._open:
+                connection._finish(grace)
+        finally:
+            self._stop_nodes(0.0 if is_own else grace, callbacks_s=grace)
+
+    def _stop_nodes(self, grace: float, callbacks_s: float) -> None:
+        if "_faults" in vars(self):
+            self._faults.stop()
+        self._access.recovery.stop()
+        if self._access.running():
+            self._last_status = self._access.status(None)
+        leader = self.leader
+        try:
+            connection, self._connection = self._connection, None
+            if connection is not None:
+                connection._end("its nodes are stopped")
+        finally:
+            *others, last = sorted(self._nodes, key=lambda x: bool(leader and x.id == leader.id))
+            for node in others:
+                node._stop(grace, callbacks_s)
+            last._stop(grace, callbacks_s, self._may_end_at_once(grace))
+
+    def _may_end_at_once(self, grace: float) -> bool:
+        """Whether the last node has neither a voter to hand over to nor a task to wait for."""
+        status = self._last_status or {}
+        voters = {member["name"] for member in status.get("members", ()) if member["voter"]}
+        is_busy = grace > 0 and status.get("counters", {}).get("assigned", 0) > 0
+        return len(voters) > 1 and voters <= {node.name for node in self._nodes} and not is_busy
+
+    def _make_current(self) -> None:
+        """Tasks go here from now on, and never again to an earlier group of the same names."""
+        names = {node.name for node in self._nodes}
+        for node in self._nodes:
+            self._access.recover_with(node)
+        for group in _groups():
+            if names <= {node.name for node in group}:
+                group._is_superseded = True
+                running = (x for x in group._access.running() if x not in self._nodes)
+                if jobs := ", ".join(x.name for x in running if x._callbacks.has_jobs):
+                    warnings.warn(
+                        f"the earlier nodes {jobs} still run as a cluster of their own, so their "
+                        "on_elected runs too; stop() a group before you start it anew",
+                        HustingsWarning,
+                        stacklevel=3,
+                    )
+        _started[:] = [*(group for group in _started if group() is not None), weakref.ref(self)]
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, (str, Leader, Member)):
+            name = index if isinstance(index, str) else index.name
+            return {node.name: node for node in self._nodes}[name]
+        return self._nodes[index]
+
+    def __len__(self) -> int:
+        return len(self._nodes)
+
+    def __enter__(self) -> NodeGroup:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        try:
+            if self._connection is not None:
+                self._connection._leave(error)
+        finally:
+            self.stop()
+
+    def __repr__(self) -> str:
+        return f"NodeGroup({', '.join(f'{node.name} {node.state}' for node in self._nodes)})"
+
+    def _repr_html_(self) -> str:
+        rows = [
+            (x.name, x.role, x.term, score_text(x.score, bool(x.load.get("synthetic"))), x.address)
+            if x.state != "new" and x.failure is None
+            else (x.name, x.state, "", "", x.address)
+            for x in self._nodes
+        ]
+        return html_table(f"{len(self)} nodes", ("node", "role", "term", "score", "address"), rows)
+
+
+def _keep_faults(links: LinkFaults, node: Node) -> None:
+    """Have the faults of a node's links set again whenever it starts, in whichever way."""
+
+    # Weak references, since a node that nobody refers to ends.
+    def reapply(faults: weakref.ref[LinkFaults], whose: weakref.ref[Node]) -> None:
+        if (found := faults()) and (node := whose()) is not None:
+            found.reapply(node)
+
+    node._single.on_links_reset = partial(reapply, weakref.ref(links), weakref.ref(node))
+
+
+def _groups() -> list[NodeGroup]:
+    return [group for known in _started if (group := known()) is not None]
+
+
+def _find_cluster() -> Cluster | None:
+    groups = (x for x in reversed(_groups()) if not x._is_superseded)
+    return next((x.cluster for x in groups if x._access.running()), None)
+
+
+current.find_group_cluster = _find_cluster
+
+
+@atexit.register
+def _end_with_script() -> None:
+    for group in _groups():
+        if group._connection is not None:
+            group._connection._end_with_script()
+        group._access.recovery.stop()

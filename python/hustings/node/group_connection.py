@@ -1,0 +1,37 @@
+"""The connection through which a group of nodes submits tasks."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from .. import _core
+from .._local.controller import FaultController
+from ..cluster import Cluster
+from .group_access import GroupAccess
+
+
+class GroupConnection(Cluster):
+    """If the group has all voters, the tasks end with it, as those of a local cluster do."""
+
+    def __init__(self, group: GroupAccess, faults: FaultController[Any]) -> None:
+        options = [node._single.options for node in group.nodes]
+        allow_pickle = all(x["allow_pickle"] for x in options)
+        addresses = [str(node.client_address) for node in group.nodes]
+        client = _core.Client(addresses, allow_pickle=allow_pickle, tls=options[0]["tls"])
+        folders = [os.path.abspath(x["data_dir"]) for x in options if x["data_dir"] is not None]
+        super().__init__(
+            client,
+            ", ".join(node.name for node in group.nodes),
+            allow_pickle=allow_pickle,
+            data_dir=os.path.commonpath(folders) if folders else None,
+            is_listed=False,
+        )
+        self._faults, self._group = faults, group
+        self._may_be_inspected = False  # the nodes keep their own tasks
+
+    @property
+    def _owns_nodes(self) -> bool:
+        names = {node.name for node in self._group.nodes}
+        members = self._group.status(None).get("members", ())
+        return all(member["name"] in names for member in members if member["voter"])

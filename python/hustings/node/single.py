@@ -1,0 +1,424 @@
+"""The native node behind a ``Node``: its replacement, random failures and restarts."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from .. import _core
+from .._base.random_failures import RandomFailures
+from .._client.kept_tasks import MAX_KEPT, KeptTasks
+from .._local.injector import FailureInjector, fault_row
+from .._local.scoring import ScoreFn, keep_scoring
+from ..errors import BindError, DataDirLockedError, HustingsError, StoppedError, WaitTimeoutError
+from ..history.members import Snapshot
+
+RELEASE_TIMEOUT_S = 5.0
+"""How long a node of this process may take to release its port and its data directory."""
+SETTLE_S = 0.7
+"""Founders that are replaced within this time of each other found a new cluster together."""
+_RETRY_S = 0.01
+_SLICE_S = 0.2
+DOWN = ("killed", "frozen")
+"""The states of a node that a fault has stopped for a while."""
+ENDED = (*DOWN, "stopped")
+"""The states in which a node cannot be asked."""
+_NO_STATUS = {"role": "stopped", "term": 0, "score": 0.0, "load": {}}
+NAMES: dict[str, str] = {}
+"""The names of all single nodes of this process by their ids, also of replaced ones."""
+
+_lock = threading.RLock()
+"""Guards the states of all single nodes, which each other's threads read and change."""
+_nodes: weakref.WeakSet[SingleNode] = weakref.WeakSet()
+_names: dict[str, str] = {}
+"""The name of the last node of this process at each address."""
+_replaced_at = 0.0
+"""When a node of this process was last replaced."""
+_kept: set[SingleNode] = set()
+"""Nodes that run on although nothing else refers to them."""
+
+
+class SingleNode:
+    """The native nodes that have run under one name, one after another."""
+
+    def __init__(
+        self,
+        options: dict[str, Any],
+        score_fn: ScoreFn | None,
+        failures: RandomFailures | None,
+        join: Sequence[str],
+    ) -> None:
+        self._options, self._score_fn, self._failures = options, score_fn, failures
+        folder = options["data_dir"]
+        self._asked = (options["listen"], folder, *join) if join or folder else None
+        """Identifies a node that listens at any free port."""
+        self._setup: dict[object, Callable[[_core.Node], object]] = {}
+        self._entry: dict[str, Any] = {}
+        self._rows: deque[dict[str, Any]] = deque(maxlen=int(options["config"]["limits.events"]))
+        """The events of earlier lives, and the faults."""
+        self._status: dict[str, Any] = {}
+        self._injector: FailureInjector | None = None
+        self._is_cut_off = self._has_entered = self._has_met_old = False
+        self._old_peers: list[weakref.ref[SingleNode]] = []
+        """The other founders of the node that this one has replaced."""
+        self._kept_tasks: KeptTasks | None = None
+        self.on_links_reset: Callable[[], None] = lambda: None
+        """Called when the node has lost the faults of its links, so that its group sets them."""
+        self.on_entered: Callable[[], None] = lambda: None
+        """Called when the node begins to look for its cluster, so that its group watches that."""
+        self.may_defer = False
+        """Its starter does not wait, and so may replace more nodes."""
+        self.state = "new"
+        self.core = self._create()
+
+    def set_up(self, key: object, action: Callable[[_core.Node], object]) -> None:
+        """Register something with the native node, now and after each restart."""
+        with _lock:
+            action(self.core)
+            self._setup[key] = action
+
+    @property
+    def options(self) -> Mapping[str, Any]:
+        """The arguments of its native nodes."""
+        return self._options
+
+    @property
+    def functions(self) -> dict[str, Callable[[_core.Node], object]]:
+        """The action that registers each function of this node, by name."""
+        return {key: action for key, action in self._setup.items() if isinstance(key, str)}
+
+    def abort_namesake(self) -> bool:
+        """End this process's node of the same name and address. Return True if there was one."""
+        global _replaced_at
+        with _lock:
+            found = [x for x in _nodes if x.state != "stopped" and self._replaces(x)]
+            for other in found:
+                other.abort()
+                _replaced_at = time.monotonic()
+                self._old_peers += [weakref.ref(x) for x in other._cofounders()]
+                if self._options["listen"].endswith(":0"):  # its peers know it by the old port
+                    self._options["listen"] = other._options["listen"]
+                    self.core = self.core if self.state == "stopped" else self._create()
+        return bool(found)
+
+    def _replaces(self, other: SingleNode) -> bool:
+        places = (self._options["listen"], other._options["listen"]), (self._asked, other._asked)
+        return self.core.name == other.core.name and any(a and a == b for a, b in places)
+
+    def _cofounders(self) -> list[SingleNode]:
+        """Return the other nodes of this process that have entered with the same founders."""
+        founders = self._entry.get("founders")
+        others = [x for x in _nodes if x is not self and x.state in ("running", *DOWN)]
+        return [
+            x for x in others if founders and x._has_entered and x._entry["founders"] == founders
+        ]
+
+    def bind(self) -> str:
+        """Listen, and return the address. A node that has run before begins a new life."""
+        with _lock:
+            address = self._renew() if self.state == "stopped" else self._bind()
+            if self._options["advertise"] is None and self._options["listen"].endswith(":0"):
+                self._options["listen"] = address
+            _names[address] = _names[self._options["listen"]] = self.core.name
+            _nodes.add(self)
+            self.state = "bound"
+        return address
+
+    def enter(self, *, has_replaced: bool, **entry: Any) -> None:
+        """Found or join the cluster, and begin to fail at random."""
+        with _lock:
+            self._entry = entry
+            if self.may_defer and self._must_defer():
+                threading.Thread(
+                    target=self._enter_later, name="hustings-enter", daemon=True
+                ).start()
+            else:
+                self._enter(has_replaced)
+            self.state = "running"
+        self.on_entered()
+
+    def _must_defer(self) -> bool:
+        """Return True while a loop may be about to replace the other founders too. This node must
+        not join their cluster, which would end with its majority."""
+        return time.monotonic() < _replaced_at + SETTLE_S and self._has_old_peers()
+
+    def _has_old_peers(self) -> bool:
+        peers = [peer() for peer in self._old_peers]
+        return any(peer is not None and peer.state != "stopped" for peer in peers)
+
+    def _enter_later(self) -> None:
+        while self._must_defer():
+            time.sleep(_RETRY_S)
+        with _lock:
+            if self.state == "running" and not self._has_entered:
+                self._enter(has_replaced=True)
+
+    def _enter(self, has_replaced: bool) -> None:
+        if has_replaced:
+            self._refound_if_lost()
+        self.on_links_reset()
+        self.core.enter(**self._entry)
+        self._has_entered, self._has_met_old = True, self._has_old_peers()
+        if self._failures is not None:
+            self._injector = FailureInjector(self, self._failures, [self.core.name])
+
+    def wait_ready(self, timeout: float) -> None:
+        """Block until it is a member and knows a leader, in this life or a later one."""
+        end = time.monotonic() + timeout
+        while True:
+            try:
+                return self.core.wait_ready(min(timeout, _SLICE_S))
+            except WaitTimeoutError as error:
+                if time.monotonic() >= end:
+                    what = str(error).partition(" waiting ")[2]
+                    raise WaitTimeoutError(f"timed out after {timeout:g}s waiting {what}") from None
+
+    @property
+    def has_seat(self) -> bool:
+        """Whether it votes and has the large values, so that another voter may die."""
+        return bool(self.status().get("seated"))
+
+    def awaits_seat(self) -> bool:
+        """Return True if it runs and does not vote yet."""
+        return self.state == "running" and self.core.failure is None and not self.has_seat
+
+    def keep(self) -> None:
+        """Let it run until it is stopped."""
+        _kept.add(self)
+
+    def release(self) -> None:
+        """Its ``Node`` is gone. The thread of its failures must not keep it alive."""
+        if self._injector is not None and self not in _kept:
+            self._injector.cancel()
+
+    def leave(self, *, is_orderly: bool = True) -> str:
+        """From now on it counts as stopped, and fails no more. Return its state before."""
+        with _lock:
+            if is_orderly and (self.state == "frozen" or self._is_cut_off):
+                self._up(self.core.name, "freeze" if self.state == "frozen" else "partition")
+            self._remember()
+            is_deferred = self.state == "running" and not self._has_entered
+            before, self.state = "bound" if is_deferred else self.state, "stopped"
+            _kept.discard(self)
+            if self._injector is not None:
+                self._injector.cancel()
+        return before
+
+    def abort(self) -> None:
+        """End it at once."""
+        with _lock:
+            before = self.leave(is_orderly=False)
+            if before in ("running", "frozen"):
+                self._note("killed")
+            if before in ("bound", "running", "frozen"):
+                self.core.abort()
+
+    def end_last(self) -> None:
+        """End the last node of its cluster after :meth:`leave`. Nobody is left to hand over to."""
+        self.core.close_runners()
+        row = fault_row(self.core.id, self.core.name, "stopped", ())
+        self._rows.append({**row, "kind": "node_stopped", "cause": "", "detail": ""})
+        self.core.abort()
+
+    def freeze(self) -> None:
+        """Suspend it, but not its runners."""
+        with _lock:
+            self._require("running")
+            self._remember()
+            self.core.freeze()
+            self.state = "frozen"
+            self._note("frozen")
+
+    def resume(self) -> None:
+        """Resume it."""
+        with _lock:
+            self._require("frozen")
+            self.core.resume()
+            self.state = "running"
+            self._note("resumed")
+
+    def _require(self, state: str) -> None:
+        if self.state != state:
+            raise StoppedError(f"node {self.core.name} is {self.state}, not {state}")
+
+    def _remember(self) -> None:
+        """Read what a script may want to see while the node is down."""
+        if self.state in ("bound", "running"):
+            with contextlib.suppress(HustingsError):  # it has ended by itself
+                self._status, self._kept_tasks = self.core.status(), self.latest_tasks()
+
+    def latest_tasks(self) -> KeptTasks:
+        """Return its latest tasks. While it is down, those of its last moment."""
+        with _lock:
+            if self.state in ENDED and self._kept_tasks is not None:
+                return self._kept_tasks
+            return KeptTasks(self.core.latest_tasks(MAX_KEPT))
+
+    def status(self) -> dict[str, Any]:
+        """Return its status. While it is down, that is the last one, with its state as the role."""
+        with _lock:
+            if self.state in ENDED:
+                return {**_NO_STATUS, **self._status, "role": self.state, "leader_node": None}
+            return self.core.status()
+
+    def last_status(self) -> dict[str, Any]:
+        """Return its status, or while it is down the last one as it was."""
+        with _lock:
+            return {**_NO_STATUS, **self._status} if self.state in ENDED else self.core.status()
+
+    def rows(self) -> list[dict[str, Any]]:
+        """Return the events of all its lives."""
+        with _lock:
+            has_run = self.core.address is not None
+            return [*self._rows, *(self.core.records() if has_run else ())]
+
+    # --- restarts
+
+    def _create(self) -> _core.Node:
+        core = _core.Node(**self._options, own_score=self._score_fn is not None)
+        for action in self._setup.values():
+            action(core)
+        return core
+
+    def _bind(self) -> str:
+        was_here = _names.get(self._options["listen"]) == self.core.name
+        end = time.monotonic() + (RELEASE_TIMEOUT_S if was_here else 0.0)
+        while True:
+            try:
+                address = self.core.bind()
+                break
+            except (BindError, DataDirLockedError) as error:
+                if time.monotonic() >= end:
+                    error.args = (f"{error}{self._holder()}",)
+                    self.core = self._create()  # so that the start can be tried again
+                    raise
+                time.sleep(_RETRY_S)
+                self.core = self._create()
+        NAMES[self.core.id] = self.core.name
+        if self._score_fn is not None:
+            period_s = self._options["config"]["election.score_period_s"]
+            keep_scoring(self.core, self._score_fn, period_s)
+        return address
+
+    def _holder(self) -> str:
+        """Return advice if a node of this process has the address."""
+        live = (x for x in _nodes if x is not self and x.state != "stopped")
+        same = [x.core.name for x in live if x._options["listen"] == self._options["listen"]]
+        advice = "stop it, or start a node of the same name, which replaces it"
+        return f". This process's node {same[0]!r} listens there: {advice}" if same else ""
+
+    def _kill(self) -> None:
+        if self.state != "killed":
+            self._remember()
+            self._note("killed")
+            self.core.abort()
+            self.state, self._is_cut_off = "killed", False
+
+    def _renew(self) -> str:
+        """Replace the native node that has ended by one that listens, and return its address."""
+        old, self.core = self.core, self._create()
+        try:
+            address = self._bind()
+        except BaseException:
+            self.core = old
+            raise
+        self._is_cut_off = self._has_entered = False
+        if old.address is not None:
+            self._rows += old.records()
+            self._note("restarted")
+        for other in _nodes:
+            if other._is_cut_off and other.state == "running":
+                other._cut_links()  # this node may have a new id
+        return address
+
+    def _restart(self) -> None:
+        self._renew()
+        self.state, self._has_entered = "running", True
+        self.on_links_reset()
+        self.core.enter(**self._entry)
+
+    def _refound_if_lost(self) -> None:
+        """A slow loop may replace founders just so that their cluster loses its majority and cannot
+        go on. Then the others start anew, so that all found a new one."""
+        founders = self._entry["founders"]
+        if self._options["data_dir"] is not None or not all(map(_names.get, founders)):
+            return
+        others = [x for x in self._cofounders() if not x.core.failure]
+        if not any(x._has_met_old for x in others):
+            return
+        statuses = [other.status() for other in others]
+        voters = [x["voters"] for x in statuses if x["role"] not in ("worker", "killed")]
+        if not voters or 2 * len(voters) <= max(voters):
+            for other in others:
+                other._kill()
+            for other in others:
+                other._restart()
+
+    # --- random failures: the injector's FaultTarget
+
+    def snapshot(self) -> Snapshot:
+        """Return the leader's view if the leader is in this process, else this node's."""
+        with _lock:
+            own, *others = [self.status(), *(other.status() for other in self._peers())]
+        return Snapshot.from_status(next((x for x in others if x["role"] == "leader"), own))
+
+    def _standing(self) -> set[str]:
+        with _lock:
+            if self.state != "running" or self.core.is_stopped:
+                return set()
+            own = self.status()
+            is_needed = 2 * (own["voters_reachable"] - 1) <= own["voters"]
+            if is_needed and own["role"] != "worker":
+                return {self.core.name}
+            down = {x.core.name for x in self._peers() if x.state in DOWN or x._is_cut_off}
+            return {self.core.name, *(member["name"] for member in own["members"])} - down
+
+    def _down(self, name: str, kind: str) -> None:
+        with _lock:
+            if self.state != "running":
+                return
+            if kind == "kill":
+                self._kill()
+            elif kind == "freeze":
+                self.freeze()
+            else:
+                self._status = self.status()
+                self._cut_links()
+                others = {member["name"] for member in self._status["members"]} - {name}
+                self._note("partitioned", [name], sorted(others))
+
+    def _up(self, _name: str, kind: str) -> None:
+        with _lock:
+            if kind == "kill" and self.state == "killed":
+                self._restart()
+            elif kind == "freeze" and self.state == "frozen":
+                self.resume()
+                self.on_links_reset()
+            elif self._is_cut_off:
+                self.core.isolate([])
+                self.on_links_reset()
+                self._is_cut_off = False
+                self._note("healed")
+
+    def _cut_links(self) -> None:
+        known = {member["id"] for member in self._status["members"]}
+        self.core.isolate(list((known | {other.core.id for other in _nodes}) - {self.core.id}))
+        self._is_cut_off = True
+
+    def _peers(self) -> list[SingleNode]:
+        """Return the other nodes of its cluster in this process."""
+        cluster, found = self.status()["cluster_id"], []
+        for other in _nodes:
+            with contextlib.suppress(HustingsError):  # it has ended by itself
+                is_started = other is not self and other.state in ("running", *DOWN)
+                if is_started and other.status()["cluster_id"] == cluster:
+                    found.append(other)
+        return found
+
+    def _note(self, what: str, *groups: list[str]) -> None:
+        self._rows.append(fault_row(self.core.id, self.core.name, what, groups))
