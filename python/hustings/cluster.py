@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from . import _core
 from ._base.durations import Duration, as_seconds
 from ._base.imports import asyncio
-from ._client import current, selection
+from ._client import current, parent, selection
 from ._client.current import current_cluster
 from ._client.current import has_opened_cluster as has_opened_cluster
 from ._client.kept_tasks import MAX_KEPT, KeptTasks
@@ -57,7 +57,6 @@ from ._local.runners import pack_initializer, runner_env, runner_settings
 from ._local.scoring import ScoreFn, check_score_fn
 from ._local.seats import wait_seat
 from ._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
-from ._runner.limits import DOOR
 from ._serialization.portable import refuse_import
 from .certs import check_folder
 from .config import Config
@@ -221,7 +220,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         bytes is a ``TaskMemoryError``.
         """
         refuse_import()
-        if DOOR in os.environ and (found := current.find_module_cluster()) is not None:
+        if (found := parent.task.module_cluster()) is not None:
             return found
         if isolated:
             require_processes("isolated=True", "leave it out")
@@ -513,7 +512,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         from ._launch import attachment
 
         refuse_import()
-        if DOOR in os.environ and (found := current.find_module_cluster()) is not None:
+        if (found := parent.task.module_cluster()) is not None:
             return found
         (name, keep), shipment = naming, _shipment(*shipping, has_script=True)
         own_name = name if isinstance(name, str) else _free_name(kind)

@@ -19,11 +19,13 @@ from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 from . import _core
 from ._base.imports import asyncio
 from ._base.tracing import pinned
+from ._client.binding import Send
 from ._client.current import current_cluster
 from ._client.std_future import StdFuture
-from ._client.submission import BaseCluster, Send, Series, Submission
+from ._client.submission import BaseCluster, Submission
 from ._platform.processes import after_fork
 from ._serialization import initializers
+from ._serialization.calls import Series
 from ._serialization.capture.watch import begin_loop
 from .errors import ConfigError, QueueFullError
 from .future import Deadline, check_map, chunks
@@ -145,7 +147,7 @@ class Executor(concurrent.futures.Executor):
         """Results in the order of the calls; see ``Cluster.map`` for the arguments.
 
         Raises:
-            TimeoutError: Out of the iterator, when ``timeout`` seconds have passed first.
+            TimeoutError: Raised during iteration if the timeout expires.
         """
         called = self._submission.call_of(fn)
         check_map(chunksize, buffersize, called._options)
@@ -193,10 +195,7 @@ class Executor(concurrent.futures.Executor):
         is_dask = getattr(fn, "__module__", None) == "dask.local"
         if is_dask:
             begin_loop()  # a scheduler's loop is not the user's
-        if series is None:
-            send, payload = self._cluster._pack(call, args, given)
-        else:
-            send, payload = series.pack(self._cluster, call, args, given)
+        send, payload = self._cluster._bind(call).pack(call, args, given, series)
         future: ExecutorFuture[Any] = ExecutorFuture(self)
         if is_dask and _DISK_SHUFFLE.search(payload):
             future.set_result(fn(*args, **kwargs))

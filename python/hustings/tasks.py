@@ -37,8 +37,8 @@ from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
+    from ._client.binding import Bound
     from ._client.stream import Stream
-    from ._client.submission import Bound
     from ._core import Future
     from ._serialization.capture.script import CallPacker
     from .future import Results

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
-from .._runner.limits import here
 from ..errors import NoClusterError
+from . import parent
 
 if TYPE_CHECKING:
     from ..cluster import Cluster
@@ -25,11 +25,6 @@ def _no_cluster() -> None:
     return None
 
 
-# Set by `_runner.hooks` in processes that run tasks.
-find_task_cluster: Callable[[], Cluster | None] = _no_cluster
-"""Returns the cluster that runs the calling task, or ``None`` outside of tasks."""
-find_module_cluster: Callable[[], Cluster | None] = _no_cluster
-"""Returns the cluster for a module that a runner is importing, or ``None``."""
 find_group_cluster: Callable[[], Cluster | None] = _no_cluster
 """Returns the connection of a group of nodes that runs, or ``None``. Set by ``node.group``."""
 
@@ -53,7 +48,7 @@ def current_cluster() -> Cluster:
     with lock:
         live = list(open_clusters.values())
     # A task that runs in a thread shares its process with the clusters of the script.
-    if (not live or here.info is not None) and (found := find_task_cluster()) is not None:
+    if (not live or parent.task.runs_in_thread()) and (found := parent.task.cluster()) is not None:
         return found
     if not live and (found := find_group_cluster()) is not None:
         return found

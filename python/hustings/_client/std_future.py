@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from .. import _core
-from .._runner import limits
+from . import parent
 
 R = TypeVar("R")
 
@@ -63,7 +63,7 @@ class StdFuture(concurrent.futures.Future[R]):
 def _free_slot() -> Callable[[], None] | None:
     """Frees the slot of the running task, at most until it ends. Returns the function that asks for
     the slot again."""
-    attempt = limits.find_attempt() if _core.is_in_task() else None
+    attempt = parent.task.attempt() if _core.is_in_task() else None
     if attempt is None:
         return None
     slot = _core.FreedSlot()

@@ -4,99 +4,40 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
-import pickle
-import sys
 import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
-from .._base.tracing import carrying, current
-from .._core import Future
-from .._serialization import future_arguments, parts
-from .._serialization.capture.watch import begin_loop
-from .._serialization.codec import encode_call, encode_pickle, encode_value
-from .._serialization.parts import Ref, bring, forget
-from .._serialization.portable import PortableFunction
+from .._base.tracing import current
+from .._serialization.calls import Series, digest_of
+from .._serialization.codec import encode_value
+from .._serialization.parts import Ref
 from ..errors import (
     ConfigError,
     HustingsError,
     HustingsWarning,
-    PayloadTooLargeError,
     TaskNotFoundError,
-    TaskNotRegisteredError,
 )
 from ..future import Deadline, Results, check_map, chunks, gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
-from .registered import registration_of
+from . import parent
+from .binding import Bound, NamedCall, Shipping
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
-
-if TYPE_CHECKING:
-    from .._serialization.capture.script import Checked, FunctionSnapshot
 
 R = TypeVar("R")
 
 MAX_CANCELLED = 10_000
 """Maximum number of tasks cancelled by one request to the leader."""
-CALL_CARRIED = "hustings._unpickling:call_carried"
-"""Entry point for a callable that is sent with its arguments."""
 MAX_CACHED = 1024
 """Maximum number of functions whose options or serialized form are cached."""
-Send = Callable[..., "_core.Future[Any]"]
-"""Submits a payload of one task with its options."""
-
-
-class NamedCall:
-    """A function known by its registered name alone."""
-
-    def __init__(self, name: str, options: TaskOptions | None = None) -> None:
-        self.name = name
-        self._options = options or TaskOptions()
-        self._variants: Variants[NamedCall] = Variants()
-        self._keyless: NamedCall | None = None
-        """This call without the key from ``options(key=...)``."""
-        self._key: str | None = None
-        self._bound: Bound | None = None
-        self._bound_stream: Bound | None = None
-
-    def options(self, **options: Any) -> NamedCall:
-        """Return a copy with different options."""
-        key = options.pop("key") if options.get("key") is not None else None
-        made = self._variants.get(options, self._with_options) if options else self
-        if key is None:
-            return made
-        keyed = NamedCall(made.name, made._options.with_options({"key": key}))
-        keyed._keyless, keyed._key = made, key
-        return keyed
-
-    def _with_options(self, options: Mapping[str, Any]) -> NamedCall:
-        return NamedCall(self.name, self._options.with_options(options))
-
-
-class Shipping(Protocol):
-    """Sends code and data with the tasks of a cluster; see ``shipping.shipment``."""
-
-    def note(self, fn: Callable[..., Any] | None) -> None:
-        """Prepare for the tasks of this function."""
-
-    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
-        """Return the bundle for the next task."""
-
-    def describer_at(
-        self, client: _core.Client
-    ) -> Callable[[PortableFunction], PortableFunction] | None:
-        """Return what adds the script's packages to a function, if anything does."""
-
-    def read_again(self) -> None:
-        """Take over the edits of all modules."""
 
 
 class BaseCluster:
@@ -156,7 +97,7 @@ class BaseCluster:
         if call._options.idempotent:
             # A copy would have no reader.
             call = call.options(idempotent=False)
-        send, payload = self._pack(call, args, kwargs, kept="_bound_stream")
+        send, payload = self._bind_stream(call).pack(call, args, kwargs)
         stream: Stream[Any] = Stream(send(payload))
         self._streams.add(stream)
         if len(self._streamed) >= 2 * self._streamed_before + 16:
@@ -223,7 +164,7 @@ class BaseCluster:
             progress: Shows a bar, which counts tasks.
 
         Raises:
-            WaitTimeoutError: Out of the iterator, when the time is over first.
+            WaitTimeoutError: Raised during iteration if the timeout expires.
         """
         called = task_of(fn)
         check_map(chunksize, buffersize, called._options)
@@ -242,7 +183,7 @@ class BaseCluster:
         series = Series(iterables, buffersize)
 
         def submit(call: tuple[Any, ...]) -> _core.Future[Any]:
-            send, payload = series.pack(self, called, call, {})
+            send, payload = self._bind(called).pack(called, call, {}, series)
             return send(payload, traceparent=trace)
 
         return Results(
@@ -265,8 +206,8 @@ class BaseCluster:
 
         Raises:
             CodecRefusedError: The cluster does not allow pickle.
-            NotSerializableError: It cannot travel.
-            PayloadTooLargeError: It is over ``limits.blob_bytes``.
+            NotSerializableError: The object cannot be pickled.
+            PayloadTooLargeError: The object exceeds ``limits.blob_bytes``.
         """
         self._check_open()
         return Ref(self, value)
@@ -318,7 +259,7 @@ class BaseCluster:
         if call._options.task_id is not None:
             raise ConfigError("schedule: task_id= belongs to one call; each run has its own")
         self._check_open()
-        digest = _call_digest(NamedCall(call.name), args, kwargs, None)
+        digest = digest_of(None, None, args, kwargs)
         if name is None:
             name = call.name
             self._warn_of_replacing(name, digest, has_arguments=bool(args or kwargs))
@@ -401,10 +342,8 @@ class BaseCluster:
             return self._client.signal(identity, (signal_id, name, encoded), seconds)
 
         if self._is_nested:
-            from .._runner.journal import api
-
             asked = task._asked_id if isinstance(task, _core.Future) else identity.hex()
-            is_sent = api.send_signal(name, (asked, identity), send)
+            is_sent = parent.task.send_signal(name, (asked, identity), send)
         else:
             is_sent = send(uuid.uuid4().bytes)
         if not is_sent:
@@ -428,37 +367,33 @@ class BaseCluster:
         self, call: Task[..., Any] | NamedCall, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> _core.Future[Any]:
         keyless = call._keyless
-        send, payload = self._pack(keyless or call, args, kwargs)
+        plain = keyless or call
+        bound = plain._bound
+        if bound is None or bound.cluster is not self:  # saves a call for each task
+            bound = self._bind(plain)
+        send, payload = bound.pack(plain, args, kwargs)
         return send(payload) if keyless is None else send(payload, key=call._key)
 
-    def _pack(
-        self,
-        call: Task[..., Any] | NamedCall,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        *,
-        kept: str = "_bound",
-        checked: Checked | None = None,
-    ) -> tuple[Send, bytes]:
-        """Serialize a call, and return its send function and payload."""
-        bound: Bound | None = getattr(call, kept)
+    def _bind(self, call: Task[..., Any] | NamedCall) -> Bound:
+        """Return the task's binding to this cluster, which the task caches."""
+        bound = call._bound
         if bound is None or bound.cluster is not self:
-            if kept == "_bound" and isinstance(call, Task) and call.yields:
+            if isinstance(call, Task) and call.yields:
                 raise TypeError(
                     f"{call.name!r} yields, and a future has one result: use stream() instead of "
                     "submit() or map(), or return a list"
                 )
             self._check_open()
-            bound = Bound(self, call)
-            setattr(call, kept, bound)
-        try:
-            return bound.pack(call, args, kwargs, checked)
-        except TypeError:
-            # No codec takes a future, so other calls need not be searched for one.
-            futures = future_arguments.find_futures((args, kwargs))
-            if not futures:
-                raise
-        return bound.pack_waiting(call, (args, kwargs), futures, checked)
+            bound = call._bound = Bound(self, call)
+        return bound
+
+    def _bind_stream(self, call: Task[..., Any] | NamedCall) -> Bound:
+        """Like ``_bind``. The cache is separate, so that ``submit`` still refuses a generator."""
+        bound = call._bound_stream
+        if bound is None or bound.cluster is not self:
+            self._check_open()
+            bound = call._bound_stream = Bound(self, call)
+        return bound
 
     def _cancel_many(self, futures: Iterable[_core.Future[Any]], *, kill: bool = False) -> None:
         """Cancel tasks in batches; with ``kill``, running ones too. Errors are reported by the
@@ -470,38 +405,6 @@ class BaseCluster:
 
     def _check_open(self) -> None:
         raise NotImplementedError
-
-
-class Series:
-    """The calls of one ``map``. Data is compared once for all of them if no code of the script can
-    run in between; a generator or the reader of the results may change it."""
-
-    def __init__(self, iterables: Iterable[Iterable[Any]], buffersize: int | None) -> None:
-        is_fixed = buffersize is None and all(map(_is_passive, iterables))
-        self._checked: Checked | None = set() if is_fixed else None
-        self._seen: set[tuple[int, int]] | None = set() if is_fixed else None
-        begin_loop()
-
-    def pack(
-        self,
-        cluster: BaseCluster,
-        call: Task[..., Any] | NamedCall,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-    ) -> tuple[Send, bytes]:
-        """Serialize a call, and return its send function and payload."""
-        parts.here.seen = self._seen
-        try:
-            return cluster._pack(call, args, kwargs, checked=self._checked)
-        finally:
-            parts.here.seen = None
-
-
-def _is_passive(iterable: Iterable[Any]) -> bool:
-    """Return True if iterating over it runs no code of the script."""
-    package = type(iterable).__module__.partition(".")[0]
-    is_container = package in ("builtins", "numpy", "pandas") and isinstance(iterable, Sized)
-    return is_container or type(iterable) is itertools.repeat
 
 
 class Submission:
@@ -608,235 +511,3 @@ def _plain(fn: Callable[..., Any]) -> Task[..., Any]:
 @functools.lru_cache(maxsize=MAX_CACHED)
 def _named(name: str) -> NamedCall:
     return NamedCall(name)
-
-
-class Bound:
-    """A task's function and options, prepared for one cluster.
-
-    The task holds it, and passes itself to each method. A reference back would form a cycle, which
-    keeps the object of a submitted method alive.
-    """
-
-    __slots__ = (
-        "_codec",
-        "_has_id",
-        "_is_by_name",
-        "_packer",
-        "_pickles",
-        "_sent",
-        "_shipping",
-        "cluster",
-    )
-
-    def __init__(self, cluster: BaseCluster, call: Task[..., Any] | NamedCall) -> None:
-        self.cluster = cluster
-        self._codec = call._options.codec or ("pickle" if cluster._allow_pickle else "safe")
-        self._pickles = self._codec == "pickle"
-        self._has_id = call._options.task_id is not None
-        self._is_by_name = isinstance(call, Task) and not cluster._allow_pickle
-        self._packer: Any = None
-        if isinstance(call, Task) and cluster._allow_pickle:
-            is_named = not self._pickles and call.reference() is not None
-            self._packer = None if is_named else call.packer
-        self._shipping = cluster._shipping if isinstance(call, Task) else None
-        if self._shipping is not None:
-            self._shipping.note(cast("Task[..., Any]", call)._function)
-        self._sent: tuple[object, _core.SharedPart | None, Send] | None = None
-        """The identity of the last call's snapshot, its bundle, and its send function."""
-
-    def pack(
-        self,
-        call: Task[..., Any] | NamedCall,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        checked: Checked | None,
-        told: future_arguments.Call | None = None,
-    ) -> tuple[Send, bytes]:
-        """Serialize a call, and return its send function and payload. ``told``: the arguments that
-        identify the call, if these are others."""
-        payload, taken = self._encode(args, kwargs, checked)
-        if self._is_by_name and (known := registration_of(cast("Task[..., Any]", call)._function)):
-            known.warn_if_changed()
-        bundle = None if self._shipping is None else self._shipping.part_at(self.cluster._client)
-        if self._has_id or self.cluster._is_nested:
-            digest = _call_digest(call, *(told or (args, kwargs)), taken)
-            lineage = _describe_child(call, digest) if self.cluster._is_nested else {}
-            return _sender(self.cluster, call, self._codec, taken, bundle, digest, lineage), payload
-        sent, identity = self._sent, None if taken is None else taken.identity
-        if sent is None or sent[0] is not identity or sent[1] is not bundle:
-            send = _sender(self.cluster, call, self._codec, taken, bundle)
-            sent = self._sent = identity, bundle, send
-        return sent[2], payload
-
-    def pack_waiting(
-        self,
-        call: Task[..., Any] | NamedCall,
-        given: future_arguments.Call,
-        futures: Mapping[future_arguments.Path, Future[Any]],
-        checked: Checked | None,
-    ) -> tuple[Send, bytes]:
-        """Like ``pack``, for a call with futures among its arguments."""
-        args, kwargs = future_arguments.replace(given, [(path, None) for path in futures])
-        as_asked = self.cluster._is_nested
-        names = [(path, _name_of(future, as_asked=as_asked)) for path, future in futures.items()]
-        send, payload = self.pack(
-            call, args, kwargs, checked, future_arguments.replace(given, names)
-        )
-        shift = self._pickles and self._packer is not None and self._packer.is_carried
-        inputs = [
-            (x, *future_arguments.place_of(path, kwargs, shift)) for path, x in futures.items()
-        ]
-        return functools.partial(send, inputs=inputs), payload
-
-    def _encode(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], checked: Checked | None
-    ) -> tuple[bytes, FunctionSnapshot | None]:
-        """Return the payload and the function to send. Large buffers and globals are uploaded
-        separately."""
-        packer, client = self._packer, self.cluster._client
-        if not self._pickles:
-            payload = encode_call(self._codec, args, kwargs)
-            return payload, None if packer is None else self._function_alone(checked)
-        try:
-            if packer is None:
-                payload = encode_pickle(args, kwargs, share=parts.set_aside, reset=forget)[0]
-                return bring(client, payload), None
-            payload, taken = packer.pack(args, kwargs, checked)
-            if taken is None or not taken.pieces:
-                return bring(client, payload), taken
-            try:
-                more = taken.parts_at(client)
-            except PayloadTooLargeError:
-                if not packer.rely_on_import():
-                    raise
-                forget()
-                return self._encode(args, kwargs, checked)
-            return bring(client, payload, more), taken
-        except BaseException:
-            forget()
-            raise
-
-    def _function_alone(self, checked: Checked | None) -> FunctionSnapshot:
-        if checked:
-            return next(iter(checked))  # it does not depend on the arguments
-        taken: FunctionSnapshot = self._packer.pack_function()
-        if checked is not None:
-            checked.add(taken)
-        return taken
-
-    def schedule(
-        self,
-        call: Task[..., Any] | NamedCall,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        pace: str,
-        digest: bytes,
-    ) -> None:
-        """Register the call as a schedule. ``digest`` is that of its arguments."""
-        payload, taken = self._encode(args, kwargs, set())
-        client = self.cluster._client
-        function, _ = _function_hashes(self.cluster, call, self._codec, taken)
-        bundle = None if self._shipping is None else self._shipping.part_at(client)
-        options = call._options.to_json(digest, {})
-        bound = client.call(
-            _name_at(self.cluster, call), function, self._codec, options, (bundle, None)
-        )
-        bound.schedule(payload, pace)
-
-
-def _call_digest(
-    call: Task[..., Any] | NamedCall,
-    args: tuple[Any, ...],
-    kwargs: dict[str, Any],
-    taken: FunctionSnapshot | None,
-) -> bytes:
-    """Return the digest that identifies a call; it is the same in every process."""
-    from .._serialization.capture import digest
-
-    fn = None if isinstance(call, NamedCall) else call._function
-    return digest.call(fn, {} if taken is None else taken.used, args, kwargs)
-
-
-def _describe_child(call: Task[..., Any] | NamedCall, digest: bytes) -> dict[str, Any]:
-    """Return the ``TaskSpec`` fields that make the call a child of the running task."""
-    from .._runner.children import describe_child
-
-    if sys.exc_info()[1] is not None:
-        from .._runner.journal import api
-
-        api.note_fallback()
-    own_id = call._options.task_id
-    if own_id is not None:
-        digest += task_id_bytes(own_id)
-    if isinstance(call, NamedCall):
-        digest += call.name.encode()
-    is_stream = isinstance(call, Task) and call.yields
-    return describe_child(digest, has_own_id=own_id is not None, is_stream=is_stream)
-
-
-def _sender(
-    cluster: BaseCluster,
-    call: Task[..., Any] | NamedCall,
-    codec: str,
-    taken: FunctionSnapshot | None,
-    bundle: _core.SharedPart | None,
-    digest: bytes = b"",
-    lineage: Mapping[str, Any] = {},
-) -> Send:
-    """Return the function that submits payloads of this task."""
-    client, options = cluster._client, call._options
-    function, plain = _function_hashes(cluster, call, codec, taken)
-    fields = options.to_json(digest, lineage)
-    bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
-    return carrying(bound.submit, options.traceparent)
-
-
-def _function_hashes(
-    cluster: BaseCluster,
-    call: Task[..., Any] | NamedCall,
-    codec: str,
-    taken: FunctionSnapshot | None,
-) -> tuple[bytes | None, bytes | None]:
-    """Return the hash by which nodes find the function, or ``None`` if they use its registered
-    name. If the function describes the script's packages, the second is its hash without them."""
-    if isinstance(call, NamedCall):
-        return None, None
-    client, shipping = cluster._client, cluster._shipping
-    describe = None if shipping is None else shipping.describer_at(client)
-    if taken is not None:
-        return taken.hash_at(client, call.name, describe)
-    # With other codecs a node without pickle can run it, if it has registered the same reference.
-    if describe is None or codec != "pickle":
-        return _reference_hash(cluster, call), None
-    function, reference = PortableFunction(), call.reference() or CALL_CARRIED
-    function.target = "import", reference
-    described = client.function(call.name, pickled=pickle.dumps(describe(function), 5))
-    return described, client.hash_of(call.name, reference)
-
-
-def _reference_hash(cluster: BaseCluster, call: Task[..., Any]) -> bytes | None:
-    if not cluster._allow_pickle:
-        return None
-    return cluster._client.function(call.name, reference=call.reference() or CALL_CARRIED)
-
-
-def _name_at(cluster: BaseCluster, call: Task[..., Any] | NamedCall) -> str:
-    """Return the name under which the nodes know the function."""
-    if cluster._allow_pickle or isinstance(call, NamedCall) or call._named or call.reference():
-        return call.name
-    if (known := registration_of(call._function)) is not None:
-        return known.name
-    raise TaskNotRegisteredError(
-        f"{call.name!r} can only travel by value, which this connection does not allow. Register "
-        "it on nodes of this script (@node.task), put it in a module and start the nodes with "
-        '--tasks MODULE, give the name it is registered under (@task(name="...")), or allow '
-        "pickle on both sides (allow_pickle=True, --allow-pickle)"
-    )
-
-
-def _name_of(future: Future[Any], *, as_asked: bool) -> str:
-    """Return the text that stands for a future in the digest of a call.
-
-    ``as_asked``: with the id that was submitted, which for a child is the same in every attempt.
-    """
-    return f"the value of task {future._asked_id if as_asked else future.task_id}"

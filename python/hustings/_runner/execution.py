@@ -13,8 +13,6 @@ import functools
 import gc
 import importlib
 import io
-import json
-import math
 import os
 import pickle
 import signal
@@ -36,13 +34,13 @@ from .. import _core
 from .._base import tracing
 from .._base.imports import asyncio
 from .._base.seeds import ignoring_seeds
-from .._serialization import exceptions, future_arguments, mapped_pickle
+from .._serialization import attempts, future_arguments
 from .._serialization.names import class_names, find, unwrap
 from .._serialization.portable import PortableFunction, load
 from .._serialization.unpickling import check_version
 from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
 from . import alarm, coroutine, messages, process
-from .limits import here, payload_limit, pickle_allowed, require_pickle, too_large
+from .limits import here, payload_limit, pickle_allowed, require_pickle
 
 if TYPE_CHECKING:
     from .shipped import Finder
@@ -51,8 +49,6 @@ MAX_MESSAGE_BYTES = 4 << 10
 """Most bytes of an exception's text that travel."""
 MAX_TRACEBACK_BYTES = 64 << 10
 """Most bytes of a traceback that travel; its middle is cut out."""
-MAX_JSON_DEPTH = 200
-"""Deepest nesting of a JSON result; every JSON decoder has such a bound."""
 
 GENERATOR_FLAGS = 0x20 | 0x200
 """Of the code of generators, ``def`` and ``async def``, as in :mod:`inspect`."""
@@ -66,9 +62,7 @@ _CHILDREN_TIMEOUT_S = 366 * 86_400.0
 REUSED_BYTES = 8 << 20
 """Freed blocks of up to this size are used again by later tasks."""
 
-Body = bytes | list[bytes | memoryview]
-"""An encoded result, whole or in pieces."""
-Answer = tuple[bool, str, Body, str, str, str, tuple[str, ...], "int | None"]
+Answer = tuple[bool, str, attempts.Body, str, str, str, tuple[str, ...], "int | None"]
 
 info: dict[str, Any] | None = None
 """The attempt that runs in this process: ``task_id``, ``attempt``, ``fencing_token``, ``key``,
@@ -297,7 +291,11 @@ def answer_of(codec: str, value: Any) -> Answer:
                 f"the function returned a generator, {value.__qualname__}, which is no result: "
                 "return a list, or make the function yield and submit it by stream()"
             )
-        body = _pickle_outcome(value) if codec == "pickle" else encode_result(codec, value)
+        if codec == "pickle":
+            require_pickle("result")
+            body = attempts.pickle_result(value, payload_limit())
+        else:
+            body = attempts.encode_result(codec, value, payload_limit(), "result")
         return True, codec, body, "", "", "", (), None
     except TaskTimeoutError:
         raise
@@ -352,34 +350,12 @@ def _flush() -> None:
             continue
 
 
-def decode_arguments(
-    codec: str, payload: Any, shared: list[Any] | None = None
-) -> tuple[list[Any] | tuple[Any, ...], dict[str, Any]]:
-    """The positional and keyword arguments in ``payload``, whose large buffers are ``shared``."""
-    if codec == "pickle":
-        require_pickle("arguments")
-        args, kwargs = load(payload, shared)
-        return args, kwargs
-    if codec == "safe":
-        args, kwargs = _core.safe_loads(payload)
-        return args, kwargs
-    if codec != "json":
-        raise ValueError(f"codec {codec!r} is not known; use 'safe', 'json' or 'pickle'")
-    decoded = _DECODER.decode(str(payload, "utf-8"))
-    if (
-        not isinstance(decoded, dict)
-        or decoded.keys() - {"args", "kwargs"}
-        or not isinstance(decoded.get("args", []), list)
-        or not isinstance(decoded.get("kwargs", {}), dict)
-    ):
-        raise ValueError('the JSON payload must be {"args": [...], "kwargs": {...}}')
-    return decoded.get("args", []), decoded.get("kwargs", {})
-
-
 def arguments_of(attempt: dict[str, Any], codec: str, payload: Any) -> tuple[Any, dict[str, Any]]:
     """The arguments of an attempt, with the values of the tasks that it waited for. Runs the
     initializer that comes with them."""
-    args, kwargs = decode_arguments(codec, payload, attempt.get("shared"))
+    if codec == "pickle":
+        require_pickle("arguments")
+    args, kwargs = attempts.decode_arguments(codec, payload, attempt.get("shared"))
     if inputs := attempt.get("inputs"):
         values = [(at, name, decode_value(kind, body)) for at, name, kind, body in inputs]
         args, kwargs = future_arguments.put_values((tuple(args), kwargs), values)
@@ -391,133 +367,20 @@ def arguments_of(attempt: dict[str, Any], codec: str, payload: Any) -> tuple[Any
 
 
 def decode_value(codec: str, body: Any) -> Any:
-    """A value that a task returned."""
+    """Decode the result of another task, if this node allows its codec."""
     if codec == "pickle":
         require_pickle("an argument")
-        return load(*mapped_pickle.split(body))
-    return _core.safe_loads(body) if codec == "safe" else _DECODER.decode(str(body, "utf-8"))
-
-
-def _refuse_constant(name: str) -> Any:
-    raise ValueError(f"{name} is not valid JSON")
-
-
-_DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
+    return attempts.decode_value(codec, body)
 
 
 # --- results --------------------------------------------------------------------------------------
 
 
 def encode_result(codec: str, value: Any, what: str = "result") -> bytes:
-    """``value`` in ``codec``; refuses what would come back changed, and what is over the limit."""
-    limit = payload_limit()
-    if codec == "json":
-        body = _encode_json(value, limit, what)
-    elif codec == "safe":
-        body = _core.safe_dumps(value, what, limit)
-    else:
+    """Encode a value, if this node allows its codec and its size."""
+    if codec not in ("safe", "json"):
         require_pickle(what)
-        body = _pickle(value)
-    if len(body) > limit:
-        raise too_large(f"{len(body)} bytes", limit)
-    return body
-
-
-def _pickle_outcome(value: Any) -> Body:
-    """Like ``encode_result``, but large buffers are not copied."""
-    require_pickle("result")
-    buffers = mapped_pickle.LargeBuffers()
-    body = _pickle(value, buffers)
-    pieces = mapped_pickle.join(body, buffers) if buffers else None
-    size = sum(map(len, pieces)) if pieces else len(body)
-    if size > payload_limit():
-        raise too_large(f"{size} bytes", payload_limit())
-    return pieces or body
-
-
-def _pickle(value: Any, buffers: mapped_pickle.LargeBuffers | None = None) -> bytes:
-    """Protocol 5; what other processes cannot import travels by value."""
-    try:
-        body = pickle.dumps(value, 5, buffer_callback=buffers)
-    except Exception:  # PicklingError, AttributeError, TypeError: "not by reference"
-        pass
-    else:
-        if not _core.mentions(body, b"__main__"):
-            return body
-    from .._serialization.pickling import dumps_result
-
-    if buffers:
-        buffers.clear()
-    return dumps_result(value, buffers)
-
-
-_PLAIN = (type(None), bool, int, str)
-_ENCODER = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":"))
-
-
-def _encode_json(value: Any, limit: int, what: str) -> bytes:
-    if type(value) not in _PLAIN:
-        _check_json(value, limit, what)
-    try:
-        return _ENCODER.encode(value).encode()
-    except UnicodeEncodeError:  # a lone surrogate survives as an escape
-        return json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
-
-
-def _check_json(value: Any, limit: int, what: str) -> None:
-    """Raises for the first value that JSON would change or lose, with its path."""
-    open_ids: set[int] = set()
-    left = limit
-    spell = functools.partial(_spell, what)
-
-    def visit(value: Any, path: tuple[Any, ...]) -> None:
-        nonlocal left
-        left -= 1  # every value costs a byte at least: shared parts cannot grow without bound
-        if left < 0:
-            raise too_large(f"more than {limit} values", limit)
-        kind = type(value)
-        if kind in _PLAIN:
-            return
-        if kind is float:
-            if not math.isfinite(value):
-                raise ValueError(f"{spell(path)} is {value}, which JSON does not have; use None")
-            return
-        if kind is not list and kind is not dict:
-            raise TypeError(
-                f"{spell(path)} is {_article(kind)}, which JSON would change or cannot hold; "
-                "return None, bool, int, float, str, list or dict, or use codec='safe' or 'pickle'"
-            )
-        if id(value) in open_ids:
-            raise ValueError(f"{spell(path)} contains itself, which JSON cannot express")
-        if len(path) >= MAX_JSON_DEPTH:
-            raise ValueError(f"{what} is nested more than {MAX_JSON_DEPTH} levels deep")
-        open_ids.add(id(value))
-        if kind is list:
-            for index, item in enumerate(value):
-                visit(item, (*path, index))
-        else:
-            for key, item in value.items():
-                if type(key) is not str:
-                    raise TypeError(
-                        f"{spell(path)} has the key {key!r}, {_article(type(key))}; JSON keys are "
-                        "str: convert them, or use codec='safe' or 'pickle'"
-                    )
-                visit(item, (*path, key))
-        open_ids.discard(id(value))
-
-    visit(value, ())
-
-
-def _spell(what: str, path: tuple[Any, ...]) -> str:
-    text = what + "".join(f"[{part!r}]" for part in path)
-    return text if len(text) <= 200 else text[:100] + " ... " + text[-90:]
-
-
-def _article(kind: type) -> str:
-    name = kind.__qualname__
-    if kind.__module__ != "builtins":
-        name = f"{kind.__module__}.{name}"
-    return f"{'an' if name[:1].lower() in 'aeiou' else 'a'} {name}"
+    return attempts.encode_result(codec, value, payload_limit(), what)
 
 
 # --- failures -------------------------------------------------------------------------------------
@@ -540,7 +403,7 @@ def describe_failure(exc: BaseException, codec: str, is_final: bool = False) -> 
     return (
         False,
         codec,
-        _pickle_exception(exc),
+        attempts.encode_exception(exc, payload_limit(), allow_pickle=pickle_allowed()),
         _clean(type_name),
         _cut(message, MAX_MESSAGE_BYTES),
         _cut(text, MAX_TRACEBACK_BYTES),
@@ -557,6 +420,7 @@ def _users_part(tb: TracebackType | None) -> TracebackType | None:
         importlib.__file__,
         os.path.join(folder, "generators.py"),
         os.path.join(folder, "threads.py"),
+        attempts.__file__,
         tracing.__file__,
         alarm.__file__,
         coroutine.__file__,
@@ -565,28 +429,6 @@ def _users_part(tb: TracebackType | None) -> TracebackType | None:
     while tb is not None and tb.tb_frame.f_code.co_filename in ours:
         tb = tb.tb_next
     return tb
-
-
-def _pickle_exception(exc: BaseException) -> bytes:
-    """The exception, if it can be rebuilt elsewhere; as plain data where pickle is refused."""
-    # A SystemExit or KeyboardInterrupt, raised again by the submitter, would end the submitter.
-    if not isinstance(exc, Exception):
-        return b""
-    try:
-        if not pickle_allowed():
-            return exceptions.as_data(exc)
-        is_plain = not (exc.__cause__ or hasattr(exc, "name") or hasattr(exc, "exceptions"))
-        if type(exc).__module__ == "builtins" and is_plain:
-            body = _pickle(exc)
-        else:
-            from .._serialization.pickling import dumps_result
-
-            body = dumps_result(exc)
-        if len(body) > payload_limit() or type(pickle.loads(body)) is not type(exc):
-            return b""
-    except BaseException:
-        return b""
-    return body
 
 
 def _clean(text: str) -> str:

@@ -1,13 +1,16 @@
-"""Lets tasks in this process find the cluster that runs them.
+"""Connects the client and the codec to the tasks that run in this process.
 
 ``nested`` imports the whole client, so it is imported only when a task asks for its cluster.
 """
 
 from __future__ import annotations
 
+import os
+import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from .._client import current
+from .._client import parent
 from .._serialization import codec
 from . import limits
 
@@ -17,18 +20,50 @@ if TYPE_CHECKING:
 
 def install() -> None:
     """Install the hooks. Call this before the process imports or runs any task."""
-    current.find_task_cluster = _find_task_cluster
-    current.find_module_cluster = _find_module_cluster
-    limits.find_attempt = _find_attempt
+    parent.task = _RunningTask()
     codec.note_failure = _note_failure
     codec.own_cancellation = _own_cancellation
 
 
-def _find_attempt() -> dict[str, Any] | None:
-    from .running import find
+class _RunningTask(parent.ParentTask):
+    """The attempt that runs in this process, or in the calling thread."""
 
-    attempt = find()
-    return None if attempt is None else attempt.info
+    def attempt(self) -> dict[str, Any] | None:
+        from .running import find
+
+        attempt = find()
+        return None if attempt is None else attempt.info
+
+    def runs_in_thread(self) -> bool:
+        return limits.here.info is not None
+
+    def cluster(self) -> Cluster | None:
+        from .nested import find_cluster
+
+        return find_cluster()
+
+    def module_cluster(self) -> Cluster | None:
+        if limits.DOOR not in os.environ:
+            return None
+        from .nested import find_module_cluster
+
+        return find_module_cluster()
+
+    def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
+        from .children import describe_child
+
+        if sys.exc_info()[1] is not None:
+            from .journal import api
+
+            api.note_fallback()
+        return describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
+
+    def send_signal(
+        self, name: str, receiver: tuple[str, bytes], send: Callable[[bytes], bool]
+    ) -> bool:
+        from .journal import api
+
+        return api.send_signal(name, receiver, send)
 
 
 def _own_cancellation() -> BaseException | None:
@@ -41,15 +76,3 @@ def _note_failure(task_id: str, error: BaseException) -> None:
     from .children import note_failure
 
     note_failure(task_id, error)
-
-
-def _find_task_cluster() -> Cluster | None:
-    from .nested import find_cluster
-
-    return find_cluster()
-
-
-def _find_module_cluster() -> Cluster | None:
-    from .nested import find_module_cluster
-
-    return find_module_cluster()

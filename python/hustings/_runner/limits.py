@@ -7,8 +7,9 @@ import functools
 import os
 import threading
 import time
-from collections.abc import Callable
 from typing import Any, NamedTuple
+
+from ..errors import CodecRefusedError
 
 DEFAULT_PAYLOAD_LIMIT = 64 << 10
 """``limits.blob_bytes`` where the node does not say."""
@@ -53,14 +54,6 @@ class _Here(threading.local):
 here = _Here()
 
 
-def _no_attempt() -> None:
-    return None
-
-
-find_attempt: Callable[[], dict[str, Any] | None] = _no_attempt
-"""Returns the attempt of the calling code. Set by ``hooks`` in processes that run tasks."""
-
-
 def payload_limit() -> int:
     """Most bytes of a result, as the node set it."""
     terms: Terms = here.seat or of_process()
@@ -73,36 +66,10 @@ def pickle_allowed() -> bool:
     return terms.allow_pickle
 
 
-class PayloadTooLargeError(ValueError):
-    """A result over ``limits.blob_bytes``."""
-
-
-class CodecRefusedError(RuntimeError):
-    """Something pickled where pickle is not allowed."""
-
-
-def _public(cls: type[Exception]) -> type[Exception]:
-    """The exception users know by this name, if the package around this file is complete."""
-    try:
-        from .. import errors
-    except ImportError:
-        return cls
-    public = getattr(errors, cls.__name__, cls)
-    return public if isinstance(public, type) and issubclass(public, Exception) else cls
-
-
 def require_pickle(what: str) -> None:
     """Raises ``CodecRefusedError`` where pickle is not allowed."""
     if not pickle_allowed():
-        raise _public(CodecRefusedError)(
+        raise CodecRefusedError(
             f"{what}: pickle is refused on this node; start it with allow_pickle=True, or register "
             "an importable function (module:qualname) and pass plain JSON values"
         )
-
-
-def too_large(size: str, limit: int) -> Exception:
-    """The exception for a result over the limit."""
-    return _public(PayloadTooLargeError)(
-        f"the result is {size}, the limit is {limit} (limits.blob_bytes); return less, or write "
-        "it to storage and return where it is"
-    )

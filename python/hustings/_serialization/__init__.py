@@ -1,5 +1,6 @@
 """Turns calls, results and exceptions into bytes and back.
 
-``calls`` encodes a call for the client, ``results`` encodes its outcome for the runner, and
-``codec`` decodes both. Nothing is imported here, because a runner needs only a part.
+The client encodes a call with ``calls``. The runner decodes it and encodes its outcome with
+``attempts``. The client decodes the outcome with ``codec``. Nothing is imported here, so that
+runners start quickly.
 """

@@ -36,7 +36,8 @@ PINNED = [
 
 TYPE_ONLY_BACK_EDGES = [
     ("_client.current", "cluster"),  # current_cluster() returns a Cluster
-    ("tasks", "_client.submission"),  # a task caches its binding to a cluster
+    ("_client.parent", "cluster"),
+    ("tasks", "_client.binding"),  # a task caches its binding to a cluster
     ("_serialization.names", "_serialization.portable"),  # the main module of the running task
     ("node.group", "node"),  # Node.start_all() returns a group of nodes
     ("node.group_access", "node"),

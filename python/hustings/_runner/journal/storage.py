@@ -9,7 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
 from ... import _core
-from ..._client import current
+from ..._client import parent
 from ..._client.room import RoomInTask
 from ..._serialization.codec import rebuild
 from ..._serialization.exceptions import DATA
@@ -123,7 +123,7 @@ def _find_client() -> _core.Client:
     own: _core.Client | None = getattr(here.seat, "client", None)  # that of hustings.testing
     if own is not None:
         return own
-    cluster = current.find_task_cluster()
+    cluster = parent.task.cluster()
     if cluster is None:
         raise NoTaskError("ctx: no task runs here; call it where the task itself runs")
     return cluster._client

@@ -1,0 +1,223 @@
+"""Binds a task to a cluster: registers its function and options, and prepares its calls."""
+
+from __future__ import annotations
+
+import functools
+import pickle
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Protocol
+
+from .. import _core
+from .._base.tracing import carrying
+from .._serialization.calls import CallEncoder, Series
+from .._serialization.portable import PortableFunction
+from ..errors import TaskNotRegisteredError
+from ..options import TaskOptions, Variants, task_id_bytes
+from ..tasks import Task
+from . import parent
+from .registered import registration_of
+
+if TYPE_CHECKING:
+    from .._serialization.capture.script import FunctionSnapshot
+
+CALL_CARRIED = "hustings._unpickling:call_carried"
+"""Entry point for a callable that is sent with its arguments."""
+Send = Callable[..., "_core.Future[Any]"]
+"""Submits a payload of one task with its options."""
+
+
+class NamedCall:
+    """A function known by its registered name alone."""
+
+    def __init__(self, name: str, options: TaskOptions | None = None) -> None:
+        self.name = name
+        self._options = options or TaskOptions()
+        self._variants: Variants[NamedCall] = Variants()
+        self._keyless: NamedCall | None = None
+        """This call without the key from ``options(key=...)``."""
+        self._key: str | None = None
+        self._bound: Bound | None = None
+        self._bound_stream: Bound | None = None
+
+    def options(self, **options: Any) -> NamedCall:
+        """Return a copy with different options."""
+        key = options.pop("key") if options.get("key") is not None else None
+        made = self._variants.get(options, self._with_options) if options else self
+        if key is None:
+            return made
+        keyed = NamedCall(made.name, made._options.with_options({"key": key}))
+        keyed._keyless, keyed._key = made, key
+        return keyed
+
+    def _with_options(self, options: Mapping[str, Any]) -> NamedCall:
+        return NamedCall(self.name, self._options.with_options(options))
+
+
+class Shipping(Protocol):
+    """Sends code and data with the tasks of a cluster; see ``shipping.shipment``."""
+
+    def note(self, fn: Callable[..., Any] | None) -> None:
+        """Prepare for the tasks of this function."""
+
+    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
+        """Return the bundle for the next task."""
+
+    def describer_at(
+        self, client: _core.Client
+    ) -> Callable[[PortableFunction], PortableFunction] | None:
+        """Return what adds the script's packages to a function, if anything does."""
+
+    def read_again(self) -> None:
+        """Take over the edits of all modules."""
+
+
+class Connection(Protocol):
+    """The part of a cluster that a binding uses."""
+
+    _client: _core.Client
+    _allow_pickle: bool
+    _shipping: Shipping | None
+    _is_nested: bool
+
+
+class Bound:
+    """A task's function and options, prepared for one cluster.
+
+    The task holds it, and passes itself to each method. A reference back would form a cycle, which
+    keeps the object of a submitted method alive.
+    """
+
+    __slots__ = ("_by_name", "_codec", "_encoder", "_sent", "_shipping", "cluster")
+
+    def __init__(self, cluster: Connection, call: Task[..., Any] | NamedCall) -> None:
+        self.cluster = cluster
+        self._codec = codec = call._options.codec or ("pickle" if cluster._allow_pickle else "safe")
+        function = packer = shipping = None
+        if isinstance(call, Task):
+            function, shipping = call._function, cluster._shipping
+            if cluster._allow_pickle and (codec == "pickle" or call.reference() is None):
+                packer = call.packer
+            if shipping is not None:
+                shipping.note(function)
+        has_id = call._options.task_id is not None
+        self._encoder = CallEncoder(cluster._client, codec, function, packer, has_id=has_id)
+        self._shipping = shipping
+        self._by_name = None if cluster._allow_pickle else function
+        """The function, if the nodes run their registered copy of it."""
+        self._sent: tuple[object, _core.SharedPart | None, Send] | None = None
+        """The identity of the last call's snapshot, its bundle, and its send function."""
+
+    def pack(
+        self,
+        call: Task[..., Any] | NamedCall,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        series: Series | None = None,
+    ) -> tuple[Send, bytes]:
+        """Serialize a call, and return its send function and payload."""
+        cluster = self.cluster
+        is_child = cluster._is_nested
+        payload, snapshot, inputs, digest = self._encoder.encode(args, kwargs, series, is_child)
+        if self._by_name is not None and (known := registration_of(self._by_name)):
+            known.warn_if_changed()
+        bundle = None if self._shipping is None else self._shipping.part_at(cluster._client)
+        if digest:
+            lineage = _describe_child(call, digest) if is_child else {}
+            send = _sender(cluster, call, self._codec, snapshot, bundle, digest, lineage)
+        else:
+            sent, identity = self._sent, None if snapshot is None else snapshot.identity
+            if sent is None or sent[0] is not identity or sent[1] is not bundle:
+                send = _sender(cluster, call, self._codec, snapshot, bundle)
+                sent = self._sent = identity, bundle, send
+            send = sent[2]
+        return send if inputs is None else functools.partial(send, inputs=inputs), payload
+
+    def schedule(
+        self,
+        call: Task[..., Any] | NamedCall,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        pace: str,
+        digest: bytes,
+    ) -> None:
+        """Register the call as a schedule. ``digest`` is that of its arguments."""
+        payload, snapshot = self._encoder.encode_payload(args, kwargs, set())
+        client = self.cluster._client
+        function, _ = _function_hashes(self.cluster, call, self._codec, snapshot)
+        bundle = None if self._shipping is None else self._shipping.part_at(client)
+        options = call._options.to_json(digest, {})
+        bound = client.call(
+            _name_at(self.cluster, call), function, self._codec, options, (bundle, None)
+        )
+        bound.schedule(payload, pace)
+
+
+def _describe_child(call: Task[..., Any] | NamedCall, digest: bytes) -> dict[str, Any]:
+    """Return the ``TaskSpec`` fields that make the call a child of the running task."""
+    own_id = call._options.task_id
+    if own_id is not None:
+        digest += task_id_bytes(own_id)
+    if isinstance(call, NamedCall):
+        digest += call.name.encode()
+    is_stream = isinstance(call, Task) and call.yields
+    return parent.task.describe_child(digest, has_own_id=own_id is not None, is_stream=is_stream)
+
+
+def _sender(
+    cluster: Connection,
+    call: Task[..., Any] | NamedCall,
+    codec: str,
+    snapshot: FunctionSnapshot | None,
+    bundle: _core.SharedPart | None,
+    digest: bytes = b"",
+    lineage: Mapping[str, Any] = {},
+) -> Send:
+    """Return the function that submits payloads of this task."""
+    client, options = cluster._client, call._options
+    function, plain = _function_hashes(cluster, call, codec, snapshot)
+    fields = options.to_json(digest, lineage)
+    bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
+    return carrying(bound.submit, options.traceparent)
+
+
+def _function_hashes(
+    cluster: Connection,
+    call: Task[..., Any] | NamedCall,
+    codec: str,
+    snapshot: FunctionSnapshot | None,
+) -> tuple[bytes | None, bytes | None]:
+    """Return the hash by which nodes find the function, or ``None`` if they use its registered
+    name. If the function describes the script's packages, the second is its hash without them."""
+    if isinstance(call, NamedCall):
+        return None, None
+    client, shipping = cluster._client, cluster._shipping
+    describe = None if shipping is None else shipping.describer_at(client)
+    if snapshot is not None:
+        return snapshot.hash_at(client, call.name, describe)
+    # With other codecs a node without pickle can run it, if it has registered the same reference.
+    if describe is None or codec != "pickle":
+        return _reference_hash(cluster, call), None
+    function, reference = PortableFunction(), call.reference() or CALL_CARRIED
+    function.target = "import", reference
+    described = client.function(call.name, pickled=pickle.dumps(describe(function), 5))
+    return described, client.hash_of(call.name, reference)
+
+
+def _reference_hash(cluster: Connection, call: Task[..., Any]) -> bytes | None:
+    if not cluster._allow_pickle:
+        return None
+    return cluster._client.function(call.name, reference=call.reference() or CALL_CARRIED)
+
+
+def _name_at(cluster: Connection, call: Task[..., Any] | NamedCall) -> str:
+    """Return the name under which the nodes know the function."""
+    if cluster._allow_pickle or isinstance(call, NamedCall) or call._named or call.reference():
+        return call.name
+    if (known := registration_of(call._function)) is not None:
+        return known.name
+    raise TaskNotRegisteredError(
+        f"{call.name!r} can only travel by value, which this connection does not allow. Register "
+        "it on nodes of this script (@node.task), put it in a module and start the nodes with "
+        '--tasks MODULE, give the name it is registered under (@task(name="...")), or allow '
+        "pickle on both sides (allow_pickle=True, --allow-pickle)"
+    )
