@@ -166,7 +166,7 @@ def test_a_broken_tunnel_is_opened_again(hosts):
     with hs.Cluster.ssh(["a"], ship_code=False) as cluster:
         waiting = cluster.options(delay=1).submit(socket.gethostname)
         waiting.accepted(30)
-        cluster._launched.launcher._tunnels["a"]._process.kill()
+        cluster._deployment.attachment.launcher._tunnels["a"]._process.kill()
         assert waiting.result(60) == "a"
     assert_nothing_left(hosts)
 

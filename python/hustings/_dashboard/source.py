@@ -17,7 +17,6 @@ class DashboardSource(Protocol):
     _client: _core.Client
     _local: LocalNodes | None
     _faults: FaultController[LocalNode]
-    _data_dir: str | None
     _fault_rows: deque[dict[str, Any]]
     _open: bool
 

@@ -9,8 +9,9 @@ from typing import Generic, Protocol, TypeVar
 from .._base.random_failures import RandomFailures
 from ..errors import ConfigError, HustingsError
 from ..history.members import ClockFault, LinkFault, Snapshot
-from .faults import CALL_TIMEOUT_S, AnyNode, LinkFaults, NodeAccess, OwnNode, unknown_node
+from .faults import CALL_TIMEOUT_S, LinkFaults, NodeAccess
 from .injector import FailureInjector
+from .resolver import AnyNode, OwnNode, find, resolve
 
 N = TypeVar("N", bound=OwnNode)
 
@@ -58,9 +59,7 @@ class FaultController(Generic[N]):
 
     def find(self, node: AnyNode) -> N | None:
         """Return the node of this name, id or address, if this process has started it."""
-        wanted = node if isinstance(node, str) else node.name
-        nodes = () if self.own is None else self.own.nodes
-        return next((x for x in nodes if wanted in (x.name, x.id, x.address)), None)
+        return find(node, () if self.own is None else self.own.nodes)
 
     def kill(self, node: AnyNode | None) -> N:
         """End a node as a crash would."""
@@ -135,10 +134,7 @@ class FaultController(Generic[N]):
             raise ConfigError("node is None: nobody leads at the moment; wait_leader() first")
         if not isinstance(node, str) and not hasattr(node, "name"):
             raise ConfigError(f"node={node!r}: give a node or its name")
-        if (found := self.find(node)) is None:
-            wanted = node if isinstance(node, str) else node.name
-            raise unknown_node(wanted, [x.name for x in self.own.nodes])
-        return self.own, found
+        return self.own, resolve(node, self.own.nodes)
 
     # --- the injector's FaultTarget
 

@@ -7,39 +7,13 @@ import math
 import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
-from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError, did_you_mean
-from ..history.members import ClockFault, Leader, LinkFault, Member, Snapshot
+from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError
+from ..history.members import ClockFault, LinkFault, Member, Snapshot
 from .injector import FailureInjector as FailureInjector
-
-
-class OwnNode(Protocol):
-    """A node that this process has started."""
-
-    @property
-    def name(self) -> str:
-        """Its name in the cluster."""
-
-    @property
-    def id(self) -> str:
-        """Its id."""
-
-    @property
-    def address(self) -> str | None:
-        """Where the other nodes reach it."""
-
-    @property
-    def state(self) -> str:
-        """``"running"``, ``"frozen"``, ``"killed"`` or ``"stopped"``."""
-
-
-class OwnNodes(Protocol):
-    """The nodes of a local cluster or of a group."""
-
-    @property
-    def nodes(self) -> Sequence[OwnNode]:
-        """All of them, in whatever state."""
+from .resolver import AnyNode, OwnNode, OwnNodes, resolve
+from .resolver import unknown_node as unknown_node
 
 
 class NodeAccess(Protocol):
@@ -61,8 +35,6 @@ class NodeAccess(Protocol):
     def status(self, address: str | None, timeout: float) -> dict[str, Any]:
         """Return the status of one node, or else of the leader."""
 
-
-AnyNode: TypeAlias = "OwnNode | Leader | Member | str"
 
 MAX_DELAY_S = 60.0
 """The longest delay of one message, and the longest jitter."""
@@ -294,14 +266,7 @@ class LinkFaults:
         return names
 
     def _name(self, node: AnyNode) -> str:
-        known = self._ids()
-        wanted = node if isinstance(node, str) else node.name
-        if wanted in known:
-            return wanted
-        for name, (identity, address) in known.items():
-            if wanted in (identity, address):
-                return name
-        raise unknown_node(wanted, known)
+        return resolve(node, self._nodes()).name
 
     def _pair(self, source: AnyNode, target: AnyNode) -> tuple[str, str]:
         pair = (self._name(source), self._name(target))
@@ -319,10 +284,14 @@ class LinkFaults:
 
     def _ids(self) -> dict[str, tuple[str, str]]:
         """Id and address of every node by its name."""
-        if self._local is None:
-            members = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
-            return {m.name: (m.id, m.address) for m in members}
-        return {n.name: (n.id, str(n.address)) for n in self._local.nodes}
+        return {n.name: (n.id, str(n.address)) for n in self._nodes()}
+
+    def _nodes(self) -> Sequence[OwnNode | Member]:
+        """Return one node for each name, since faults are kept by name."""
+        if self._local is not None:
+            return self._local.nodes
+        members = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
+        return list({m.name: m for m in members}.values())
 
     def _gone(self) -> set[str]:
         """Return the members of another script's cluster that its leader has given up."""
@@ -336,16 +305,6 @@ class LinkFaults:
         if self._local is None:
             return True
         return any(n.name == name and n.state == "running" for n in self._local.nodes)
-
-
-def unknown_node(wanted: str, known: Iterable[str]) -> ConfigError:
-    """Return the exception for an unknown node."""
-    names = sorted(known)
-    if not names:
-        return ConfigError(f"node={wanted!r}: no node has joined the cluster yet; try again soon")
-    return ConfigError(
-        f"node={wanted!r}: no such node{did_you_mean(wanted, names)}; they are {', '.join(names)}"
-    )
 
 
 def _bounded(field: str, value: object, least: float, most: float) -> float:

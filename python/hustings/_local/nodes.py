@@ -19,9 +19,7 @@ from .. import _core, errors
 from .._client.registry import declare_schedules, import_tasks, own_options
 from .._platform import processes
 from ..errors import (
-    BindError,
     ConfigError,
-    DataDirLockedError,
     HustingsError,
     StoppedError,
     StorageError,
@@ -32,6 +30,7 @@ from ..options import check_labels, check_resources
 from .arguments import MAX_VOTERS, Position, check_position, check_voters, per_node
 from .arguments import PerNode as PerNode
 from .recovery import KnownNode, Recovery
+from .release import IN_USE, bind_when_released
 from .runners import name_gpus, node_argv, package_env, python_path, runner_argv
 from .scoring import ScoreFn, keep_scoring
 
@@ -528,19 +527,15 @@ class LocalNodes:
 
 def _listen_again(node: LocalNode) -> LocalNode:
     """Return a new node of the same name that listens, at the same address if that gets free."""
-    # A node that was killed within this process closes its socket a moment later.
-    end = time.monotonic() + RELEASE_TIMEOUT_S
-    while True:
-        is_last = time.monotonic() >= end
-        fresh = node.anywhere() if is_last else node.again()
-        try:
-            fresh.launch()
-            fresh.listen()
-            return fresh
-        except (BindError, DataDirLockedError):
-            if is_last:
-                raise
-        time.sleep(POLL_S)
+
+    def listen(fresh: LocalNode) -> LocalNode:
+        fresh.launch()
+        fresh.listen()
+        return fresh
+
+    with contextlib.suppress(*IN_USE):
+        return bind_when_released(lambda: listen(node.again()), RELEASE_TIMEOUT_S)
+    return listen(node.anywhere())
 
 
 def _pack_score_fn(fn: ScoreFn | None) -> str | None:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from .. import _core
 from ..cluster import Cluster
+from ..cluster.deployment import LaunchedDeployment
 from ..errors import ConfigError, HustingsError
 from ..history.missing import describe_clusters, lack_of_voters
 from ..history.ordering import natural_order
@@ -100,9 +101,9 @@ def _names(nodes: Iterable[Mapping[str, Any]]) -> str:
 
 
 def _force_command(cluster: Cluster, survey: Mapping[str, Any], tls: str | None) -> str:
-    if cluster._launched is not None:
+    if isinstance(cluster._deployment, LaunchedDeployment):
         # Its addresses may be tunnels that end with this process.
-        where = ["--cluster", cluster._launched.launcher.record.name]
+        where = ["--cluster", cluster._deployment.attachment.launcher.record.name]
     else:
         where = ["--connect", ",".join(node["address"] for node in survey["nodes"])]
         where += ["--tls", tls] if tls else []

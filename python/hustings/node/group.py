@@ -19,7 +19,8 @@ from .._base.durations import Duration
 from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._local.controller import FaultController, FaultMethods
-from .._local.faults import AnyNode, LinkFaults
+from .._local.faults import LinkFaults
+from .._local.resolver import AnyNode
 from .._local.seats import wait_seat
 from ..errors import ConfigError, HustingsWarning, StoppedError, WaitTimeoutError
 from ..future import Deadline, Results
@@ -250,10 +251,10 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         """Wait up to ``grace`` seconds for the tasks, and stop all nodes, the leader last."""
         # What the group's own connection has not finished is cancelled, and no node waits for it.
         connection = self._connection
-        is_own = connection is not None and connection._owns_nodes
+        is_own = connection is not None and connection._deployment.owns_nodes
         try:
             if connection is not None and is_own and connection._open:
-                connection._finish(grace)
+                connection._shutdown.finish(grace)
         finally:
             self._stop_nodes(0.0 if is_own else grace, callbacks_s=grace)
 
@@ -267,7 +268,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         try:
             connection, self._connection = self._connection, None
             if connection is not None:
-                connection._end("its nodes are stopped")
+                connection._shutdown.end("its nodes are stopped")
         finally:
             *others, last = sorted(self._nodes, key=lambda x: bool(leader and x.id == leader.id))
             for node in others:

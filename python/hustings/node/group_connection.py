@@ -8,6 +8,7 @@ from typing import Any
 from .. import _core
 from .._local.controller import FaultController
 from ..cluster import Cluster
+from ..cluster.deployment import Deployment
 from .group_access import GroupAccess
 
 
@@ -20,18 +21,33 @@ class GroupConnection(Cluster):
         addresses = [str(node.client_address) for node in group.nodes]
         client = _core.Client(addresses, allow_pickle=allow_pickle, tls=options[0]["tls"])
         folders = [os.path.abspath(x["data_dir"]) for x in options if x["data_dir"] is not None]
+        data_dir = os.path.commonpath(folders) if folders else None
         super().__init__(
             client,
             ", ".join(node.name for node in group.nodes),
             allow_pickle=allow_pickle,
-            data_dir=os.path.commonpath(folders) if folders else None,
+            _deployment=_GroupDeployment(client, faults, data_dir, group),
             is_listed=False,
         )
-        self._faults, self._group = faults, group
-        self._may_be_inspected = False  # the nodes keep their own tasks
+
+
+class _GroupDeployment(Deployment):
+    """The nodes of a group, which stops them itself."""
+
+    needs_last_state = False  # the nodes keep their own tasks
+
+    def __init__(
+        self,
+        client: _core.Client,
+        faults: FaultController[Any],
+        data_dir: str | None,
+        group: GroupAccess,
+    ) -> None:
+        super().__init__(client, faults, data_dir)
+        self._group = group
 
     @property
-    def _owns_nodes(self) -> bool:
+    def owns_nodes(self) -> bool:
         names = {node.name for node in self._group.nodes}
         members = self._group.status(None).get("members", ())
         return all(member["name"] in names for member in members if member["voter"])

@@ -14,8 +14,9 @@ from .. import _core
 from .._base.random_failures import RandomFailures
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._local.injector import FailureInjector, fault_row
+from .._local.release import IN_USE, bind_when_released
 from .._local.scoring import ScoreFn, keep_scoring
-from ..errors import BindError, DataDirLockedError, HustingsError, StoppedError, WaitTimeoutError
+from ..errors import HustingsError, StoppedError, WaitTimeoutError
 from ..history.members import Snapshot
 
 RELEASE_TIMEOUT_S = 5.0
@@ -285,20 +286,20 @@ class SingleNode:
             action(core)
         return core
 
+    def _try_bind(self) -> str:
+        try:
+            return self.core.bind()
+        except IN_USE:
+            self.core = self._create()  # so that the start can be tried again
+            raise
+
     def _bind(self) -> str:
         was_here = _names.get(self._options["listen"]) == self.core.name
-        end = time.monotonic() + (RELEASE_TIMEOUT_S if was_here else 0.0)
-        while True:
-            try:
-                address = self.core.bind()
-                break
-            except (BindError, DataDirLockedError) as error:
-                if time.monotonic() >= end:
-                    error.args = (f"{error}{self._holder()}",)
-                    self.core = self._create()  # so that the start can be tried again
-                    raise
-                time.sleep(_RETRY_S)
-                self.core = self._create()
+        try:
+            address = bind_when_released(self._try_bind, RELEASE_TIMEOUT_S if was_here else 0.0)
+        except IN_USE as error:
+            error.args = (f"{error}{self._holder()}",)
+            raise
         NAMES[self.core.id] = self.core.name
         if self._score_fn is not None:
             period_s = self._options["config"]["election.score_period_s"]

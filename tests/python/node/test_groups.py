@@ -11,7 +11,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually, run_script, whole
-from hustings import cluster as cluster_module
+from hustings.cluster import shutdown
 from hustings.viz import plane
 
 matplotlib.use("Agg")
@@ -297,7 +297,7 @@ def test_a_local_cluster_is_inspected_and_plotted_after_its_block(isolated):
 
 
 def test_only_the_latest_tasks_are_kept_and_that_is_said(monkeypatch):
-    monkeypatch.setattr(cluster_module, "MAX_KEPT", 2)
+    monkeypatch.setattr(shutdown, "MAX_KEPT", 2)
     with hs.Cluster.local(1, slots=1, config=CI) as cluster:
         futures = [cluster.submit(time.sleep, 0.002)]
         futures[0].result(60)

@@ -36,6 +36,7 @@ PINNED = [
 
 TYPE_ONLY_BACK_EDGES = [
     ("_client.current", "cluster"),  # current_cluster() returns a Cluster
+    ("cluster.shutdown", "cluster"),
     ("_client.parent", "cluster"),
     ("tasks", "_client.binding"),  # a task caches its binding to a cluster
     ("_serialization.names", "_serialization.portable"),  # the main module of the running task

@@ -2,46 +2,31 @@
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import itertools
 import math
 import os
-import sys
 import threading
 import time
 import uuid
 import warnings
 import weakref
-from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _core
-from ._base.durations import Duration, as_seconds
-from ._base.imports import asyncio
-from ._client import current, parent, selection
-from ._client.current import current_cluster
-from ._client.current import has_opened_cluster as has_opened_cluster
-from ._client.kept_tasks import MAX_KEPT, KeptTasks
-from ._client.registry import check_modules, warn_of_undeclared
-from ._client.stream import Stream
-from ._client.submission import BaseCluster, Submission
-from ._local.arguments import (
-    MAX_VOTERS,
-    Position,
-    check_data_dir,
-    check_position,
-    check_slots,
-    cores,
-)
-from ._local.controller import FaultController, FaultMethods
-from ._local.faults import AnyNode, unknown_node
-from ._local.injector import fault_row
-from ._local.nodes import (
-    MAX_NODES,
-    POLL_S,
+from .. import _core
+from .._base.durations import Duration, as_seconds
+from .._base.imports import asyncio
+from .._client import current, parent, selection
+from .._client.current import current_cluster
+from .._client.current import has_opened_cluster as has_opened_cluster
+from .._client.registry import check_modules, warn_of_undeclared
+from .._client.stream import Stream
+from .._client.submission import BaseCluster, Submission
+from .._local.arguments import Position, check_data_dir, check_position, check_slots, cores
+from .._local.controller import FaultController, FaultMethods
+from .._local.nodes import (
     InProcessNode,
     LocalNode,
     LocalNodes,
@@ -51,72 +36,58 @@ from ._local.nodes import (
     plan_places,
     plan_voters,
     share_gpus,
-    wait_admitted,
 )
-from ._local.runners import pack_initializer, runner_env, runner_settings
-from ._local.scoring import ScoreFn, check_score_fn
-from ._local.seats import wait_seat
-from ._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
-from ._serialization.portable import refuse_import
-from .certs import check_folder
-from .config import Config
-from .errors import (
+from .._local.resolver import AnyNode, resolve_member
+from .._local.runners import pack_initializer, runner_env, runner_settings
+from .._local.scoring import ScoreFn, check_score_fn
+from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
+from .._serialization.portable import refuse_import
+from ..certs import check_folder
+from ..config import Config
+from ..errors import (
     ConfigError,
     HustingsError,
     HustingsWarning,
     LaunchError,
     NoQuorumError,
     StoppedError,
-    UnacceptedError,
     WaitTimeoutError,
 )
-from .errors import NoClusterError as NoClusterError
-from .future import Deadline
-from .history.members import Leader, Member, Snapshot, html_table, quorum_text
-from .history.tasks import FailedTasks, When, build_failed, build_filter
-from .loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
-from .options import check_labels, check_resources, task_id_bytes
+from ..errors import NoClusterError as NoClusterError
+from ..future import Deadline
+from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
+from ..history.tasks import FailedTasks, When, build_failed, build_filter
+from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
+from ..options import check_labels, check_resources, task_id_bytes
+from .deployment import Deployment, LaunchedDeployment
+from .events import MAX_EVENTS as MAX_EVENTS
+from .events import MAX_FAULT_ROWS as MAX_FAULT_ROWS
+from .events import MAX_NAMES as MAX_NAMES
+from .events import EventBuffer
+from .local import LocalDeployment, start_nodes
+from .shutdown import MAX_PRINTED as MAX_PRINTED
+from .shutdown import Shutdown, close_with_process
 
 if TYPE_CHECKING:
-    from ._dashboard.server import LivePage
-    from ._launch.attachment import Attachment
-    from ._serialization.shipping.shipment import Shipment
-    from .executor import Executor
-    from .history.events import EventLog, Row
-    from .history.tasks import AnyTask
+    from .._dashboard.server import LivePage
+    from .._launch.attachment import Attachment
+    from .._serialization.shipping.shipment import Shipment
+    from ..executor import Executor
+    from ..history.events import EventLog
+    from ..history.tasks import AnyTask
 
-MAX_EVENTS = 100_000
-"""Maximum number of events that the client keeps."""
-MAX_FAULT_ROWS = 1_000
-"""Maximum number of injected-fault events that are kept for dashboards."""
-MAX_NAMES = 10_000
-"""Nodes whose names are remembered for the history."""
 MAX_SHOWN = 12
 """Faults listed in a card."""
 CLOSE_TIMEOUT_S = 60.0
 """How long a connection that is closed waits for the acceptance of what was submitted."""
 ON_EXIT = ("finish", "cancel")
 """What becomes of unfinished tasks at the end of a local cluster's ``with``."""
-MAX_PRINTED = 10_000
-"""Ids printed at the end of a script."""
 UNNAMED = "local"
 """The name of a local cluster that was given none."""
 _CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
 _POLL_S = 0.02
 _LISTED = 1_000
 """Default limit of a task list."""
-_MAX_LISTED = 100_000
-_STATUS_TIMEOUT_S = 1.0
-_LAST_LOOK_S = 1.0
-"""How long each reading may take that is kept for after the end."""
-_PATIENCE_S = 3.0
-"""Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
-_UNREAD_S = 5.0
-"""A generator whose items nobody takes for so long at the end of a ``with`` is cancelled."""
-_DELIVERY_S = 30.0
-"""How long the last outcomes may take from the cluster to their futures."""
-_REMOTE_DELIVERY_S = 3_600.0
-"""The same from other machines, where large results may have to pass a slow link."""
 
 
 class Cluster(BaseCluster, FaultMethods[LocalNode]):
@@ -136,40 +107,29 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         data_dir: str | None = None,
         is_listed: bool = True,
         launched: Attachment | None = None,
+        _deployment: Deployment | None = None,
     ) -> None:
         self.name = name
         self._client = client
         self._allow_pickle = allow_pickle
-        self._local = local
-        self._launched = launched
-        self._isolated = isolated
-        self._on_exit = on_exit
-        self._close_timeout = close_timeout
-        self._data_dir = data_dir
+        self._events = EventBuffer(client)
+        if local is not None:
+            _deployment = LocalDeployment(client, local, self._events, data_dir, isolated=isolated)
+        elif launched is not None:
+            _deployment = LaunchedDeployment(launched)
+        self._deployment = _deployment or Deployment(client, data_dir=data_dir)
+        self._faults = self._deployment.faults
+        self._shutdown = Shutdown(self, self._deployment, on_exit, close_timeout)
+        self._local, self._fault_rows = local, self._events.fault_rows  # for dashboards
         self._open = True
-        self._may_be_inspected = True
-        self._closing = threading.RLock()
         self._entries = 0
         self._thread = threading.get_ident()
         """The thread that made the cluster."""
         self._pid = os.getpid()
-        self._rows: deque[Row] = deque(maxlen=MAX_EVENTS)
-        self._next_row = 0
-        self._fault_rows: deque[Row] = deque(maxlen=MAX_FAULT_ROWS)
-        """Events of the faults that this script injected, for dashboards."""
-        self._names: dict[str, str] = {}
-        self._nameless: set[str] = set()
-        self._faults = FaultController(client, local, self._note)
-        self._last_status: dict[str, Any] | None = None
-        self._kept_tasks: KeptTasks | None = None
-        """This and ``_last_status`` are read just before the cluster's own nodes end."""
         self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         self._streamed: list[_core.Future[Any]] = []
-        self._rows_lock = threading.Lock()
-        if local is not None:
-            local.on_new_id = self._faults.links.reapply
         if is_listed:
-            _close_with_process()
+            close_with_process()
             with current.lock:
                 current.open_clusters[name] = self
 
@@ -264,17 +224,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             nodes.append((ProcessNode if isolated else InProcessNode)(options, voter=i < voting))
         name = _free_name(name) if name == UNNAMED else name
         _close_namesake(name)
-        local = LocalNodes(nodes, voting)
-        local.start()
-        try:
-            with contextlib.ExitStack() as on_failure:
-                client = _core.Client(local.addresses(), allow_pickle=True)
-                on_failure.callback(client.close)
-                wait_admitted(client, nodes)
-                on_failure.pop_all()
-        except BaseException:
-            local.close()
-            raise
+        local, client = start_nodes(nodes, voting)
         made = cls(
             client,
             name,
@@ -382,7 +332,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             voters: How many of the first hosts vote; by default the largest odd number up to 5.
             slots: Tasks that each node runs at once.
             tasks: Modules with registered tasks, which the hosts must have.
-            labels: What each node says of itself.
+            labels: The labels of each node.
             resources: What each node offers besides slots.
             config: The settings of the nodes.
             ship_code: Whether the script and its own modules travel with its tasks.
@@ -393,7 +343,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             WaitTimeoutError: Nodes did not join in time.
         """
         require_processes("Cluster.ssh", _CONNECT_INSTEAD)
-        from ._launch import node_options, ssh
+        from .._launch import node_options, ssh
 
         plan = ssh.make_plan(
             hosts,
@@ -446,7 +396,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             voters: How many of ``min_nodes`` vote; by default 3, or 1 if there are fewer.
             slots: Tasks that each node runs at once; by default the job's CPUs.
             tasks: Modules with registered tasks.
-            labels: What each node says of itself.
+            labels: The labels of each node.
             resources: What each node offers besides slots.
             config: The settings of the nodes.
             ship_code: Whether the script's own modules travel with its tasks.
@@ -457,7 +407,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             WaitTimeoutError: No job ran in time.
         """
         require_processes("Cluster.slurm", _CONNECT_INSTEAD)
-        from ._launch import node_options, slurm
+        from .._launch import node_options, slurm
 
         plan = slurm.make_plan(
             min_nodes=min_nodes,
@@ -489,7 +439,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             WaitTimeoutError: No node answered in time.
         """
         require_processes("Cluster.attach", _CONNECT_INSTEAD)
-        from ._launch import attachment
+        from .._launch import attachment
 
         refuse_import()
         shipment = _shipment(files, ship_code, has_script=True)
@@ -509,7 +459,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         shipping: tuple[object, bool],
         timeout: float,
     ) -> Cluster:
-        from ._launch import attachment
+        from .._launch import attachment
 
         refuse_import()
         if (found := parent.task.module_cluster()) is not None:
@@ -531,26 +481,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ConfigError: The cluster was not started in one of these ways.
             LaunchError: Nodes may still run, because their hosts did not answer.
         """
-        from ._launch import attachment
-
         self._check_open()
-        if self._launched is None:
+        if not isinstance(self._deployment, LaunchedDeployment):
             raise ConfigError("shutdown: only for clusters of Cluster.ssh, slurm and attach")
-        self._remember()
-        self._may_be_inspected = False
-        left = self._launched.shut_down(_seconds(grace, "grace"))
-        self._close(cancel=True)
-        if left:
-            raise LaunchError(attachment.describe_left(left))
-
-    @property
-    def _owns_nodes(self) -> bool:
-        """True if the nodes end when this object is closed."""
-        return self._local is not None or (self._launched is not None and self._launched.is_owner)
-
-    def _keep(self, row: Row) -> None:
-        with self._rows_lock:
-            self._rows.append(row)
+        self._shutdown.keep_last_state()
+        problem = self._deployment.shut_down(_seconds(grace, "grace"))
+        self._shutdown.close(cancel=True)
+        if problem:
+            raise LaunchError(problem)
 
     def _check_open(self) -> None:
         if not self._open:
@@ -562,8 +500,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def _status(self, timeout: float = 5.0) -> dict[str, Any]:
         """Return the leader's status; after the end of the nodes, the last one."""
-        if self._last_status is not None and not self._open:
-            return self._last_status
+        if self._shutdown.last_status is not None and not self._open:
+            return self._shutdown.last_status
         return self._client.status(None, timeout)
 
     @classmethod
@@ -594,7 +532,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             initargs: Its arguments, of any size.
             **options: Options of all its tasks, as in ``options``.
         """
-        from .executor import Executor
+        from ..executor import Executor
 
         return Executor(
             max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
@@ -605,11 +543,11 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     @property
     def nodes(self) -> list[LocalNode] | list[Member]:
         """The nodes this script started; for a connection, the members."""
-        return list(self._local.nodes) if self._local is not None else self.members()
+        return self._deployment.local_nodes() or self.members()
 
     @property
     def leader(self) -> Leader | None:
-        """Who leads now, or ``None``."""
+        """The current leader, or ``None``."""
         status = self._status()
         return Leader.from_status(status) if self._open else None
 
@@ -625,32 +563,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     @property
     def events(self) -> EventLog:
-        """The history of all nodes so far. Of a node that died before this script looked, it has
-        what the others wrote down."""
-        from .history.events import EventLog
-
-        with self._rows_lock:
-            self._next_row, fresh = self._client.records(self._next_row, MAX_EVENTS)
-            self._rows.extend(fresh)
-            rows = list(self._rows)
-            # Also of nodes that were restarted or removed since.
-            for node in [] if self._local is None else self._local.nodes:
-                self._names[node.id] = node.name
-            for forgotten in list(self._names)[:-MAX_NAMES]:
-                del self._names[forgotten]
-            names = dict(self._names)
-        log = EventLog(rows, names)
-        unnamed = {row["subject"] for row in rows if row["kind"] == "followed"}
-        unnamed = {node for node in unnamed if log.name_of(node) == node} - self._nameless
-        if not unnamed or not self._open:
-            return log
-        # Leaders that died long ago, which may still have their seats.
-        with contextlib.suppress(HustingsError):
-            members = self._client.status(None, _STATUS_TIMEOUT_S)["members"]
-            found = {member["id"]: member["name"] for member in members if member["id"] in unnamed}
-            self._names.update(found)
-            self._nameless |= unnamed - found.keys()
-        return EventLog(rows, {**names, **self._names})
+        """The history of all nodes so far. Unfetched events of dead nodes are missing."""
+        return self._events.read(self._deployment.local_nodes(), is_open=self._open)
 
     def members(self) -> list[Member]:
         """Every node as the leader knows it, voters that are gone with ``alive=False``: they keep
@@ -690,8 +604,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         that has ended with this object still lists its latest 5 000 tasks.
         """
         timeout, only = _seconds(timeout), selection.check_filter(name, key)
-        if self._kept_tasks is not None:
-            return self._kept_tasks.tasks(state, limit, *only[:2])
+        if self._shutdown.kept_tasks is not None:
+            return self._shutdown.kept_tasks.tasks(state, limit, *only[:2])
         if limit is not None:
             return self._client.tasks(state, limit, timeout, only)
         rows = self._client.tasks(state, _LISTED + 1, timeout, only)
@@ -745,7 +659,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._client.pause(name, False, _seconds(timeout))
 
     def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
-        kept = self._kept_tasks
+        kept = self._shutdown.kept_tasks
         return super()._explain(task) if kept is None else kept.explain(super()._id_bytes(task))
 
     def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
@@ -790,7 +704,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         kill, freeze, cut off and heal them, unless ``buttons=False``. Raises ``ConfigError``, and
         ``HustingsError`` without ``anywidget``.
         """
-        from .integrations import notebook
+        from ..integrations import notebook
 
         return notebook.watch(self, interval, buttons)
 
@@ -806,7 +720,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ConfigError: ``port`` is none, or this cluster was not started by this script: nodes
                 have pages of their own (``hustings node --http``).
         """
-        from ._dashboard.server import LivePage
+        from .._dashboard.server import LivePage
 
         self._check_open()
         return LivePage(self, port, buttons=buttons)
@@ -832,9 +746,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             name: Unique in the cluster; the next free ``n1``, ``n2``, ... by default.
             voter: It gets a vote, after it has caught up with the log; otherwise it is a worker.
                 An even number of voters is warned about.
-            position: Where it stands.
+            position: Its coordinates.
             slots: Callbacks it runs at once; as many as the first node by default.
-            labels: What it says of itself; nothing by default.
+            labels: Its labels; none by default.
             resources: What it offers besides slots; nothing by default.
             idle: How idle it says it is, from 0 to 1; it measures by default.
             load: Another name of ``idle``.
@@ -845,26 +759,18 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             WaitTimeoutError: It was not admitted (or given its vote) in time; it keeps trying.
         """
         self._check_open()
-        if self._local is None:
+        local = self._deployment
+        if not isinstance(local, LocalDeployment):
             raise ConfigError(
                 "add_node: only a local cluster starts nodes; elsewhere run `hustings node --join`"
             )
-        nodes = self._local.nodes
-        if len(nodes) >= MAX_NODES:
-            raise ConfigError(f"add_node: {len(nodes)} nodes are the limit of a local cluster")
-        taken = {node.name for node in nodes}
-        if name in taken:
-            raise ConfigError(f"name={name!r}: a node of this cluster has that name")
-        if self._data_dir is not None:
-            # A folder that a removed node has left holds an id that may not come back.
-            taken.update(os.listdir(self._data_dir))
-        name = name or next(n for i in range(1, len(taken) + 2) if (n := f"n{i}") not in taken)
+        name = local.name_new_node(name)
         given = choose_load("load", idle, load)
         if given is not None and not isinstance(given, Mapping):
-            given = source_of("idle", given).for_node(len(nodes))
+            given = source_of("idle", given).for_node(len(local.local_nodes()))
         options: dict[str, Any] = {
             "name": name,
-            "data_dir": node_dir(self._data_dir, name),
+            "data_dir": node_dir(local.data_dir, name),
             "listen": "127.0.0.1:0",
             "position": check_position(position),
             "labels": check_labels(labels),
@@ -873,29 +779,26 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         }
         if slots is not None:
             options["slots"] = check_slots(slots)
-        if voter:
-            self._check_seat(str(options["name"]))
-        fresh = self._local.add(options, voter, before_enter=self._faults.links.reapply)
-        self._wait_member(fresh, _seconds(timeout))
+        fresh = local.add(options, voter)
+        local.wait_member(fresh, _seconds(timeout))
         return fresh
 
     def move(self, node: AnyNode, position: Position, *, timeout: Duration = 10.0) -> None:
-        """Says where a member stands from now on; reach is measured anew at once. What it holds
-        stays there. A node that is restarted stands where it was started.
+        """Change a member's position; its reach is measured again at once. Its tasks stay on it.
+        A restarted node returns to its initial position.
 
         Args:
-            node: Which, by name, id or address.
+            node: The node's name, id or address.
             position: Two coordinates, or one on a line.
             timeout: Seconds until that must be committed.
 
         Raises:
             ConfigError: No such member, or no such place.
-            NoQuorumError: No majority could write it down.
+            NoQuorumError: No majority could commit the change.
         """
         self._check_open()
         place = check_position(position)
-        _, identity, _ = self._identify(node, self._faults.find(node))
-        self._client.move_member(identity, place, _seconds(timeout))
+        self._client.move_member(self._resolve(node).id, place, _seconds(timeout))
 
     def remove_node(
         self, node: AnyNode, *, grace: Duration = 10.0, timeout: Duration = 30.0
@@ -904,7 +807,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         its vote and its name go. A node of a local cluster is ended as well.
 
         Args:
-            node: Which, by name, id or address; it may be dead.
+            node: The node's name, id or address; it may be dead.
             grace: Seconds it may take to finish running tasks; what is left runs elsewhere.
             timeout: Seconds until the removal must be committed.
 
@@ -916,85 +819,26 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """
         self._check_open()
         grace, timeout = _seconds(grace, "grace"), _seconds(timeout)
-        local = self._faults.find(node)
-        name, identity, address = self._identify(node, local)
+        found = self._resolve(node)
+        identity = found.id
         odd = self._client.remove_member(identity, check_only=True, timeout=timeout)
-        if local.state == "running" if local is not None else self._answers(identity):
+        if self._answers(identity) if isinstance(found, Member) else found.state == "running":
             with contextlib.suppress(HustingsError):  # gone or not done: its tasks go elsewhere
-                self._client.drain_node(address, grace)
+                self._client.drain_node(found.address, grace)
         self._client.remove_member(identity, timeout=timeout)
         if odd:
             warnings.warn(odd, HustingsWarning, stacklevel=2)
-        self._faults.links.forget(name)
-        if local is not None and self._local is not None:
-            self._local.dismiss(local)
-
-    def _identify(self, node: AnyNode, local: LocalNode | None) -> tuple[str, str, str]:
-        if local is not None:
-            return local.name, local.id, local.address
-        member = self._member(node)
-        return member.name, member.id, member.address
+        self._deployment.forget(found)
 
     def _answers(self, identity: str) -> bool:
         return any(m.id == identity and m.alive for m in self.members())
-
-    def _check_seat(self, name: str) -> None:
-        voters = sum(m.voter for m in self.members())
-        if voters >= MAX_VOTERS:
-            raise ConfigError(
-                f"add_node({name!r}, voter=True): {voters} nodes vote, the most there can be; add "
-                "it as a worker, or remove a voter first"
-            )
-        if voters % 2:
-            warnings.warn(
-                f"{voters + 1} voters are even: they survive no more failures than {voters} do",
-                HustingsWarning,
-                stacklevel=3,
-            )
 
     def restart(self, node: AnyNode | None) -> LocalNode:
         """Start a killed or stopped node again. Without a data directory it starts empty, under a
         new id; a voter then returns when it votes again, unless faults prevent that."""
         fresh = super().restart(node)
-        wait_seat(fresh.name, lambda: self._may_get_seat(fresh) and not self._is_seated(fresh))
+        self._deployment.wait_restarted(fresh)
         return fresh
-
-    def _is_seated(self, node: LocalNode) -> bool:
-        """Return True if the node votes and has the large values, so that another voter may die."""
-        try:
-            status = self._client.status(node.address, _STATUS_TIMEOUT_S)
-        except HustingsError:  # it is asked again
-            return False
-        return bool(status["seated"] and status["leader_node"])
-
-    def _may_get_seat(self, node: LocalNode) -> bool:
-        is_empty_voter = node.voter and node.answers() and self._data_dir is None
-        has_majority = self._local is not None and self._local.has_majority()
-        return is_empty_voter and has_majority and not self._faults.links
-
-    def _wait_member(self, node: LocalNode, timeout: float) -> None:
-        end = time.monotonic() + timeout
-        while True:
-            members = {m.id: m for m in self.members()}
-            found = members.get(node.id)
-            is_member = found is not None and found.alive and (found.voter or not node.voter)
-            if is_member and (not node.voter or self._is_seated(node)):
-                return
-            if node.state != "running":
-                raise StoppedError(f"node {node.name} is {node.state} before it was a member")
-            problem = self._problem(node)
-            if problem:
-                raise ConfigError(f"add_node({node.name!r}): {problem}")
-            if time.monotonic() >= end:
-                what = "a voter" if found is not None and found.alive else "a member"
-                raise WaitTimeoutError(f"node {node.name} is not {what} after {timeout} s")
-            time.sleep(POLL_S)
-
-    def _problem(self, node: LocalNode) -> str:
-        try:
-            return str(self._client.status(node.address, 1.0)["problem"] or "")
-        except HustingsError:
-            return ""
 
     # --- draining and handovers
 
@@ -1023,7 +867,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def handover(self, to: AnyNode | None = None, timeout: Duration = 5.0) -> str:
         """Moves leadership to ``to``, or to the best other voter; returns the new leader's id."""
-        target = None if to is None else self._member(to).id
+        target = None if to is None else resolve_member(to, self.members()).id
         return self._client.handover(target, _seconds(timeout))
 
     # --- failed tasks
@@ -1084,29 +928,12 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     # --- names of nodes
 
+    def _resolve(self, node: AnyNode) -> LocalNode | Member:
+        """Look among this script's nodes first, which needs no leader."""
+        return self._faults.find(node) or resolve_member(node, self.members())
+
     def _address_of(self, node: AnyNode) -> str:
-        if not isinstance(node, str):
-            return str(node.address)
-        return (self._faults.find(node) or self._member(node)).address
-
-    def _member(self, node: AnyNode) -> Member:
-        wanted = node if isinstance(node, str) else node.name
-        members = self.members()
-        found = [m for m in members if wanted in (m.name, m.id, m.address)]
-        if not found:
-            raise unknown_node(wanted, (m.name for m in members))
-        if len(found) > 1:
-            told = ", ".join(f"{m.id} ({'alive' if m.alive else 'gone'})" for m in found)
-            raise ConfigError(f"node={wanted!r}: {len(found)} members go by it, give an id: {told}")
-        return found[0]
-
-    def _note(self, node: LocalNode, what: str) -> None:
-        row = fault_row(node.id, node.name, what)
-        self._keep(row)
-        self._fault_rows.append(row)
-        if what == "restarted" and self._local is not None:
-            # A client follows a cluster that was founded anew only at given addresses.
-            self._client.set_addresses([x.address for x in self._local.nodes])
+        return str((self._resolve(node) if isinstance(node, str) else node).address)
 
     # --- flushing and closing
 
@@ -1114,8 +941,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """Blocks until everything submitted so far is accepted, which is when a majority holds it.
 
         Raises:
-            UnacceptedError: Some is not after ``timeout`` seconds, or was refused and the script
-                has not looked; its ``task_ids``.
+            UnacceptedError: Tasks are still unaccepted after ``timeout`` seconds, or were refused
+                and the script has not read their futures; see its ``task_ids``.
         """
         self._check_open()
         self._client.flush(_seconds(timeout))
@@ -1134,59 +961,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 :meth:`connect`.
 
         Raises:
-            UnacceptedError: Some is not accepted in time, or was refused and the script has not
-                looked; its ``task_ids``. The connection is closed all the same.
+            UnacceptedError: Tasks were not accepted in time, or were refused and the script has not
+                read their futures; see its ``task_ids``. The connection is closed all the same.
         """
-        self._close(None if timeout is None else _seconds(timeout))
-
-    def _close(self, timeout: float | None = None, *, cancel: bool = False) -> None:
-        if self._pid != os.getpid():
-            return
-        with self._closing:
-            if not self._open:
-                return
-            self._open = False
-            with current.lock:
-                if current.open_clusters.get(self.name) is self:
-                    del current.open_clusters[self.name]
-            self._faults.stop()
-            try:
-                if self._owns_nodes:
-                    self._remember()
-                else:
-                    self._flush_last(self._close_timeout if timeout is None else timeout)
-            finally:
-                try:
-                    self._client.close(cancel)
-                finally:
-                    if self._local is not None:
-                        self._local.close()
-                    if self._launched is not None:
-                        self._launched.close()
-
-    def _remember(self) -> None:
-        """Read what a script may want to see after the nodes have ended."""
-        own = self._faults.own
-        running = [None] if own is None else [x.address for x in own.nodes if x.state == "running"]
-        if not running or not self._may_be_inspected:
-            return
-        with contextlib.suppress(HustingsError):
-            # Without a majority the client would search for a leader until its time is up.
-            is_led = own is None or own.has_majority()
-            self._last_status = self._client.status(None if is_led else running[0], _LAST_LOOK_S)
-            if self._last_status["leader_ready"]:
-                self._kept_tasks = KeptTasks(self._client.latest_tasks(MAX_KEPT, _LAST_LOOK_S))
-
-    def _flush_last(self, timeout: float) -> None:
-        try:
-            self._client.flush(timeout, last=True)
-        except KeyboardInterrupt:
-            # Whoever has no patience learns what is lost.
-            try:
-                self._client.flush(0.0, last=True)
-            except UnacceptedError as rest:
-                _say_all(rest)
-            raise
+        self._shutdown.close(None if timeout is None else _seconds(timeout))
 
     def __enter__(self) -> Cluster:
         self._check_open()
@@ -1220,8 +998,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             await asyncio.shield(leaving)
         except asyncio.CancelledError:
             # Nobody waits for the tasks any more.
-            if self._owns_nodes:
-                await asyncio.to_thread(self._end, "cancelled")
+            if self._deployment.owns_nodes:
+                await asyncio.to_thread(self._shutdown.end, "cancelled")
             raise
 
     def _step_out(self) -> bool:
@@ -1237,155 +1015,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             return self._entries <= 0
 
     def _leave(self, error: BaseException | None) -> None:
-        """The end of a ``with``, whose block ended with ``error``."""
-        if not self._owns_nodes:
-            try:
-                self.close()
-            except UnacceptedError as rest:
-                if error is None:
-                    raise
-                # The caller shall see what ended the block.
-                _say(str(rest))
-            return
-        if self._on_exit == "cancel" or not self._open:
-            return self.close()
-        if error is not None and not (isinstance(error, SystemExit) and not error.code):
-            return self._end(type(error).__name__)
-        try:
-            lost = self._finish()
-        except BaseException as interrupt:
-            self._end("Ctrl-C" if isinstance(interrupt, KeyboardInterrupt) else repr(interrupt))
-            raise
-        try:
-            if self._open and not lost:
-                self._client.flush(0.0)
-        finally:
-            self._end(lost)
-
-    def _end(self, why: str) -> None:
-        """Ends a local cluster; says how many tasks it had not finished, if ``why`` says why."""
-        if why and self._open and self._pid == os.getpid():
-            # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
-            streamed = sum(not future.done() for future in self._streamed)
-            left = max(self._unfinished(delayed=True) or 0, self._client.pending()) - streamed
-            # A disk keeps only what the cluster has accepted.
-            unsent = 0 if self._data_dir is None else self._client.unanswered()
-            fate = "cancelled" if self._data_dir is None else f"kept in {self._data_dir}"
-            told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
-            told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
-            if told:
-                _say(f"cluster {self.name!r} ends ({why}): {'; '.join(told)}")
-        self._close(cancel=bool(why) and self._data_dir is None)
-
-    def _finish(self, limit_s: float = math.inf) -> str:
-        """Waits until everything submitted is done, but what is delayed until later, as long as a
-        majority of the voters lives; returns why not all is, if it is not."""
-        self._faults.repair()
-        began, patience = time.monotonic(), _PATIENCE_S
-        untouched: dict[Stream[Any], tuple[int, float]] = {}
-        while self._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
-            now = time.monotonic()
-            if self._faults.own is not None and not self._faults.own.has_majority():
-                return "a majority of its voters is gone"
-            if now - began >= limit_s:
-                return f"after {limit_s:g} s"
-            # Silence is no reason to give up: this machine may be the one that is offline.
-            if self._launched is not None and self._launched.ended:
-                return self._launched.ended
-            self._close_unread(untouched, now)
-            if now - began > patience:
-                _say(f"cluster {self.name!r} ends when its tasks have: {self._describe(left)}")
-                patience *= 2
-            time.sleep(_POLL_S)
-        try:
-            return self._settle()
-        except HustingsError as error:
-            return str(error)
-
-    def _unfinished(self, *, delayed: bool = False) -> int | None:
-        """Tasks without an outcome, and calls that wait on this side; with ``delayed`` also those
-        that are delayed until later. ``None``: nobody leads who could say."""
-        executors = sys.modules.get("hustings.executor")
-        here = self._client.unanswered() + (executors.unsent(self) if executors else 0)
-        try:
-            status = self._client.status(None, _STATUS_TIMEOUT_S)
-        except HustingsError:
-            return None
-        if not status["leader_ready"]:
-            return None
-        counts = status["counters"]
-        later = 0 if delayed else counts["delayed"]
-        return int(here + counts["pending"] + counts["assigned"] - later)
-
-    def _describe(self, left: int | None) -> str:
-        """Summarize the unfinished tasks of a closing cluster."""
-        with contextlib.suppress(HustingsError):
-            if left is None:
-                return f"nobody leads it now, {self.quorum}"
-            rows = self.tasks("assigned", _LISTED) + self.tasks("pending", _LISTED)
-            if rows:
-                kinds = Counter(str(row["function"]) for row in rows).most_common(3)
-                most = ", ".join(f"{count} of {name}" for name, count in kinds)
-                first = self.why(rows[0]["task_id"])
-                return f"{left} are left, {most}; the first one: {first}. Ctrl-C cancels them"
-        if left is None:
-            return "no node answers now. Ctrl-C cancels the tasks"
-        return f"{left or 'some'} are left. Ctrl-C cancels them"
-
-    def _close_unread(self, untouched: dict[Stream[Any], tuple[int, float]], now: float) -> None:
-        """A generator waits for its reader: one that nobody reads any more would wait for ever."""
-        for stream in self._streams:
-            count, since = untouched.get(stream, (-1, now))
-            if stream.is_read() or stream.count != count:
-                untouched[stream] = (stream.count, now)
-            elif threading.active_count() == 1 or now - since > _UNREAD_S:
-                stream.close()
-
-    def _cancel_delayed(self) -> bool:
-        """Cancels the tasks that are delayed or suspended, unless a disk keeps them. Returns True
-        if there were any: their cleanups may have to run."""
-        with contextlib.suppress(HustingsError):
-            if self._data_dir is None and (later := self.metrics()["delayed"]):
-                ids = [uuid.UUID(x["task_id"]).bytes for x in self.tasks("pending", _MAX_LISTED)]
-                for start in range(0, len(ids), _LISTED):
-                    self._client.cancel(ids[start : start + _LISTED])
-                _say(f"cluster {self.name!r} ends: {later} tasks delayed until later are cancelled")
-                return True
-        return False
-
-    def _settle(self) -> str:
-        """Nothing is left but the delayed tasks that a disk keeps. Waits until the outcomes of the
-        others have arrived here."""
-        later = self._client.status()["counters"]["delayed"]
-        if later and self._data_dir is not None:
-            _say(f"cluster {self.name!r} ends: {later} delayed tasks are kept in {self._data_dir}")
-        end = time.monotonic() + (_DELIVERY_S if self._launched is None else _REMOTE_DELIVERY_S)
-        while self._client.pending() > later and time.monotonic() < end:
-            time.sleep(_POLL_S / 10)
-        return ""
+        self._shutdown.leave(error)
 
     def _end_with_script(self) -> None:
-        """At the end of an interpreter that has not closed it."""
-        if self._pid != os.getpid():
-            return
-        self._may_be_inspected = False
-        if self._owns_nodes:
-            return self._end("" if self._on_exit == "cancel" else "with its script")
-        try:
-            self.close()
-        except UnacceptedError as rest:
-            _say_all(rest)
+        self._shutdown.end_with_script()
 
     def __repr__(self) -> str:
         if not self._open:
             return f"Cluster({self.name!r}, closed)"
-        if self._local is None:
-            return f"Cluster({self.name!r}, connected to {self._client.connected_to or 'nobody'})"
-        alive = sum(n.alive for n in self._local.nodes)
-        kind = "isolated" if self._isolated else "in this process"
-        broken = f", {self._faults.links.count} links broken" if self._faults.links.count else ""
-        nodes = f"{alive} of {len(self._local.nodes)} nodes alive"
-        return f"Cluster({self.name!r}, {nodes}, {kind}{broken})"
+        return f"Cluster({self.name!r}, {self._deployment.describe()})"
 
     def _repr_html_(self) -> str:
         if not self._open:
@@ -1407,7 +1045,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
 
 def _shipment(files: object, ship_code: bool, *, has_script: bool) -> Shipment:
-    from ._serialization.shipping.shipment import Shipment
+    from .._serialization.shipping.shipment import Shipment
 
     return Shipment(files, ship_code=bool(ship_code), has_script=has_script)
 
@@ -1431,42 +1069,6 @@ def _free_name(name: str) -> str:
 def _seconds(timeout: Duration, name: str = "timeout") -> float:
     Deadline(timeout, name)
     return float(as_seconds(name, timeout))
-
-
-def _say(text: str) -> None:
-    """Print a notice to stderr."""
-    with contextlib.suppress(OSError, ValueError):  # nobody listens
-        print(f"hustings: {text}", file=sys.stderr, flush=True)
-
-
-def _say_all(rest: UnacceptedError) -> None:
-    """Print the unaccepted tasks where no exception can be raised."""
-    ids = rest.task_ids[:MAX_PRINTED]
-    more = len(rest.task_ids) - len(ids)
-    _say("\n  ".join([str(rest), *ids, *([f"... and {more} more"] if more else [])]))
-
-
-@atexit.register
-def _close_all() -> None:
-    for cluster in list(current.open_clusters.values()):
-        cluster._end_with_script()
-
-
-_closing_in = 0
-"""The child process that closes its clusters at its end."""
-
-
-def _close_with_process() -> None:
-    """Closes the clusters of a process that ``multiprocessing`` started: most of them end without
-    what is registered by ``atexit``."""
-    global _closing_in
-    started = sys.modules.get("multiprocessing.process")
-    if started is None or started.parent_process() is None or _closing_in == os.getpid():
-        return
-    from multiprocessing.util import Finalize
-
-    _closing_in = os.getpid()
-    Finalize(None, _close_all, exitpriority=1)
 
 
 __all__ = ["Cluster", "Submission", "current_cluster"]

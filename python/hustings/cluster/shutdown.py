@@ -1,0 +1,285 @@
+"""Ends a cluster: on ``close``, at the end of its ``with`` block, and at the end of the script."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import math
+import os
+import sys
+import threading
+import time
+import uuid
+import weakref
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+from .._client import current
+from .._client.kept_tasks import MAX_KEPT, KeptTasks
+from .._client.stream import Stream
+from ..errors import HustingsError, UnacceptedError
+from .deployment import STATUS_TIMEOUT_S, Deployment
+
+if TYPE_CHECKING:
+    from . import Cluster
+
+MAX_PRINTED = 10_000
+"""Ids printed at the end of a script."""
+_POLL_S = 0.02
+_BATCH = 1_000
+_MAX_LISTED = 100_000
+_LAST_LOOK_S = 1.0
+"""Timeout of each request for the last state."""
+_PATIENCE_S = 3.0
+"""Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
+_UNREAD_S = 5.0
+"""A generator whose items nobody takes for so long at the end of a ``with`` is cancelled."""
+
+
+class Shutdown:
+    """Finishes or cancels a cluster's tasks, and then closes its client and its deployment."""
+
+    def __init__(
+        self, cluster: Cluster, deployment: Deployment, on_exit: str, close_timeout: float
+    ) -> None:
+        # A reference cycle would keep the nodes of a dropped group running.
+        self._owner = weakref.ref(cluster)
+        self._client = cluster._client
+        self._deployment = deployment
+        self._faults, self._data_dir = deployment.faults, deployment.data_dir
+        self._on_exit, self._close_timeout = on_exit, close_timeout
+        self._closing = threading.RLock()
+        self._is_script_over = False
+        self.last_status: dict[str, Any] | None = None
+        self.kept_tasks: KeptTasks | None = None
+        """This and ``last_status`` are read just before the cluster's own nodes end."""
+
+    @property
+    def _cluster(self) -> Cluster:
+        cluster = self._owner()
+        assert cluster is not None, "callers keep a reference to the cluster"
+        return cluster
+
+    def _notify(self, text: str) -> None:
+        _say(f"cluster {self._cluster.name!r} {text}")
+
+    def close(self, timeout: float | None = None, *, cancel: bool = False) -> None:
+        """Close the client and the deployment, once. ``cancel``: cancel the open futures."""
+        if self._cluster._pid != os.getpid():
+            return
+        with self._closing:
+            if not self._cluster._open:
+                return
+            self._cluster._open = False
+            with current.lock:
+                if current.open_clusters.get(self._cluster.name) is self._cluster:
+                    del current.open_clusters[self._cluster.name]
+            self._faults.stop()
+            try:
+                if self._deployment.owns_nodes:
+                    self.keep_last_state()
+                else:
+                    self._flush_last(self._close_timeout if timeout is None else timeout)
+            finally:
+                try:
+                    self._client.close(cancel)
+                finally:
+                    self._deployment.close()
+
+    def keep_last_state(self) -> None:
+        """Read what a script may want to see after the nodes have ended."""
+        own = self._faults.own
+        running = [None] if own is None else [x.address for x in own.nodes if x.state == "running"]
+        if not running or self._is_script_over or not self._deployment.needs_last_state:
+            return
+        with contextlib.suppress(HustingsError):
+            # Without a majority the client would search for a leader until its time is up.
+            is_led = own is None or own.has_majority()
+            self.last_status = self._client.status(None if is_led else running[0], _LAST_LOOK_S)
+            if self.last_status["leader_ready"]:
+                self.kept_tasks = KeptTasks(self._client.latest_tasks(MAX_KEPT, _LAST_LOOK_S))
+
+    def _flush_last(self, timeout: float) -> None:
+        try:
+            self._client.flush(timeout, last=True)
+        except KeyboardInterrupt:
+            # The user must still learn which tasks were not accepted.
+            try:
+                self._client.flush(0.0, last=True)
+            except UnacceptedError as rest:
+                _say_all(rest)
+            raise
+
+    def leave(self, error: BaseException | None) -> None:
+        """Handle the end of a ``with`` block, which raised ``error`` if that is given."""
+        if not self._deployment.owns_nodes:
+            try:
+                self._cluster.close()
+            except UnacceptedError as rest:
+                if error is None:
+                    raise
+                # The caller shall see what ended the block.
+                _say(str(rest))
+            return
+        if self._on_exit == "cancel" or not self._cluster._open:
+            return self._cluster.close()
+        if error is not None and not (isinstance(error, SystemExit) and not error.code):
+            return self.end(type(error).__name__)
+        try:
+            lost = self.finish()
+        except BaseException as interrupt:
+            self.end("Ctrl-C" if isinstance(interrupt, KeyboardInterrupt) else repr(interrupt))
+            raise
+        try:
+            if self._cluster._open and not lost:
+                self._client.flush(0.0)
+        finally:
+            self.end(lost)
+
+    def end(self, why: str) -> None:
+        """Close at once. If ``why`` is not empty, print it with the number of unfinished tasks."""
+        if why and self._cluster._open and self._cluster._pid == os.getpid():
+            # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
+            streamed = sum(not future.done() for future in self._cluster._streamed)
+            left = max(self._unfinished(delayed=True) or 0, self._client.pending()) - streamed
+            # A disk keeps only what the cluster has accepted.
+            unsent = 0 if self._data_dir is None else self._client.unanswered()
+            fate = "cancelled" if self._data_dir is None else f"kept in {self._data_dir}"
+            told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
+            told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
+            if told:
+                self._notify(f"ends ({why}): {'; '.join(told)}")
+        self.close(cancel=bool(why) and self._data_dir is None)
+
+    def finish(self, limit_s: float = math.inf) -> str:
+        """Wait for all tasks but the delayed ones. Return the reason if the wait ends early."""
+        self._faults.repair()
+        began, patience = time.monotonic(), _PATIENCE_S
+        untouched: dict[Stream[Any], tuple[int, float]] = {}
+        while self._cluster._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
+            now = time.monotonic()
+            if reason := self._deployment.why_lost():
+                return reason
+            if now - began >= limit_s:
+                return f"after {limit_s:g} s"
+            self._close_unread(untouched, now)
+            if now - began > patience:
+                self._notify(f"ends when its tasks have: {self._describe(left)}")
+                patience *= 2
+            time.sleep(_POLL_S)
+        try:
+            return self._settle()
+        except HustingsError as error:
+            return str(error)
+
+    def _unfinished(self, *, delayed: bool = False) -> int | None:
+        """Count unfinished tasks and unsent calls; with ``delayed``, also delayed tasks. Return
+        ``None`` if there is no leader."""
+        executors = sys.modules.get("hustings.executor")
+        here = self._client.unanswered() + (executors.unsent(self._cluster) if executors else 0)
+        try:
+            status = self._client.status(None, STATUS_TIMEOUT_S)
+        except HustingsError:
+            return None
+        if not status["leader_ready"]:
+            return None
+        counts = status["counters"]
+        later = 0 if delayed else counts["delayed"]
+        return int(here + counts["pending"] + counts["assigned"] - later)
+
+    def _describe(self, left: int | None) -> str:
+        """Summarize the unfinished tasks of a closing cluster."""
+        with contextlib.suppress(HustingsError):
+            if left is None:
+                return f"nobody leads it now, {self._cluster.quorum}"
+            rows = self._cluster.tasks("assigned", _BATCH) + self._cluster.tasks("pending", _BATCH)
+            if rows:
+                kinds = Counter(str(row["function"]) for row in rows).most_common(3)
+                most = ", ".join(f"{count} of {name}" for name, count in kinds)
+                first = self._cluster.why(rows[0]["task_id"])
+                return f"{left} are left, {most}; the first one: {first}. Ctrl-C cancels them"
+        if left is None:
+            return "no node answers now. Ctrl-C cancels the tasks"
+        return f"{left or 'some'} are left. Ctrl-C cancels them"
+
+    def _close_unread(self, untouched: dict[Stream[Any], tuple[int, float]], now: float) -> None:
+        """Close the streams without a reader, whose generators would wait for ever."""
+        for stream in self._cluster._streams:
+            count, since = untouched.get(stream, (-1, now))
+            if stream.is_read() or stream.count != count:
+                untouched[stream] = (stream.count, now)
+            elif threading.active_count() == 1 or now - since > _UNREAD_S:
+                stream.close()
+
+    def _cancel_delayed(self) -> bool:
+        """Cancels the tasks that are delayed or suspended, unless a disk keeps them. Returns True
+        if there were any: their cleanups may have to run."""
+        with contextlib.suppress(HustingsError):
+            if self._data_dir is None and (later := self._cluster.metrics()["delayed"]):
+                ids = [
+                    uuid.UUID(x["task_id"]).bytes
+                    for x in self._cluster.tasks("pending", _MAX_LISTED)
+                ]
+                for start in range(0, len(ids), _BATCH):
+                    self._client.cancel(ids[start : start + _BATCH])
+                self._notify(f"ends: {later} tasks delayed until later are cancelled")
+                return True
+        return False
+
+    def _settle(self) -> str:
+        """Wait until the outcomes of all finished tasks have reached their futures."""
+        later = self._client.status()["counters"]["delayed"]
+        if later and self._data_dir is not None:
+            self._notify(f"ends: {later} delayed tasks are kept in {self._data_dir}")
+        end = time.monotonic() + self._deployment.delivery_s
+        while self._client.pending() > later and time.monotonic() < end:
+            time.sleep(_POLL_S / 10)
+        return ""
+
+    def end_with_script(self) -> None:
+        """Close a cluster that is still open when the interpreter exits."""
+        if self._cluster._pid != os.getpid():
+            return
+        self._is_script_over = True
+        if self._deployment.owns_nodes:
+            return self.end("" if self._on_exit == "cancel" else "with its script")
+        try:
+            self._cluster.close()
+        except UnacceptedError as rest:
+            _say_all(rest)
+
+
+def _say(text: str) -> None:
+    """Print a notice to stderr."""
+    with contextlib.suppress(OSError, ValueError):  # stderr is closed
+        print(f"hustings: {text}", file=sys.stderr, flush=True)
+
+
+def _say_all(rest: UnacceptedError) -> None:
+    """Print the unaccepted tasks where no exception can be raised."""
+    ids = rest.task_ids[:MAX_PRINTED]
+    more = len(rest.task_ids) - len(ids)
+    _say("\n  ".join([str(rest), *ids, *([f"... and {more} more"] if more else [])]))
+
+
+@atexit.register
+def _close_all() -> None:
+    for cluster in list(current.open_clusters.values()):
+        cluster._end_with_script()
+
+
+_closing_in = 0
+"""The child process that closes its clusters at its end."""
+
+
+def close_with_process() -> None:
+    """Closes the clusters of a process that ``multiprocessing`` started: most of them end without
+    what is registered by ``atexit``."""
+    global _closing_in
+    started = sys.modules.get("multiprocessing.process")
+    if started is None or started.parent_process() is None or _closing_in == os.getpid():
+        return
+    from multiprocessing.util import Finalize
+
+    _closing_in = os.getpid()
+    Finalize(None, _close_all, exitpriority=1)
