@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from types import TracebackType
-from typing import Any, NoReturn, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
 from . import _core
 from ._base.imports import asyncio
@@ -30,6 +30,11 @@ from ._serialization.capture.watch import begin_loop
 from .errors import ConfigError, QueueFullError
 from .future import Deadline, check_map, chunks
 from .tasks import Task, chunked
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from ._client.option_types import CallOptions
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -97,7 +102,7 @@ class Executor(concurrent.futures.Executor):
         cluster: BaseCluster | None = None,
         initializer: Callable[..., object] | None = None,
         initargs: Sequence[Any] = (),
-        **options: Any,
+        **options: Unpack[CallOptions],
     ) -> None:
         """Makes an executor on ``cluster``, by default the current one; see
         ``Cluster.executor``."""

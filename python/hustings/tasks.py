@@ -15,7 +15,6 @@ from collections.abc import (
     Iterator,
     Mapping,
 )
-from dataclasses import dataclass
 from types import FunctionType
 from typing import (
     TYPE_CHECKING,
@@ -23,7 +22,6 @@ from typing import (
     Concatenate,
     Generic,
     ParamSpec,
-    Protocol,
     TypeVar,
     cast,
     overload,
@@ -31,13 +29,16 @@ from typing import (
 
 from ._base.imports import asyncio
 from ._client.current import current_cluster, has_local_cluster
-from ._client.schedules import Every, Pace, take_pace, warn_never_runs
+from ._client.schedules import Pace, take_pace, warn_never_runs
 from ._serialization.names import find, is_one_line, named, reference_of, unwrap
 from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from ._client.binding import Bound
+    from ._client.option_types import CallOptions, DecoratorOptions
     from ._client.stream import Stream
     from ._core import Future
     from ._serialization.capture.script import CallPacker
@@ -251,10 +252,10 @@ class Task(Generic[P, R]):
             progress=progress,
         )
 
-    def options(self, **options: Any) -> Task[P, R]:
+    def options(self, **options: Unpack[CallOptions]) -> Task[P, R]:
         """The same task with other options: ``square.options(retries=3).submit(2)``."""
-        if options.get("key") is not None:
-            key = options.pop("key")
+        if (key := options.get("key")) is not None:
+            del options["key"]
             return _KeyedTask(self.options(**options) if options else self, key)
         if not options:
             return self
@@ -336,7 +337,7 @@ class _KeyedTask(Task[P, R]):
     def __get__(self, instance: Any, owner: type) -> Any:
         return _KeyedTask(self._keyless.__get__(instance, owner), self._key)
 
-    def options(self, **options: Any) -> Task[P, R]:
+    def options(self, **options: Unpack[CallOptions]) -> Task[P, R]:
         made = self._keyless.options(**options)
         return made if "key" in options else _KeyedTask(made, self._key)
 
@@ -345,34 +346,12 @@ class _KeyedTask(Task[P, R]):
         return self._keyless.packer
 
 
-@dataclass(frozen=True)
-class _Named(TaskOptions):
-    """What ``@task(...)`` takes."""
-
-    name: str | None = None
-    every: Every | None = None
-    cron: str | None = None
-    tz: str | None = None
-    catch_up: str = "once"
-    overlap: str = "skip"
-
-
-class _TaskMaker(Protocol[Q]):
-    """The type of :func:`task`, whose options are those of ``TaskOptions``."""
-
-    @overload
-    def __call__(self, fn: Callable[P, R], /) -> Task[P, R]: ...  # type: ignore[overload-overlap]
-    @overload
-    def __call__(
-        self, *args: Q.args, **options: Q.kwargs
-    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
-
-
-def _taking(options: Callable[Q, TaskOptions]) -> Callable[[Any], _TaskMaker[Q]]:
-    return lambda fn: cast("_TaskMaker[Q]", fn)
-
-
-@_taking(_Named)
+@overload
+def task(fn: Callable[P, R], /, **options: Unpack[DecoratorOptions]) -> Task[P, R]: ...
+@overload
+def task(
+    fn: None = None, /, **options: Unpack[DecoratorOptions]
+) -> Callable[[Callable[P, R]], Task[P, R]]: ...
 def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
     """Makes a function a task: ``@task`` or ``@task(retries=3, timeout=30)``.
 

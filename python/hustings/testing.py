@@ -36,6 +36,9 @@ from .errors import ConfigError, StoppedError, WaitTimeoutError
 from .future import Deadline
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from ._client.option_types import CallOptions
     from .executor import Executor
 
 MAX_SKIP_S = MAX_S
@@ -124,11 +127,20 @@ class InlineCluster(BaseCluster):
         with current.lock:
             current.open_clusters.pop(self.name, None)
 
-    def executor(self, *, max_workers: int | None = None, **options: Any) -> Executor:
+    def executor(
+        self,
+        *,
+        max_workers: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        **options: Unpack[CallOptions],
+    ) -> Executor:
         """Return a ``concurrent.futures.Executor`` on this cluster; see ``Cluster.executor``."""
         from .executor import Executor
 
-        return Executor(max_workers, cluster=self, **options)
+        return Executor(
+            max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
+        )
 
     def stream(self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any) -> Stream[Any]:
         """Refused: what yields needs a process of its own."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 
 class _Lazy:
-    """Stands for a module until something of it is asked for."""
+    """A proxy that imports its module on the first attribute access."""
 
     def __init__(self, name: str) -> None:
         self._name = name

@@ -1,5 +1,5 @@
-"""Lines of the native half as records of ``logging``: what nodes do below ``hustings``, what tasks
-say below ``hustings.task``."""
+"""Passes the extension's log lines to ``logging``: those of nodes below the logger ``hustings``,
+and the output of tasks below ``hustings.task``."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
-from typing import Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
@@ -28,9 +28,16 @@ from ..history.tasks import Explanation, TaskEvent, build_explanation, build_his
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import parent
+from .binding import CALL_CARRIED as CALL_CARRIED
 from .binding import Bound, NamedCall, Shipping
+from .binding import Send as Send
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .option_types import CallOptions
 
 R = TypeVar("R")
 
@@ -212,7 +219,7 @@ class BaseCluster:
         self._check_open()
         return Ref(self, value)
 
-    def options(self, **options: Any) -> Submission:
+    def options(self, **options: Unpack[CallOptions]) -> Submission:
         """``c.options(retries=3).submit(fn, 1)``: submits with these options."""
         if options.get("key") is not None:
             key = options.pop("key")

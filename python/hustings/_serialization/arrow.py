@@ -83,12 +83,12 @@ def _check(stream: Any) -> None:
         if message.type == "dictionary":
             header = _table(data, _field(data, header, _DATA))
         elif message.type not in ("schema", "record batch"):
-            raise ValueError(f"it holds a {message.type}")
+            raise ValueError(f"messages of type {message.type!r} are unsupported")
         if message.type != "schema" and _field(data, header, _COMPRESSION):
-            raise ValueError("it is compressed")
+            raise ValueError("compressed Arrow streams are unsupported")
         read += 1
     if not read:
-        raise ValueError("it is empty")
+        raise ValueError("the stream is empty")
 
 
 def _table(data: bytes, at: int) -> int:

@@ -1,5 +1,4 @@
-"""Turns arguments into bytes and outcomes into Python objects; the only place that pickles
-payloads."""
+"""Encodes arguments in each codec, and decodes outcomes to values and exceptions."""
 
 from __future__ import annotations
 
@@ -44,7 +43,7 @@ from .names import here
 
 CODECS = ("safe", "json", "pickle")
 MAX_SAFE = (1 << 32) - 1
-"""Bytes of arguments, whatever the cluster takes."""
+"""Maximum size of arguments in bytes, regardless of the cluster's limits."""
 _MAX_DEPTH = 64
 """Nesting that JSON payloads may have; the same bound as on the wire."""
 
@@ -123,7 +122,7 @@ def explain(
     remedy: str = _CODE_REMEDY,
     parts: list[tuple[str, Any]] | None = None,
 ) -> str:
-    """What of ``value`` cannot be pickled, and what to do."""
+    """Return a message that names the part of ``value`` that cannot be pickled, and a remedy."""
     path, culprit = _locate(path, value, parts)
     return f"{path} ({_class_of(culprit)}) cannot be pickled: {_one_line(error)}; {remedy}"
 
@@ -167,7 +166,7 @@ def _parts_of(path: str, value: Any) -> list[tuple[str, Any]]:
 
 
 def _parts_of_function(path: str, fn: FunctionType) -> list[tuple[str, Any]]:
-    """What it takes along: variables it encloses, globals it reads, defaults, attributes."""
+    """Return a function's closure variables, globals, defaults and attributes."""
     import dis
 
     cells = zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=False)

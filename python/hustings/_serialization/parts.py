@@ -32,14 +32,13 @@ FEW_PARTS = 256
 
 
 MAX_REMEMBERED_BYTES = 1 << 30
-"""Of buffers that were not given to ``put`` the last ones are remembered, so many bytes of them. As
-long the cluster has them."""
+"""Bytes of recent buffers that stay cached in the cluster, not counting those of ``put``."""
 
 
 class _Here(threading.local):
     def __init__(self) -> None:
         self.buffers: list[pickle.PickleBuffer] = []
-        """Those that the pickle in the making gave away."""
+        """The out-of-band buffers of the pickle that is being written."""
         self.seen: set[tuple[int, int]] | None = None
         """Parts that have not changed, because no code of the script has run since."""
 
@@ -64,7 +63,7 @@ class Payload(bytes):
 
 
 def set_aside(buffer: pickle.PickleBuffer) -> bool:
-    """Pickle calls it for each buffer. False: it travels apart."""
+    """The ``buffer_callback`` for pickle. Return False if the buffer is sent separately."""
     if memoryview(buffer).nbytes < LEAST_BYTES or len(here.buffers) >= MAX_PARTS:
         return True
     here.buffers.append(buffer)
@@ -72,14 +71,13 @@ def set_aside(buffer: pickle.PickleBuffer) -> bool:
 
 
 def forget() -> None:
-    """The pickle in the making is begun anew."""
+    """Drop the buffers that were set aside, because pickling starts over."""
     if here.buffers:
         here.buffers = []
 
 
 def bring(client: _core.Client, body: bytes, more: Sequence[_core.SharedPart] = ()) -> bytes:
-    """``body`` with the parts that were set aside for it, once the cluster has them. ``more``
-    follow them."""
+    """Upload the buffers that were set aside. Return ``body`` with their parts and ``more``."""
     if not here.buffers and not more:
         return body
     buffers = take()

@@ -69,6 +69,9 @@ from .shutdown import MAX_PRINTED as MAX_PRINTED
 from .shutdown import Shutdown, close_with_process
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .._client.option_types import CallOptions
     from .._dashboard.server import LivePage
     from .._launch.attachment import Attachment
     from .._serialization.shipping.shipment import Shipment
@@ -520,7 +523,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         max_workers: int | None = None,
         initializer: Callable[..., object] | None = None,
         initargs: Sequence[Any] = (),
-        **options: Any,
+        **options: Unpack[CallOptions],
     ) -> Executor:
         """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
 

@@ -46,6 +46,9 @@ from .leadership import Callback, Callbacks, LeadershipRequest
 from .single import DOWN, ENDED, NAMES, SingleNode
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .._client.option_types import DecoratorOptions
     from ..history.events import EventLog
 
 C = TypeVar("C", bound=Callback)
@@ -312,7 +315,9 @@ class Node:
         self._register(name, pickled=pickle.dumps(copy.whole(), 5))
         self._registrations[name] = Registration(made._function, name, copy)
 
-    def task(self, fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
+    def task(
+        self, fn: Callable[..., Any] | None = None, /, **options: Unpack[DecoratorOptions]
+    ) -> Any:
         """``@node.task``: makes a function a task and registers it on this node."""
 
         def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:

@@ -31,6 +31,9 @@ from .group_access import GroupAccess
 from .single import NAMES
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .._client.option_types import DecoratorOptions
     from ..cluster import Cluster
     from ..history.events import EventLog
     from . import Node
@@ -144,7 +147,9 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         for node in self._nodes:
             node.register(name, fn)
 
-    def task(self, fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
+    def task(
+        self, fn: Callable[..., Any] | None = None, /, **options: Unpack[DecoratorOptions]
+    ) -> Any:
         """``@nodes.task``: makes a function a task and registers it on all nodes."""
 
         def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:

@@ -1,0 +1,55 @@
+"""Task options as keyword arguments, for type checkers. ``TaskOptions`` documents them."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import Any, TypedDict
+
+from .._base.durations import Duration
+from ..options import ExceptionClass, Limit
+
+
+class _SharedOptions(TypedDict, total=False):
+    name: str | None
+    retries: int
+    timeout: Duration | None
+    backoff: Duration
+    max_backoff: Duration | None
+    retry_on: ExceptionClass | Sequence[ExceptionClass] | None
+    no_retry_on: ExceptionClass | Sequence[ExceptionClass] | None
+    priority: int
+    codec: str | None
+    on_expired: str
+    delay: Duration
+    queue_timeout: Duration | None
+    deadline: Duration | None
+    keep: Duration | None
+    keep_arguments: bool
+    own_options: bool
+    key: str | None
+    on_duplicate: str
+    limit: Limit | None
+    after: Sequence[Any]
+    labels: Mapping[str, str] | None
+    resources: Mapping[str, float] | None
+    idempotent: bool
+    memory: float | None
+    run_in: str
+    traceparent: str | None
+
+
+class CallOptions(_SharedOptions, total=False):
+    """The arguments of ``options(...)`` and of an executor."""
+
+    task_id: uuid.UUID | str | bytes | None
+
+
+class DecoratorOptions(_SharedOptions, total=False):
+    """The arguments of ``@task(...)``."""
+
+    every: Duration | None
+    cron: str | None
+    tz: str | None
+    catch_up: str
+    overlap: str
