@@ -1,22 +1,30 @@
-"""The import structure of the package: old paths, pinned modules, and no cycles."""
+"""Old import paths, and the module names that pickles use."""
 
 from __future__ import annotations
 
 import ast
-import graphlib
 import importlib
 import importlib.util
+import json
+import os
 import pickle
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import hustings as hs
+from harness import ROOT
 from hustings._base.moved import MOVED
+
+COMPAT = ROOT / "tests" / "compat"
+RELEASED = {
+    module: names.split()
+    for module, names in json.loads((COMPAT / "modules-c6d17e6.json").read_text()).items()
+}
+"""The modules of that commit, each with the names that it defines at its top level."""
 
 PINNED = [
     "_portable",
@@ -33,19 +41,6 @@ PINNED = [
     "tasks",
 ]
 """Modules that stored tasks name. Nodes of the previous release must find them too."""
-
-TYPE_ONLY_BACK_EDGES = [
-    ("_client.current", "cluster"),  # current_cluster() returns a Cluster
-    ("cluster.shutdown", "cluster"),
-    ("_client.parent", "cluster"),
-    ("tasks", "_client.binding"),  # a task caches its binding to a cluster
-    ("_serialization.names", "_serialization.portable"),  # the main module of the running task
-    ("node.group", "node"),  # Node.start_all() returns a group of nodes
-    ("node.group_access", "node"),
-    ("replay", "history.events"),  # EventLog.replay() passes itself
-    ("replay.scenes", "history.events"),
-]
-"""The only imports that may close a cycle. They must be under ``if TYPE_CHECKING``."""
 
 
 @pytest.mark.parametrize("path", MOVED)
@@ -103,44 +98,49 @@ def test_what_stored_pickles_name_keeps_its_module_name(name: str) -> None:
     assert {getattr(module, x).__module__ for x in defined} == {f"hustings.{name}"}
 
 
-def imports_in(node: ast.AST, for_types: bool = False) -> Iterator[tuple[ast.stmt, bool]]:
-    """Yield all import statements below ``node``, and whether each is only for type checkers."""
-    if isinstance(node, (ast.Import, ast.ImportFrom)):
-        yield node, for_types
-    is_guard = isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING")
-    for child in ast.iter_child_nodes(node):
-        yield from imports_in(child, for_types or (is_guard and child in node.body))
+def test_every_released_module_is_found():
+    assert [name for name in RELEASED if importlib.util.find_spec(name) is None] == []
 
 
-def import_graph() -> set[tuple[str, str, bool]]:
-    """Return (importer, imported, only for type checkers) for all imports within the package.
-
-    Imports inside functions count. The implicit import of a module's parent package does not.
-    """
-    root = Path(hs.__file__).parent
-    files = {
-        ".".join(path.relative_to(root.parent).with_suffix("").parts): path
-        for path in root.rglob("*.py")
-    }
-    modules = {name.removesuffix(".__init__") for name in files} | {"hustings._core"}
-    edges = set()
-    for name, path in files.items():
-        for statement, for_types in imports_in(ast.parse(path.read_bytes())):
-            targets = [alias.name for alias in statement.names]
-            if isinstance(statement, ast.ImportFrom):
-                relative = "." * statement.level + (statement.module or "")
-                base = importlib.util.resolve_name(relative, name.rpartition(".")[0])
-                targets = [f"{base}.{x}" if f"{base}.{x}" in modules else base for x in targets]
-            importer = name.removesuffix(".__init__")
-            edges |= {(importer, target, for_types) for target in targets if target in modules}
-    return edges
+@pytest.mark.parametrize("name", PINNED)
+def test_a_pinned_module_keeps_its_released_names(name):
+    module = importlib.import_module(f"hustings.{name}")
+    names = [x for x in RELEASED[f"hustings.{name}"] if not x.startswith("_")]
+    assert [x for x in names if not hasattr(module, x)] == []
 
 
-def test_the_package_has_no_import_cycle() -> None:
-    edges = import_graph()
-    allowed = {(f"hustings.{a}", f"hustings.{b}", True) for a, b in TYPE_ONLY_BACK_EDGES}
-    assert allowed <= edges
-    sorter = graphlib.TopologicalSorter()
-    for importer, imported, _ in edges - allowed:
-        sorter.add(importer, imported)
-    sorter.prepare()  # raises CycleError, which lists the cycle
+@pytest.mark.parametrize(
+    "path", [x for x in MOVED if Path(hs.__path__[0], x.replace(".", "/") + ".py").is_file()]
+)
+def test_a_forwarding_file_works_as_the_first_import(path):
+    code = f"import hustings.{path}; print(hustings.{path}.__name__)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert done.stdout == f"hustings.{MOVED[path]}\n", done.stderr
+
+
+# Unlike a search of the bytes, the hook also sees pickles that are nested or compressed.
+AUDIT = """
+import pathlib, sys
+
+def note(event, args):
+    if event == "pickle.find_class" and args[0].startswith("hustings"):
+        with pathlib.Path(__file__).with_name("names").open("a") as file:
+            file.write(f"{args[0]} {args[1]}\\n")
+
+sys.addaudithook(note)
+"""
+
+
+@pytest.mark.parametrize("imports_script", ["0", "1"])
+def test_new_pickles_name_only_what_the_previous_release_has(tmp_path, imports_script):
+    (tmp_path / "sitecustomize.py").write_text(AUDIT)
+    path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
+    env = {**os.environ, "PYTHONPATH": path, "HUSTINGS_IMPORT_SCRIPT": imports_script}
+    command = [sys.executable, str(COMPAT / "pickled_calls.py")]
+    run = subprocess.run(command, env=env, capture_output=True, text=True, timeout=110)
+    assert run.returncode == 0, run.stdout + run.stderr
+    named = {tuple(line.split()) for line in (tmp_path / "names").read_text().splitlines()}
+    assert {(module, x) for module, x in named if x not in RELEASED.get(module, ())} == set()
+    expected = "_portable _unpickling exceptions names parts tasks options errors config scoring"
+    expected += " _client.members _local.failures"
+    assert {module for module, _ in named} >= {f"hustings.{x}" for x in expected.split()}

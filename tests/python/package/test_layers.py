@@ -1,0 +1,134 @@
+"""The structure of the package: layers that import in one direction, and no cycles."""
+
+from __future__ import annotations
+
+import ast
+import graphlib
+import importlib.util
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import hustings as hs
+from hustings._base.moved import MOVED
+
+LAYERS = [
+    "_core _base.durations",
+    "errors",
+    "_base _platform",
+    "_serialization",
+    "options config loads certs bench_tasks",
+    "history",
+    "replay viz.style history.events",  # EventLog.replay() makes a replay of itself
+    "_client future tasks",
+    "executor",
+    "_local",
+    "_launch",
+    "_dashboard integrations.notebook",  # Cluster.serve_page() and watch()
+    "cluster",
+    "_runner",  # a task submits through a Cluster
+    "context node testing",
+    "simulation",
+    "scenes viz",
+    "__init__",
+    # The programs that launchers start on other machines.
+    "_launch.host_node _launch.ssh_node _launch.slurm_job _launch.slurm_orders",
+    "cli integrations __main__",
+]
+"""A module imports only from its own row and earlier ones. The longest matching name counts."""
+ROWS = {name: row for row, names in enumerate(LAYERS) for name in names.split()}
+MAX_ENTRIES = 30
+
+TYPE_ONLY_BACK_EDGES = [
+    ("_client.current", "cluster"),  # current_cluster() returns a Cluster
+    ("cluster.shutdown", "cluster"),
+    ("_client.parent", "cluster"),
+    ("tasks", "_client.binding"),  # a task caches its binding to a cluster
+    ("_serialization.names", "_serialization.portable"),  # the main module of the running task
+    ("node.group", "node"),  # Node.start_all() returns a group of nodes
+    ("node.group_access", "node"),
+    ("replay", "history.events"),  # EventLog.replay() passes itself
+    ("replay.scenes", "history.events"),
+]
+"""The only imports that may close a cycle. They must be under ``if TYPE_CHECKING``."""
+
+
+def imports_in(node: ast.AST, for_types: bool = False) -> Iterator[tuple[ast.stmt, bool]]:
+    """Yield all import statements below ``node``, and whether each is only for type checkers."""
+    if isinstance(node, (ast.Import, ast.ImportFrom)):
+        yield node, for_types
+    is_guard = isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING")
+    for child in ast.iter_child_nodes(node):
+        yield from imports_in(child, for_types or (is_guard and child in node.body))
+
+
+def import_graph() -> set[tuple[str, str, bool]]:
+    """Return (importer, imported, only for type checkers) for all imports within the package.
+
+    Imports inside functions count. The implicit import of a module's parent package does not.
+    """
+    root = Path(hs.__file__).parent
+    files = {
+        ".".join(path.relative_to(root.parent).with_suffix("").parts): path
+        for path in root.rglob("*.py")
+    }
+    modules = {name.removesuffix(".__init__") for name in files} | {"hustings._core"}
+    edges = set()
+    for name, path in files.items():
+        for statement, for_types in imports_in(ast.parse(path.read_bytes())):
+            targets = [alias.name for alias in statement.names]
+            if isinstance(statement, ast.ImportFrom):
+                relative = "." * statement.level + (statement.module or "")
+                base = importlib.util.resolve_name(relative, name.rpartition(".")[0])
+                targets = [f"{base}.{x}" if f"{base}.{x}" in modules else base for x in targets]
+            importer = name.removesuffix(".__init__")
+            edges |= {(importer, target, for_types) for target in targets if target in modules}
+    return edges
+
+
+def test_the_package_has_no_import_cycle() -> None:
+    edges = import_graph()
+    allowed = {(f"hustings.{a}", f"hustings.{b}", True) for a, b in TYPE_ONLY_BACK_EDGES}
+    assert allowed <= edges
+    sorter = graphlib.TopologicalSorter()
+    for importer, imported, _ in edges - allowed:
+        sorter.add(importer, imported)
+    sorter.prepare()  # raises CycleError, which lists the cycle
+
+
+def row_of(module: str) -> int:
+    name = module.partition(".")[2] or "__init__"
+    name = MOVED.get(name, name)
+    matches = [x for x in ROWS if f"{name}.".startswith(f"{x}.")]
+    assert matches, f"{module} has no row in LAYERS"
+    return ROWS[max(matches, key=len)]
+
+
+def upward(edges: set[tuple[str, str, bool]]) -> set[tuple[str, str, bool]]:
+    allowed = {(f"hustings.{a}", f"hustings.{b}", True) for a, b in TYPE_ONLY_BACK_EDGES}
+    return {edge for edge in edges - allowed if row_of(edge[0]) < row_of(edge[1])}
+
+
+def test_layers_import_in_one_direction() -> None:
+    assert upward(import_graph()) == set()
+
+
+@pytest.mark.parametrize("for_types", [False, True])
+def test_an_import_of_the_runner_by_the_client_is_found(for_types: bool) -> None:
+    planted = {("hustings._client.submission", "hustings._runner.children", for_types)}
+    assert upward(planted) == planted
+
+
+def test_the_package_imports_no_forwarding_file() -> None:
+    assert {x for x in import_graph() if x[1].removeprefix("hustings.") in MOVED} == set()
+
+
+def test_the_top_of_the_package_has_few_entries_with_code() -> None:
+    root = Path(hs.__file__).parent
+    entries = {path.relative_to(root).parts[0].removesuffix(".py") for path in root.rglob("*.py")}
+    for name in entries & MOVED.keys():
+        assert len((root / f"{name}.py").read_text().splitlines()) < 10, f"{name} only forwards"
+    own = entries - MOVED.keys()
+    assert own <= ROWS.keys()
+    assert len(own) <= MAX_ENTRIES, sorted(own)
