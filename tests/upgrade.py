@@ -6,7 +6,8 @@ again while its feature level is held, and rises for good. Is anything lost?
 
 Three voters with disks, two workers, and a client of each release that submits all the time and
 writes down what it is told; tasks write down each of their starts. Counts the outcomes, and ends
-with exit code 1 if a task was lost, had two outcomes or did not succeed.
+with exit code 1 if a task was lost, had two outcomes or did not succeed. Before that, a client of
+each release sends pickled calls to a node of the other.
 """
 
 from __future__ import annotations
@@ -132,6 +133,22 @@ def take(step: Step, nemesis: Nemesis, tasks: int) -> Iterator[str]:
         yield f"{step.name}: the level is {now}, and was held at {step.held}"
 
 
+def send_pickles(client: str, node: str, folder: Path) -> Iterator[str]:
+    """Sends pickled calls from one interpreter to a node of another; yields what went wrong."""
+    folder.mkdir()
+    group = Group(Spec(folder=folder, voters=1, options=["--allow-pickle", "--allow-threads"]))
+    group.nodes[0].command[0] = node
+    with group:
+        command = [client, str(ROOT / "tests" / "compat" / "pickled_calls.py"), *group.places]
+        for imports_script in ("0", "1"):
+            environment = {**os.environ, "HUSTINGS_IMPORT_SCRIPT": imports_script}
+            code = subprocess.run(command, env=environment, timeout=600).returncode
+            what = f"pickled calls {folder.name}, HUSTINGS_IMPORT_SCRIPT={imports_script}"
+            print(f"{what}: {'failed' if code else 'ok'}", flush=True)
+            if code:
+                yield f"{what}: exit code {code}"
+
+
 def run(old: str, new: str, folder: Path, rate: float, tasks: int) -> list[str]:
     """The whole way; returns what went wrong."""
     rows = folder / "rows"
@@ -208,7 +225,11 @@ def main() -> int:
     old = options.old or build(options.commit)
     print(f"from {release(old)}\nto   {release(options.new)}", flush=True)
     folder = Path(tempfile.mkdtemp(prefix="hustings-upgrade-"))
-    problems = run(old, options.new, folder, options.rate, -(-options.tasks // STEPS))
+    problems = [
+        *send_pickles(old, options.new, folder / "old-to-new"),
+        *send_pickles(options.new, old, folder / "new-to-old"),
+    ]
+    problems += run(old, options.new, folder, options.rate, -(-options.tasks // STEPS))
     if problems:
         print("BROKEN: " + "; ".join(problems) + f"\nhistory and logs are in {folder}")
         return 1
