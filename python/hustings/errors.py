@@ -68,7 +68,6 @@ or submit the same ``task_id`` again, which never makes a second task.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable
 from concurrent.futures import CancelledError
 
@@ -403,6 +402,8 @@ class RemoteTraceback(Exception):
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """``"; did you mean 'x'?"`` for the nearest of ``known``, or an empty text."""
+    import difflib  # not at the top, so that runners start quickly
+
     close = difflib.get_close_matches(word, list(known), n=1)
     return f"; did you mean {close[0]!r}?" if close else ""
 
