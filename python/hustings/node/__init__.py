@@ -43,6 +43,7 @@ from ..options import check_labels, check_resources
 from ..tasks import Task, as_task, task
 from .group import NodeGroup
 from .leadership import Callback, Callbacks, LeadershipRequest
+from .leadership import Leadership as Leadership
 from .single import DOWN, ENDED, NAMES, SingleNode
 
 if TYPE_CHECKING:
