@@ -81,7 +81,8 @@ def bring(client: _core.Client, body: bytes, more: Sequence[_core.SharedPart] = 
     if not here.buffers and not more:
         return body
     buffers = take()
-    is_taken = len(buffers) <= FEW_PARTS or client.status()["feature_level"] >= 3
+    level = _core.FEATURE_LEVELS["ManyParts"]
+    is_taken = len(buffers) <= FEW_PARTS or client.status()["feature_level"] >= level
     parts = _share_all(client, buffers) if is_taken else None
     payload = Payload(pickle.dumps(_Whole(body, buffers), 5) if parts is None else body)
     payload.parts = [*(parts or ()), *more]

@@ -527,7 +527,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(_wrap("paused", f"{name}: {count} waiting"))
     if dated := [m for m in now.members if m.certificate_expires_at]:
         print(_wrap("certs", _first_expiry(dated)))
-    if leader is not None and status["feature_level"] > 1 and (known := cluster.schedules()):
+    has_schedules = status["feature_level"] >= _core.FEATURE_LEVELS["Schedules"]
+    if leader is not None and has_schedules and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
         if ahead := [x["name"] for x in cluster._client.schedules() if x["is_ahead"]]:
             why = "runs are left out, since the clock was set back; pause and resume to end that"

@@ -24,6 +24,7 @@ from pathlib import Path
 from types import CellType, CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ... import _core
 from ...errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
 from .. import codec, parts, unpickling
 from ..names import here, is_installed, is_named, reference_of
@@ -34,7 +35,6 @@ from .reach import globals_behind
 from .watch import ABSENT, GlobalsWatch, begin_loop, warn
 
 if TYPE_CHECKING:
-    from ... import _core
 
 MAX_IMPORTED_BYTES = 1 << 30
 """Larger data at the top of a script is not sent: tasks use what its import makes, or fail."""
@@ -42,7 +42,7 @@ MAX_INLINE_BYTES = 128 << 20
 """The same, where the data can only travel inside of the function."""
 LAST_RESORT_BYTES = 512 << 10
 """The same, after a cluster has refused the data as too large."""
-PIECES_LEVEL = 4
+PIECES_LEVEL = _core.FEATURE_LEVELS["SharedGlobals"]
 """From this feature level on, runners take large globals from the shared parts of a call."""
 IMPORT_VARIABLE = "HUSTINGS_IMPORT_SCRIPT"
 """If it is 0, runners do not import the script."""

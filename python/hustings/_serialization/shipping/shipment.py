@@ -20,7 +20,7 @@ from ..portable import PortableFunction
 from . import bundle, packages
 from .project import Project
 
-LEVEL = 6
+LEVEL = _core.FEATURE_LEVELS["Bundles"]
 """The feature level from which nodes take bundles."""
 _STATUS_TIMEOUT_S = 1.0
 _RAISED_S = 2.0
