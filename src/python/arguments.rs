@@ -102,7 +102,7 @@ pub(super) fn parse_node(py: Python<'_>, field: &str, text: &str) -> PyResult<No
 /// Reads a duration: seconds, a `timedelta`, or text such as `"15m"`.
 pub(super) fn seconds(value: &Bound<'_, PyAny>) -> PyResult<f64> {
     value.extract().or_else(|_: PyErr| {
-        let durations = value.py().import("hustings._durations")?;
+        let durations = value.py().import("hustings._base.durations")?;
         durations.call_method1("as_seconds", ("timeout", value))?.extract()
     })
 }

@@ -484,8 +484,9 @@ impl Future {
     fn as_future<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
         this.check(py)?;
-        let class =
-            py.import(intern!(py, "hustings._std_future"))?.getattr(intern!(py, "StdFuture"))?;
+        let class = py
+            .import(intern!(py, "hustings._client.std_future"))?
+            .getattr(intern!(py, "StdFuture"))?;
         let std_future = class.call0()?;
         if this.handle.settled().is_some() {
             this.fill_std(py, &std_future)?;
@@ -533,7 +534,7 @@ impl Future {
     fn _repr_html_<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let state = self.handle.phase().as_str();
         let row = (self.task_id(), state, self.node_name(), self.attempt());
-        py.import("hustings._client.members")?.getattr("future_card")?.call1(row)
+        py.import("hustings.history.members")?.getattr("future_card")?.call1(row)
     }
 
     fn __repr__(&self) -> String {
@@ -556,7 +557,7 @@ fn unsettled(home: &Home, handle: &Handle, waited: Duration) -> Error {
 }
 
 fn cancelled(py: Python<'_>) -> PyErr {
-    let codec = py.import(intern!(py, "hustings.codec"));
+    let codec = py.import(intern!(py, "hustings._serialization.codec"));
     match codec.and_then(|codec| codec.call_method0(intern!(py, "cancellation"))) {
         Ok(exception) => PyErr::from_value(exception),
         Err(error) => error,

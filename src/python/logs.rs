@@ -20,7 +20,7 @@ impl LogThread {
         let mut thread = lock(&self.thread);
         if thread.is_none() {
             LOGBOOK.open();
-            let builder = std::thread::Builder::new().name("hustings-logs".into());
+            let builder = std::thread::Builder::new().name("hustings._base.logs".into());
             *thread = builder.spawn(run).ok();
             if thread.is_none() {
                 LOGBOOK.close();
@@ -55,7 +55,7 @@ fn hand_over(py: Python<'_>, page: Page) -> PyResult<()> {
     for line in page.lines {
         lines.append(row(py, line)?)?;
     }
-    let deliver = py.import(intern!(py, "hustings.logs"))?.getattr(intern!(py, "deliver"))?;
+    let deliver = py.import(intern!(py, "hustings._base.logs"))?.getattr(intern!(py, "deliver"))?;
     deliver.call1((lines, page.dropped)).map(drop)
 }
 

@@ -120,7 +120,7 @@ MOVED = {
     "watch": "integrations.notebook",
     "workloads": "simulation.workloads",
 }
-"""Old and present path of each, below ``hustings``. Paths that tasks or the extension use also
+"""Old and present path of each, below ``hustings``. Paths that stored pickles name also
 have a forwarding file, which is quicker to import than this module."""
 _OLD_PACKAGES = ("hustings._capture", "hustings._shipping")
 

@@ -1,4 +1,4 @@
-"""The extension imports this module by name. It forwards to ``history.members``."""
+"""Stored pickles name this module. It forwards to ``history.members``."""
 
 import sys
 

@@ -205,7 +205,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
             Err(_) => (PyBytes::new(self.body.py(), content), 0),
         };
         let arguments = (body, start, content.len(), of == kind::ARROW_TABLE);
-        self.body.py().import("hustings._arrow")?.call_method1("loads", arguments)
+        self.body.py().import("hustings._serialization.arrow")?.call_method1("loads", arguments)
     }
 
     fn take(&mut self, count: usize) -> PyResult<&'a [u8]> {

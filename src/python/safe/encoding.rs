@@ -301,7 +301,7 @@ impl<'py> Encoder<'py> {
 
     /// Encodes Arrow data in its own stream format, which can be read without a copy.
     fn columns(&mut self, of: i8, value: &Bound<'py, PyAny>) -> Done {
-        let arrow = value.py().import("hustings._arrow")?;
+        let arrow = value.py().import("hustings._serialization.arrow")?;
         if let Some(why) = arrow.call_method1("problem", (value,))?.extract::<Option<String>>()? {
             return Err(Refused::value(format!("{why}; {REMEDY}")));
         }

@@ -22,7 +22,7 @@ from contextlib import suppress
 from importlib.util import decode_source
 from pathlib import Path
 from types import CellType, CodeType, FunctionType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ... import _core
 from ...errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
@@ -33,8 +33,6 @@ from . import changes, digest
 from .main_guard import Imported, as_imported
 from .reach import globals_behind
 from .watch import ABSENT, GlobalsWatch, begin_loop, warn
-
-if TYPE_CHECKING:
 
 MAX_IMPORTED_BYTES = 1 << 30
 """Larger data at the top of a script is not sent: tasks use what its import makes, or fail."""
