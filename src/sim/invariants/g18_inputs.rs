@@ -69,6 +69,7 @@ impl Inputs {
             match change {
                 Change::Submitted { spec } => {
                     self.entered.insert(spec.id);
+                    self.excuse_supplied(spec.id, entry);
                     let inputs = self.waits.get(&spec.id).map_or(&[][..], Vec::as_slice);
                     let bad = |input: &&TaskId| self.is_bad(**input);
                     doomed.extend(inputs.iter().find(bad).map(|input| (spec.id, *input)));
@@ -91,6 +92,19 @@ impl Inputs {
         }
         flaws.extend(doomed.into_iter().filter_map(|pair| self.judge(pair, entry)));
         flaws
+    }
+
+    /// A task does not wait for the inputs whose values its client has sent along. A recovery may have taken their ends
+    /// from the log.
+    fn excuse_supplied(&mut self, task: TaskId, entry: &LogEntry<'_>) {
+        let Some(waits) = self.waits.get_mut(&task) else { return };
+        for command in &entry.batch.commands {
+            let Command::Submit { spec, .. } = command else { continue };
+            for input in spec.inputs.iter().filter(|input| spec.id == task && input.has_come) {
+                waits.retain(|awaited| *awaited != input.task);
+                self.followers.entry(input.task).or_default().retain(|other| *other != task);
+            }
+        }
     }
 
     /// How did the task end whose input has failed or was cancelled?
