@@ -29,16 +29,20 @@ pub struct LogClock {
 impl LogClock {
     /// Notes the time of the log. A follower does so too, since it may lead next.
     pub(super) fn see(&mut self, now: MonotonicTime, state: &ClusterState) {
-        let logged = (state.clock_ms(), state.wall_offset_ms());
+        self.see_entry(now, (state.clock_ms(), state.wall_offset_ms()));
+    }
+
+    fn see_entry(&mut self, now: MonotonicTime, logged: (u64, i64)) {
         if logged == self.logged {
             return;
         }
         // An entry may be seen long after it was written, for example after a suspend, and the earlier estimate is
-        // better then. It is given up as the log advances, so that a fast clock gains nothing for long, and at once if
-        // the offset shows that the leader counts time differently.
+        // better then. Its lead is given up as later entries advance the log, so that a fast clock gains nothing for
+        // long, and at once if the offset shows that the leader counts time differently.
         let progress = logged.0.saturating_sub(self.logged.0);
+        let given_up = progress.min(self.estimate.0 - self.logged.0);
         let is_comparable = self.logged.0 > 0 && logged.1 == self.logged.1;
-        let earlier = if is_comparable { self.estimated(now).saturating_sub(progress) } else { 0 };
+        let earlier = if is_comparable { self.estimated(now) - given_up } else { 0 };
         (self.logged, self.estimate) = (logged, (logged.0.max(earlier), now));
     }
 
@@ -89,5 +93,30 @@ impl LogClock {
     /// Converts a time of the log to the wall clock, for people and user code.
     pub fn on_the_wall(&self, at_ms: u64) -> u64 {
         at_ms.saturating_add_signed(self.offset_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> MonotonicTime {
+        MonotonicTime(ms * 1_000)
+    }
+
+    #[test]
+    fn a_suspend_counts_whole_although_an_entry_was_under_way() {
+        let mut clock = LogClock::default();
+        clock.see_entry(at(1_000), (1_000, 0));
+        // Written after an idle minute, and applied after a suspend of ten seconds.
+        clock.see_entry(at(71_000), (61_000, 0));
+        assert_eq!(clock.estimated(at(71_000)), 71_000);
+    }
+
+    #[test]
+    fn the_lead_of_a_fast_clock_does_not_add_up() {
+        let mut clock = LogClock::default();
+        (1..=100).for_each(|entry| clock.see_entry(at(entry * 150), (entry * 100, 0)));
+        assert_eq!(clock.estimated(at(15_000)), 10_050);
     }
 }
