@@ -79,6 +79,10 @@ impl<F: Future> Session<F> {
 
     fn on_outcome(&mut self, message: pb::Outcome) {
         let Some(id) = TaskId::from_bytes(&message.task_id) else { return };
+        if self.table.may_conflict(id) {
+            // This may be a second copy of the earlier task's outcome.
+            return self.on_unknown(id);
+        }
         // Skip outcomes of a kind that this version does not know; a newer client may ask for them.
         let Ok(outcome) = Outcome::from_proto(message.result) else { return };
         let blob = if let Outcome::Value(Payload { blob, .. }) = outcome { blob } else { None };

@@ -202,6 +202,12 @@ impl<F: Future> Table<F> {
         joined.into_iter().chain([id]).filter_map(|id| self.remove(id)).collect()
     }
 
+    /// True if the task has no answer yet, and an earlier one with its id had other content.
+    pub(super) fn may_conflict(&self, id: TaskId) -> bool {
+        let Some(task) = self.get(id).and_then(|entry| entry.task.as_deref()) else { return false };
+        self.finished.get(&id).is_some_and(|(_, digest)| digest.is_none_or(|it| !it.matches(task)))
+    }
+
     /// Forgets a finished future, so that it is not taken for the task that has its id.
     pub(super) fn forget(&mut self, id: TaskId) {
         self.finished.remove(&id);

@@ -81,6 +81,27 @@ fn an_answer_that_its_outcome_overtook_is_not_taken_for_the_next_submission() {
 }
 
 #[test]
+fn a_second_copy_of_an_outcome_does_not_settle_another_call_with_its_id() {
+    let outcome = || {
+        let result = Some(crate::task::Outcome::Cancelled.to_proto());
+        let outcome = pb::Outcome { task_id: wire::id_bytes(ID), result, ..Default::default() };
+        Event::Outcomes(pb::OutcomesResponse { outcomes: vec![outcome], ..Default::default() })
+    };
+    let mut session = connected();
+    submit(&mut session, ID, "first");
+    assert!(session.flush_tasks().is_some());
+    step(&mut session, START, accepted(ID));
+    assert_eq!(step(&mut session, START, outcome()).len(), 1);
+    submit(&mut session, ID, "second");
+    assert!(session.flush_tasks().is_some());
+    assert!(step(&mut session, START, outcome()).is_empty());
+    // The cluster had forgotten the first call, so the outcome was that of the second.
+    step(&mut session, START, accepted(ID));
+    assert_eq!(session.flush_ids().unwrap().follow, wire::ids_bytes(&[ID]));
+    assert_eq!(step(&mut session, START, outcome()).len(), 1);
+}
+
+#[test]
 fn a_conflict_does_not_refuse_the_next_submission_of_its_id() {
     let mut session = connected();
     let _refused = submit(&mut session, ID, "wrong");

@@ -28,6 +28,8 @@ pub enum Input {
     LeadLost(Option<LeaderHint>),
     /// A client opened its Submit stream.
     SubmitOpened(SessionId, u64, SubmitOutbox),
+    /// A batch from the Submit stream with this number; ignored if the stream was replaced.
+    Submitted(u64, Event),
     /// A client opened its Outcomes stream.
     OutcomesOpened(SessionId, u64, OutcomesOutbox),
     /// A slow client took a message of outcomes.

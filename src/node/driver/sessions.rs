@@ -11,6 +11,7 @@ use crate::platform::spawn;
 use crate::proto as pb;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Finished, Progress, ToClient};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -39,13 +40,41 @@ pub(crate) type OutcomesOutbox = Outbox<pb::OutcomesResponse>;
 #[derive(Default)]
 pub(crate) struct Sessions {
     open: BTreeMap<SessionId, Session>,
+    /// Submissions of ended streams. Their answers are dropped: on a later stream, the client could take one for the
+    /// answer to another submission of that id.
+    abandoned: Counts<(SessionId, TaskId)>,
+}
+
+/// How many answers are due for each key.
+struct Counts<K>(BTreeMap<K, u32>);
+
+impl<K> Default for Counts<K> {
+    fn default() -> Self {
+        Counts(BTreeMap::new())
+    }
+}
+
+impl<K: Ord> Counts<K> {
+    fn add(&mut self, key: K, count: u32) {
+        *self.0.entry(key).or_default() += count;
+    }
+
+    /// Returns false if none is due.
+    fn take_one(&mut self, key: K) -> bool {
+        let Entry::Occupied(mut count) = self.0.entry(key) else { return false };
+        *count.get_mut() -= 1;
+        if *count.get() == 0 {
+            count.remove();
+        }
+        true
+    }
 }
 
 #[derive(Default)]
 struct Session {
     submit: Option<(u64, SubmitOutbox)>,
-    /// Number of tasks on the Submit stream without an answer.
-    owed: usize,
+    /// Tasks on the Submit stream without an answer.
+    owed: Counts<TaskId>,
     /// The client sends no more tasks; its stream ends after the last answer.
     half_closed: bool,
     outcomes: Option<(u64, OutcomesOutbox)>,
@@ -64,24 +93,32 @@ impl Sessions {
     /// Opens a client's Submit stream; `stream` is its number.
     pub(crate) fn open_submit(&mut self, id: SessionId, stream: u64, outbox: SubmitOutbox) {
         let session = self.open.entry(id).or_default();
+        if !session.submits_on(stream) {
+            session.abandon(id, &mut self.abandoned);
+        }
         let before = session.submit.replace((stream, outbox));
         end(before.filter(|(old, _)| *old != stream && !session.half_closed), replaced());
-        (session.owed, session.half_closed) = (0, false);
+        session.half_closed = false;
     }
 
-    /// Counts `count` received tasks, which need one answer each.
-    pub(crate) fn owe(&mut self, id: SessionId, count: usize) {
-        if let Some(session) = self.open.get_mut(&id) {
-            session.owed += count;
-        }
+    /// Notes received tasks, which need one answer each. Returns false if their stream has ended; the client sends them
+    /// again on the next one.
+    pub(crate) fn owe(
+        &mut self,
+        id: SessionId,
+        stream: u64,
+        tasks: impl IntoIterator<Item = TaskId>,
+    ) -> bool {
+        let Some(session) = self.open.get_mut(&id).filter(|it| it.submits_on(stream)) else {
+            return false;
+        };
+        tasks.into_iter().for_each(|task| session.owed.add(task, 1));
+        true
     }
 
     /// The client sends no more tasks, but waits for the answers.
     pub(crate) fn half_close(&mut self, id: SessionId, stream: u64) {
-        let session = self.open.get_mut(&id);
-        if let Some(session) =
-            session.filter(|s| s.submit.as_ref().is_some_and(|(s, _)| *s == stream))
-        {
+        if let Some(session) = self.open.get_mut(&id).filter(|it| it.submits_on(stream)) {
             session.half_closed = true;
         }
     }
@@ -101,7 +138,7 @@ impl Sessions {
     /// Closes a stream. Returns true if the client has none left.
     pub(crate) fn close(&mut self, id: SessionId, stream: u64) -> bool {
         let Some(session) = self.open.get_mut(&id) else { return true };
-        if session.submit.as_ref().is_some_and(|(s, _)| *s == stream) {
+        if session.submits_on(stream) {
             session.submit = None;
         }
         if session.outcomes.as_ref().is_some_and(|(s, _)| *s == stream) {
@@ -109,6 +146,7 @@ impl Sessions {
         }
         let last = session.submit.is_none() && session.outcomes.is_none();
         if last {
+            session.abandon(id, &mut self.abandoned);
             self.open.remove(&id);
         }
         last
@@ -117,26 +155,30 @@ impl Sessions {
     /// Ends all streams because this node no longer leads. Clients look for the new leader and try `to` first, if it is
     /// given.
     pub(crate) fn cut_all(&mut self, to: Option<&LeaderHint>) {
-        for (_, session) in std::mem::take(&mut self.open) {
+        for session in std::mem::take(self).open.into_values() {
             end(session.submit, moved(to));
             end(session.outcomes, moved(to));
         }
     }
 
     /// Queues a message for a client.
-    pub(crate) fn send(&mut self, id: SessionId, message: ToClient) {
+    pub(crate) fn send(&mut self, id: SessionId, mut message: ToClient) {
+        match &mut message {
+            ToClient::Accepted(tasks) => tasks.retain(|task| self.count_answer(id, *task)),
+            ToClient::Joined { task, .. } | ToClient::Rejected { task, .. }
+                if !self.count_answer(id, *task) =>
+            {
+                return;
+            }
+            _ => {}
+        }
         let Some(session) = self.open.get_mut(&id) else { return };
         match message {
-            ToClient::Accepted(tasks) => {
-                session.owed = session.owed.saturating_sub(tasks.len());
-                session.accepted.extend(tasks);
-            }
+            ToClient::Accepted(tasks) => session.accepted.extend(tasks),
             ToClient::Joined { task, existing } => {
-                session.owed = session.owed.saturating_sub(1);
                 session.joined.push(wire::joined_out(task, existing));
             }
             ToClient::Rejected { task, refusal } => {
-                session.owed = session.owed.saturating_sub(1);
                 session.rejected.push(wire::rejection_out(task, &refusal));
             }
             ToClient::Outcomes(finished) => session.finished.extend(finished),
@@ -148,6 +190,17 @@ impl Sessions {
             }
             ToClient::Unknown(tasks) => session.unknown.extend(tasks),
         }
+    }
+
+    /// Returns false if the answer is for a stream that has ended.
+    fn count_answer(&mut self, id: SessionId, task: TaskId) -> bool {
+        if self.abandoned.take_one((id, task)) {
+            return false;
+        }
+        if let Some(session) = self.open.get_mut(&id) {
+            session.owed.take_one(task);
+        }
+        true
     }
 
     /// The client has read a message of outcomes.
@@ -168,6 +221,7 @@ impl Sessions {
             session.await_room(*id, driver);
             let is_open = session.submit.is_some() || session.outcomes.is_some();
             if !is_open {
+                session.abandon(*id, &mut self.abandoned);
                 // The leader would protect the large results of this client for ever. No stream has this number.
                 driver.tell(Input::StreamClosed(*id, u64::MAX));
             }
@@ -196,6 +250,18 @@ fn unread(limit: usize, what: &str) -> Status {
 }
 
 impl Session {
+    fn submits_on(&self, stream: u64) -> bool {
+        self.submit.as_ref().is_some_and(|(open, _)| *open == stream)
+    }
+
+    /// Gives up the answers for the last Submit stream.
+    fn abandon(&mut self, id: SessionId, abandoned: &mut Counts<(SessionId, TaskId)>) {
+        for (task, count) in std::mem::take(&mut self.owed).0 {
+            abandoned.add((id, task), count);
+        }
+        (self.accepted, self.joined, self.rejected) = Default::default();
+    }
+
     fn flush_submit(&mut self) {
         if self.accepted.is_empty() && self.rejected.is_empty() && self.joined.is_empty() {
             return self.end_submit();
@@ -215,7 +281,7 @@ impl Session {
 
     /// Ends the stream after the last answer. Messages in the channel are still sent.
     fn end_submit(&mut self) {
-        if self.half_closed && self.owed == 0 {
+        if self.half_closed && self.owed.0.is_empty() {
             self.submit = None;
         }
     }
@@ -320,6 +386,26 @@ mod tests {
         sessions.open_outcomes(ID, 4, mpsc::channel(1).0);
         assert!(last_word(answers).await.contains("another stream"));
         assert!(last_word(outcomes).await.contains("another stream"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_gets_only_the_answers_to_its_own_submissions() {
+        for closes_first in [false, true] {
+            let (mut sessions, (driver, _heard)) = (Sessions::default(), DriverHandle::new("n1"));
+            let (task, (submit, mut answers)) = (TaskId(1), mpsc::channel(2));
+            sessions.open_submit(ID, 1, mpsc::channel(1).0);
+            assert!(sessions.owe(ID, 1, [task]));
+            if closes_first {
+                sessions.close(ID, 1);
+            }
+            sessions.open_submit(ID, 2, submit);
+            assert!(!sessions.owe(ID, 1, [task]) && sessions.owe(ID, 2, [task]));
+            for is_own in [false, true] {
+                sessions.send(ID, ToClient::Accepted(vec![task]));
+                sessions.flush(&driver);
+                assert_eq!(answers.try_recv().is_ok(), is_own);
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -239,6 +239,14 @@ impl TaskLoop {
             Input::SubmitOpened(session, stream, outbox) => {
                 self.sessions.open_submit(session, stream, outbox);
             }
+            Input::Submitted(stream, event) => {
+                if let Event::FromClient { session, message: FromClient::Submit { tasks, .. } } =
+                    &event
+                    && self.sessions.owe(*session, stream, tasks.iter().map(|task| task.asked_as()))
+                {
+                    self.handle(event);
+                }
+            }
             Input::OutcomesOpened(session, stream, outbox) => {
                 self.sessions.open_outcomes(session, stream, outbox);
             }
@@ -268,9 +276,7 @@ impl TaskLoop {
     pub(super) fn handle(&mut self, event: Event) {
         let now = self.host.clock.now();
         let follows_voters = matches!(event, Event::VotersChanged { .. });
-        if let Event::FromClient { session, message: FromClient::Submit { tasks, .. } } = &event {
-            self.sessions.owe(*session, tasks.len());
-        } else if let Event::Applied { index, changes } = &event {
+        if let Event::Applied { index, changes } = &event {
             self.follow_values(*index, changes);
         } else if let Event::AttemptEnded(Ended { report: Report::NotLoaded(why), .. }) = &event {
             self.attempts.log_not_loaded(now, why);

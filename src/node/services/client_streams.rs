@@ -130,7 +130,7 @@ impl ClientStreams {
                     break;
                 }
             }
-            self.driver.handle(event);
+            self.driver.tell(Input::Submitted(stream, event));
             self.driver.tell(Input::Permit(permit));
         }
         if let Some(session) = open {

@@ -35,6 +35,7 @@ pub(super) struct Streams {
     world: Arc<World>,
     place: Place,
     session: SessionId,
+    submit_stream: u64,
     tasks: UnboundedSender<Input>,
     ids: UnboundedSender<Input>,
     to_client: ToClient,
@@ -59,10 +60,10 @@ impl Streams {
             chance: SeededRng::seeded(chance.draw()),
         };
         let (to_client, events) = unbounded_channel();
-        let (stream, (outbox, answers)) = (world.number(), mpsc::channel(OUTBOX));
+        let (submit_stream, (outbox, answers)) = (world.number(), mpsc::channel(OUTBOX));
         let tasks = direction().carry_to_node(
-            Input::SubmitOpened(session, stream, outbox),
-            Input::StreamClosed(session, stream),
+            Input::SubmitOpened(session, submit_stream, outbox),
+            Input::StreamClosed(session, submit_stream),
         );
         spawn(direction().carry_to_client(answers, Event::Answers, to_client.clone()));
         let (stream, (outbox, outcomes)) = (world.number(), mpsc::channel(OUTBOX));
@@ -76,6 +77,7 @@ impl Streams {
             world,
             place,
             session,
+            submit_stream,
             tasks,
             ids,
             to_client,
@@ -97,7 +99,10 @@ impl Streams {
             let _ = self.to_client.send(Some(accepted(&ids)));
         }
         let message = FromClient::Submit { functions: functions.collect(), tasks };
-        let _ = self.tasks.send(Input::Core(messages::Event::FromClient { session, message }));
+        let _ = self.tasks.send(Input::Submitted(
+            self.submit_stream,
+            messages::Event::FromClient { session, message },
+        ));
         ids.into_iter()
     }
 
