@@ -14,13 +14,14 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
+from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 
 from . import _core
 from ._base.imports import asyncio
 from ._base.tracing import pinned
 from ._client.binding import Send
 from ._client.current import current_cluster
+from ._client.option_types import CallOptions, Unpack
 from ._client.std_future import StdFuture
 from ._client.submission import BaseCluster, Submission
 from ._platform.processes import after_fork
@@ -30,11 +31,6 @@ from ._serialization.capture.watch import begin_loop
 from .errors import ConfigError, QueueFullError
 from .future import Deadline, check_map, chunks
 from .tasks import Task, chunked
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from ._client.option_types import CallOptions
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -29,16 +29,14 @@ from typing import (
 
 from ._base.imports import asyncio
 from ._client.current import current_cluster, has_local_cluster
+from ._client.option_types import CallOptions, DecoratorOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
 from ._serialization.names import find, is_one_line, named, reference_of, unwrap
 from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._client.binding import Bound
-    from ._client.option_types import CallOptions, DecoratorOptions
     from ._client.stream import Stream
     from ._core import Future
     from ._serialization.capture.script import CallPacker

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from . import _core, cluster
 from ._base.durations import MAX_S, Duration, as_seconds
 from ._client import current
+from ._client.option_types import CallOptions, Unpack
 from ._client.registry import check_modules, import_tasks
 from ._client.stream import Stream
 from ._client.submission import BaseCluster
@@ -36,9 +37,6 @@ from .errors import ConfigError, StoppedError, WaitTimeoutError
 from .future import Deadline
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from ._client.option_types import CallOptions
     from .executor import Executor
 
 MAX_SKIP_S = MAX_S

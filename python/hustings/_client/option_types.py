@@ -2,12 +2,25 @@
 
 from __future__ import annotations
 
+import sys
 import uuid
 from collections.abc import Mapping, Sequence
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from .._base.durations import Duration
 from ..options import ExceptionClass, Limit
+
+if sys.version_info >= (3, 11):
+    from typing import Unpack as Unpack
+elif TYPE_CHECKING:
+    from typing_extensions import Unpack as Unpack
+else:
+
+    class Unpack:
+        """Lets ``typing.get_type_hints`` work without a dependency on ``typing_extensions``."""
+
+        def __class_getitem__(cls, options: type) -> Any:
+            return Any
 
 
 class _SharedOptions(TypedDict, total=False):

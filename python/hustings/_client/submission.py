@@ -9,7 +9,7 @@ import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import BuiltinFunctionType, FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
@@ -31,13 +31,9 @@ from . import parent
 from .binding import CALL_CARRIED as CALL_CARRIED
 from .binding import Bound, NamedCall, Shipping
 from .binding import Send as Send
+from .option_types import CallOptions, Unpack
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from .option_types import CallOptions
 
 R = TypeVar("R")
 

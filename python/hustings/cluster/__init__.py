@@ -21,6 +21,7 @@ from .._base.imports import asyncio
 from .._client import current, parent, selection
 from .._client.current import current_cluster
 from .._client.current import has_opened_cluster as has_opened_cluster
+from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, warn_of_undeclared
 from .._client.stream import Stream
 from .._client.submission import BaseCluster, Submission
@@ -69,9 +70,6 @@ from .shutdown import MAX_PRINTED as MAX_PRINTED
 from .shutdown import Shutdown, close_with_process
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from .._client.option_types import CallOptions
     from .._dashboard.server import LivePage
     from .._launch.attachment import Attachment
     from .._serialization.shipping.shipment import Shipment

@@ -19,6 +19,7 @@ from .. import _core, certs
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._client.kept_tasks import KeptTasks
+from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, own_options
 from .._local.arguments import MAX_SLOTS as MAX_SLOTS
@@ -47,9 +48,6 @@ from .leadership import Leadership as Leadership
 from .single import DOWN, ENDED, NAMES, SingleNode
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from .._client.option_types import DecoratorOptions
     from ..history.events import EventLog
 
 C = TypeVar("C", bound=Callback)

@@ -18,6 +18,7 @@ from .. import _core
 from .._base.durations import Duration
 from .._client import current
 from .._client.kept_tasks import KeptTasks
+from .._client.option_types import DecoratorOptions, Unpack
 from .._local.controller import FaultController, FaultMethods
 from .._local.faults import LinkFaults
 from .._local.resolver import AnyNode
@@ -31,9 +32,6 @@ from .group_access import GroupAccess
 from .single import NAMES
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from .._client.option_types import DecoratorOptions
     from ..cluster import Cluster
     from ..history.events import EventLog
     from . import Node

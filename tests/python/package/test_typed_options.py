@@ -5,6 +5,7 @@ import subprocess
 import sys
 from typing import get_type_hints
 
+import hustings as hs
 from harness import ROOT
 from hustings._client.option_types import CallOptions, DecoratorOptions
 from hustings._client.schedules import WORDS
@@ -26,6 +27,11 @@ def test_the_typed_options_are_those_that_tasks_have():
     declared = get_type_hints(TaskOptions) | {"name": str | None}
     assert get_type_hints(CallOptions) == declared
     assert set(get_type_hints(DecoratorOptions)) == {*declared, *WORDS} - {"task_id"}
+
+
+def test_programs_can_read_the_annotations():
+    for function in (hs.task, hs.Task.options, hs.Cluster.options):
+        assert "options" in get_type_hints(function)
 
 
 def test_mypy_finds_a_misspelled_option_and_a_wrong_type(tmp_path):
