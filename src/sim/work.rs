@@ -22,7 +22,7 @@ pub(crate) const MAX_CLIENTS: usize = 64;
 /// Nodes that run tasks and do not vote.
 pub(crate) const MAX_WORKERS: usize = 10_000;
 /// Bytes of a simulated task's arguments.
-const MAX_ARGUMENTS: usize = 64;
+pub(crate) const MAX_ARGUMENTS: usize = 64;
 /// Large values have 1 to [`SIZES`] times this many bytes. So few sizes make equal arguments common.
 pub const LARGE: u64 = 128;
 /// One in this many sizes of large arguments is that of a bundle instead.

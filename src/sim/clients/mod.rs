@@ -18,6 +18,7 @@ use hustings_core::task::Outcome;
 use hustings_node::client::{Handle, Settled};
 use hustings_node::platform::spawn;
 use program::{Call, Program};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -66,6 +67,8 @@ pub(crate) struct Client {
     chance: SeededRng,
     session: Session<Handle>,
     program: Program,
+    /// Tasks whose large results have been downloaded. The cluster may evict these at any time.
+    downloaded: BTreeSet<TaskId>,
     transfers: (UnboundedSender<Transferred>, UnboundedReceiver<Transferred>),
 }
 
@@ -83,13 +86,16 @@ impl Client {
         let _ = session.functions().register(&shipped.name, shipped.source);
         let name = format!("c{}", number + 1).into();
         let program = Program::new(world.clone(), crowd, work.clone(), name, chance.draw());
-        Client { world, work, id, chance, session, program, transfers: unbounded_channel() }
+        let (downloaded, transfers) = (BTreeSet::new(), unbounded_channel());
+        Client { world, work, id, chance, session, program, downloaded, transfers }
     }
 
     pub(crate) async fn run(mut self) {
         loop {
             let Some(place) = self.find_leader().await else { continue };
-            self.handle(Event::PayloadLimit(place.config.limits.payload_bytes as usize));
+            // Only `Work::large` makes arguments large values, however low the limit is.
+            let limit = (place.config.limits.payload_bytes as usize).max(work::MAX_ARGUMENTS);
+            self.handle(Event::PayloadLimit(limit));
             self.handle(Event::Connected { is_in_task: false });
             let mut streams =
                 Streams::open(&self.world, place, self.id, &self.work, &mut self.chance);
@@ -161,7 +167,10 @@ impl Client {
     }
 
     /// Records the outcomes that arrive, whether or not a future waits for them.
-    fn record(&self, event: &Event) {
+    fn record(&mut self, event: &Event) {
+        if let Event::Downloaded { id, content: Ok(_) } = event {
+            self.downloaded.insert(id.task);
+        }
         if let Event::Cancelled(tasks) = event {
             tasks.iter().for_each(|task| self.program.on_told(*task, &Outcome::Cancelled));
         }
@@ -233,9 +242,13 @@ impl Client {
                         Event::Uploaded { task, result: Ok(()) }
                     });
                 }
-                Effect::Download(id, blob) => self.transfer(|world| async move {
-                    Event::Downloaded { id, content: values::download(&world, id.task, blob).await }
-                }),
+                Effect::Download(id, blob) => {
+                    let was_read = self.downloaded.contains(&id.task);
+                    self.transfer(|world| async move {
+                        let content = values::download(&world, id.task, blob, was_read).await;
+                        Event::Downloaded { id, content }
+                    });
+                }
                 Effect::Control(next) => control = Some(next),
             }
         }

@@ -76,7 +76,13 @@ async fn upload(world: &World, value: &Upload) -> bool {
 }
 
 /// Downloads the result of `task` from any voter, however long there is none.
-pub(super) async fn download(world: &World, task: TaskId, blob: BlobRef) -> Result<Bytes> {
+pub(super) async fn download(
+    world: &World,
+    task: TaskId,
+    blob: BlobRef,
+    was_read: bool,
+) -> Result<Bytes> {
+    let lost = || Err(Error::ValueLost { task: task.to_string() });
     loop {
         let voters = world.places().into_iter().filter(|place| place.consensus.is_some());
         for place in voters.filter(|place| !place.life.is_frozen()) {
@@ -85,8 +91,9 @@ pub(super) async fn download(world: &World, task: TaskId, blob: BlobRef) -> Resu
                     ValueFact::Received { task, is_intact: is_intact(blob, &content) },
                     Ok(content),
                 ),
+                Err(TransferError::Unlisted) if was_read => return lost(),
                 Err(TransferError::Lost | TransferError::Unlisted) => {
-                    (ValueFact::Gone { task }, Err(Error::ValueLost { task: task.to_string() }))
+                    (ValueFact::Gone { task }, lost())
                 }
                 Err(_) => continue,
             };
