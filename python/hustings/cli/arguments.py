@@ -9,7 +9,6 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn
 
-from .._base.durations import parse_duration
 from . import terminal
 from .help import add_examples, format_overview, paint_help
 
@@ -119,6 +118,8 @@ def whole(least: int, most: int) -> Callable[[str], int]:
 def duration(text: str, unit_s: float = 1.0) -> float:
     """The type of an argument that is a time whose bounds the command checks: a number of units of
     ``unit_s`` seconds, or text such as ``15m``."""
+    from .._base.durations import parse_duration  # --help starts faster without it
+
     try:
         return parse_duration(text, unit_s)
     except ValueError:
