@@ -263,7 +263,12 @@ class Config(_Section):
                 raise ConfigError(f"{name!r} is no setting{did_you_mean(name, _knob_names())}")
             old = changes.get(section, getattr(self, section))
             changes[section] = replace(old, **{setting: value}) if setting else value
-        return replace(self, **changes)
+        copy = replace(self, **changes)
+        # What came from the environment or the file does not become an argument by being copied.
+        old, new = self.resolved(), copy.resolved()
+        kept = {name for name in old if old[name] == new[name]}
+        copy.__dict__["_arguments"] -= kept - self.__dict__.get("_arguments", set())
+        return copy
 
     def resolved(self) -> dict[str, float | str]:
         """Every setting by its full name, as the core takes it."""

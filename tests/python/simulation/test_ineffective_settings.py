@@ -161,3 +161,10 @@ def test_a_live_node_warns_of_weights_beside_its_own_score():
     config = hs.Config(score=hs.ScoreWeights(cpu=1))
     with pytest.warns(hs.HustingsWarning, match="score.cpu has no effect: score_fn replaces"):
         hs.Node("a", config=config, score_fn=lambda load: 0.5)
+
+
+def test_a_sweep_warns_of_its_own_settings_and_not_of_the_environment(monkeypatch):
+    monkeypatch.setenv("HUSTINGS_STEAL__BATCH", "7")
+    with pytest.warns(hs.HustingsWarning) as caught:
+        hs.Simulation(3).sweep(range(1), seconds=1, settings={"one": {"steal.per_task": 7}})
+    assert {str(x.message).partition(":")[0] for x in caught} == {"steal.per_task has no effect"}
