@@ -313,7 +313,10 @@ def test_a_call_stays_the_same_when_the_script_imports_more(address, tmp_path):
 
 
 @pytest.mark.slow
-def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(tmp_path):
+def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(
+    tmp_path, monkeypatch
+):
+    monkeypatch.delenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", raising=False)  # only a bundle is large
     write(tmp_path, helper("script"))
     config = hs.Config(limits=hs.Limits(feature_level=5))
     with hs.Node.start_all([hs.Node(allow_pickle=True, config=config)]) as (node,):
@@ -340,6 +343,7 @@ def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(tm
 
 
 def test_a_bundle_reaches_the_next_leader_and_is_dropped_with_its_last_task(tmp_path, monkeypatch):
+    monkeypatch.delenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", raising=False)  # only the bundle is large
     monkeypatch.chdir(tmp_path)
     Path("data.bin").write_bytes(os.urandom(3 << 20))
     with hs.Cluster.local(3, config=hs.Config.ci(), slots=1) as local:
