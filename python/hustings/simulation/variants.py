@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
 from typing import Any, NamedTuple
 
 from .._base.numbers import plain
@@ -63,8 +62,8 @@ def _changes(label: str, given: object, base: Mapping[str, Any]) -> Mapping[str,
         return {"config": given}
     if isinstance(given, ScoreWeights):
         config = base["config"] or Config()
-        weights = {name: value for name, value in vars(given).items() if value is not None}
-        return {"config": replace(config, score=replace(config.score, **weights)), "score_fn": None}
+        weights = {f"score.{name}": x for name, x in vars(given).items() if x is not None}
+        return {"config": config._with(weights), "score_fn": None}
     if callable(given):
         return {"score_fn": given}
     if isinstance(given, Mapping):
