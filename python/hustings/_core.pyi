@@ -8,7 +8,7 @@ from mmap import mmap
 from types import GenericAlias
 from typing import Any, Generic, TypeVar, final
 
-from ._durations import Duration
+from ._base.durations import Duration
 from .context import Progress
 from .history.tasks import Explanation, TaskEvent
 
