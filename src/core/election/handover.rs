@@ -192,6 +192,10 @@ impl Transfer {
         self.failures > 0
     }
 
+    pub(crate) fn unmute_all(&mut self) {
+        self.muted.clear();
+    }
+
     /// True if `node` recently failed to take over.
     pub(crate) fn is_muted(&self, now: MonotonicTime, node: NodeId) -> bool {
         self.muted.get(&node).is_some_and(|until| now < *until)

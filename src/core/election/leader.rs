@@ -76,6 +76,12 @@ impl Elector {
         plan_handover(&self.ranking, self.me, |node| self.can_take_over(now, node))
     }
 
+    /// This node's disk has started or stopped to hang. Meanwhile it cannot learn of a new term, so it takes handovers
+    /// for failed that have succeeded; and when it starts, any successor is better than none.
+    pub fn forget_failed_handovers(&mut self) {
+        self.transfer.unmute_all();
+    }
+
     /// Starts a handover at the next tick.
     pub fn start_handover(&mut self, now: MonotonicTime, to: NodeId, why: HandoverReason) {
         let patience = self.campaign.round().max(self.limit(Limit::ELECTION, to));

@@ -316,7 +316,9 @@ impl Consensus {
     /// While the disk hangs or is full, the score is 0, so that no voter prefers this node.
     pub(crate) fn set_disk_state(&self, is_hung: bool, is_full: bool) {
         self.is_unfit.store(is_hung || is_full, SeqCst);
-        self.is_hung.store(is_hung, SeqCst);
+        if self.is_hung.swap(is_hung, SeqCst) != is_hung {
+            self.elector().forget_failed_handovers();
+        }
     }
 
     /// The best other voter that could take over now.

@@ -140,3 +140,13 @@ def test_disks_fail_only_where_there_are_some():
     failures = hs.RandomFailures(5, 1, kinds=("power_cut",))
     with pytest.raises(hs.ConfigError, match=r"failures\.kinds"):
         hs.Simulation(3, failures=failures).run(seconds=1)
+
+
+def test_a_leader_hands_over_each_time_that_its_disk_hangs():
+    script = []
+    for at in (1, 16):
+        script += [(at, "handover", "n1"), (at + 1, "slow_disk", "n1", 10)]
+        script += [(at + 10, "slow_disk", "n1", 0)]
+    run = hs.Simulation(3, tasks_per_s=2, disk="simulated", script=script).run(seconds=30)
+    handovers = [row["at_us"] // 15_000_000 for row in run.events if row["cause"] == "sick_disk"]
+    assert set(handovers) == {0, 1} and not run.violations
