@@ -149,4 +149,5 @@ def test_a_leader_hands_over_each_time_that_its_disk_hangs():
         script += [(at + 10, "slow_disk", "n1", 0)]
     run = hs.Simulation(3, tasks_per_s=2, disk="simulated", script=script).run(seconds=30)
     handovers = [row["at_us"] // 15_000_000 for row in run.events if row["cause"] == "sick_disk"]
-    assert set(handovers) == {0, 1} and not run.violations
+    assert set(handovers) == {0, 1}
+    assert not run.violations
