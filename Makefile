@@ -27,12 +27,15 @@ CARGO_TEST := $(CARGO) test --profile quick --locked
 
 # Rust's tests have no time limit of their own, so one that hangs is ended and named.
 RUST_TESTS_S ?= 1200
-WITH_TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(RUST_TESTS_S)"'
+TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(RUST_TESTS_S)"'
+# macOS has no `timeout`, and its make ignores .SHELLFLAGS.
+WITH_TIME_LIMIT = $(if $(shell command -v timeout || true),$(TIME_LIMIT))
 NAME_UNFINISHED = { print; fflush() } / has been running for / { slow[$$2] } $$3 == "..." { delete slow[$$2] } \
 	END { for (name in slow) print "test " name " ... FAILED: no end within RUST_TESTS_S=$(RUST_TESTS_S) seconds" }
 # $(call rust_tests,ARGUMENTS): runs all test programs, and sets `failed` if one fails. Some tests wait for nodes.
-rust_tests = for suite in $(RUST_SUITES); do $(CARGO_TEST) --no-fail-fast $$suite $(WITH_TIME_LIMIT) -- \
-	--test-threads $(JOBS) $(1) | awk '$(NAME_UNFINISHED)' || failed=1; done
+# Output is not captured, so that a panic stands beside the name of its test in any excerpt of a log.
+rust_tests = set -o pipefail; for suite in $(RUST_SUITES); do $(CARGO_TEST) --no-fail-fast $$suite $(WITH_TIME_LIMIT) -- \
+	--test-threads $(JOBS) --nocapture $(1) | awk '$(NAME_UNFINISHED)' || failed=1; done
 # The compiler works at the lowest priority, while the Python tests wait for nodes.
 COMPILE_RUST_TESTS = for suite in $(RUST_SUITES); do nice -n 19 $(CARGO_TEST) --no-run $$suite || exit; done
 

@@ -39,14 +39,16 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         "Payload",
         "Limit",
         "Lineage",
+        "CachedCall",
     ];
     let messages = described.iter().fold(messages, |messages, name| {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
     });
     // Few tasks have these, and each task is moved many times.
-    let messages = ["blob", "bundle", "needs", "parent", "limit", "lineage"]
+    let messages = ["blob", "bundle", "needs", "parent", "limit", "lineage", "cache"]
         .iter()
         .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
+    let messages = messages.boxed(".hustings.v1.Command.command.change_workflow");
     Ok(messages.bytes(".").compile_fds(descriptors)?)
 }

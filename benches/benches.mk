@@ -12,7 +12,7 @@ INSTALLED := $(PEERS)/installed/.built
 MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
-ALL := tasks kill failover leadership values workflows footprint
+ALL := tasks kill failover leadership values workflows cache footprint
 .PHONY: all $(ALL) peers builds memory election sim makespan runners ssh
 
 all: $(ALL)
@@ -40,6 +40,10 @@ workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on Po
 	$(call debian,pg_ctlcluster,postgresql)
 	$(MEASURE) benches/workflows.py steps --dbos $(PEERS)/dbos/bin/python --rounds 3
 
+cache: $(INSTALLED)  ## a second run of cached calls beside joblib.Memory
+	$(MEASURE) -m pip install --quiet joblib
+	$(MEASURE) benches/cache.py
+
 footprint: $(INSTALLED)  ## import, --help, first result, idle memory and processor
 	$(MEASURE) benches/footprint.py --out $(OUT)
 
@@ -56,6 +60,7 @@ builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=P
 memory: $(INSTALLED)  ## memory of voters with many kept or unread results, and with 100 000 sleeping tasks
 	for section in kept unread; do $(BESIDE) $$section; done
 	$(MEASURE) benches/workflows.py sleeping
+	$(MEASURE) benches/workflows.py sleeping --parents --tasks 10000
 
 election: $(INSTALLED)  ## every kind of failover at length, with pictures; 40 minutes
 	$(MEASURE) benches/election.py --out $(OUT)

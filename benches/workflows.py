@@ -35,6 +35,7 @@ def add_one(number: int) -> int:
     return number + 1
 
 
+@hs.workflow
 def count(steps: int) -> int:
     """The workflow."""
     ctx, number = hs.get_context(), 0
@@ -43,12 +44,19 @@ def count(steps: int) -> int:
     return number
 
 
+@hs.workflow
 def sleep_a_day(number: int) -> int:
-    """A task that waits after one step."""
+    """A workflow that waits after one step."""
     ctx = hs.get_context()
     number = ctx.step(add_one, number)
     ctx.sleep("1d")
     return number
+
+
+@hs.workflow
+def await_sleeper(number: int) -> int:
+    """The parent of such a workflow."""
+    return sleep_a_day.submit(number).result()
 
 
 def start_voters(folder: Path, voters: int) -> hs.Cluster:
@@ -138,14 +146,14 @@ def memory_mib(pid: int, field: str) -> float:
     return next(int(line.split()[1]) for line in lines if line.startswith(field)) / 1024
 
 
-def measure_sleepers(folder: Path, tasks: int) -> None:
+def measure_sleepers(folder: Path, tasks: int, *, with_parents: bool) -> None:
     """Prints the memory and the processes of each voter while so many tasks sleep."""
     options = {"isolated": True, "slots": 1, "data_dir": folder / "sleeping", "on_exit": "cancel"}
     with hs.Cluster.local(3, **options) as cluster:
         began = time.perf_counter()
         for number in range(tasks):
-            cluster.submit(sleep_a_day, number)
-        while cluster.metrics()["delayed"] < tasks:
+            cluster.submit(await_sleeper if with_parents else sleep_a_day, number)
+        while cluster.metrics()["delayed"] < tasks * (1 + with_parents):
             time.sleep(0.5)
         print(f"{tasks} tasks sleep after {time.perf_counter() - began:.0f} s")
         for node in cluster.nodes:
@@ -162,12 +170,13 @@ def main() -> None:
     parser.add_argument("--dbos", default=sys.executable, help="an interpreter that has dbos")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--tasks", type=int, default=100_000, help="sleeping ones")
+    parser.add_argument("--parents", action="store_true", help="a parent waits for each")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         if arguments.section == "steps":
             compare_steps(Path(folder), arguments.dbos, arguments.rounds)
         else:
-            measure_sleepers(Path(folder), arguments.tasks)
+            measure_sleepers(Path(folder), arguments.tasks, with_parents=arguments.parents)
 
 
 if __name__ == "__main__":

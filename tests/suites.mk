@@ -43,7 +43,7 @@ otel:  ## the build with the cargo feature otel: lints, and spans of real nodes 
 upgrade: $(VENV)/.installed  ## a cluster of an earlier commit becomes one of today's under load, and back; FROM=COMMIT
 	$(IN_VENV) $(BIN)/python tests/upgrade.py $(FROM)
 
-workflows: $(VENV)/.installed  ## 10 000 generated workflows under faults, 1 000 of them on real processes; SEED=7
+workflows: $(VENV)/.installed  ## 10 000 generated programs under faults, as workflows and as tasks, 1 000 of them on real processes; SEED=7
 	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED)
 
 namespaces: $(VENV)/.installed  ## hosts that are cut off, far apart, moved, behind tunnels and NAT, at length; needs root
@@ -57,13 +57,13 @@ ssh: $(VENV)/.installed  ## Cluster.ssh against real sshd on three hosts (namesp
 	$(call debian,sshd,openssh-server)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
-	$(BIN)/python -m pytest -rA tests/launch/test_ssh.py
+	$(BIN)/python -m pytest -rA tests/launch/test_ssh.py tests/launch/test_project.py::test_{local,ssh}
 
-slurm: $(VENV)/.installed  ## Cluster.slurm against real Slurm on five hosts (namespaces), ten minutes; needs root
+slurm: $(VENV)/.installed  ## Cluster.slurm against real Slurm on five hosts (namespaces), half an hour; needs root
 	@$(NEEDS_ROOT)
 	$(call debian,slurmctld,slurm-wlm munge)
 	$(call debian,ip,iproute2)
-	$(BIN)/python -m pytest -rA tests/launch/test_slurm.py
+	$(BIN)/python -m pytest -rA tests/launch/test_slurm.py tests/launch/test_project.py::test_slurm
 
 NEEDS_ROOT = test "$$(id -u)" = 0 || { echo "the suite $@ needs root, to make network namespaces"; exit 1; }
 

@@ -1,4 +1,4 @@
-"""Runs many generated workflows under faults: ``make suite NAME=workflows``."""
+"""Runs generated programs under faults and deploys: ``make suite NAME=workflows``."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import argparse
 import os
 import sys
 import tempfile
+from collections import Counter
 from pathlib import Path
 
 SUPPORT = str(Path(__file__).resolve().parent / "support")
@@ -16,25 +17,35 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="that of the first program")
     parser.add_argument("--simulated", type=int, default=9_000, help="programs in this process")
     parser.add_argument("--real", type=int, default=1_000, help="programs on processes")
+    kinds = ["workflows", "tasks"]
+    parser.add_argument("--rules", nargs="+", choices=kinds, default=kinds)
     arguments = parser.parse_args()
     sys.path.insert(0, SUPPORT)
     os.environ["PYTHONPATH"] = SUPPORT
-    from workflow_trials import run_on_processes, simulate
+    failures = [run(arguments, rules) for rules in arguments.rules]
+    return 1 if any(failures) else 0
 
-    failures, first_real = 0, arguments.seed + arguments.simulated
+
+def run(arguments, rules):
+    """Returns the number of programs that went wrong."""
+    from workflow_trials import endings, run_on_processes, simulate
+
+    failures, first_real, strict = 0, arguments.seed + arguments.simulated, rules == "workflows"
     with tempfile.TemporaryDirectory() as folder:
         for seed in range(arguments.seed, first_real):
-            if found := simulate(seed, folder):
+            if found := simulate(seed, folder, strict=strict):
                 failures += 1
                 print(f"seed {seed}: {'; '.join(found)}", flush=True)
-        print(f"{arguments.simulated} simulated programs, {failures} wrong", flush=True)
+        print(f"{arguments.simulated} simulated {rules}, {failures} wrong", flush=True)
         if arguments.real:
-            wrong, kills = run_on_processes(range(first_real, first_real + arguments.real), folder)
+            seeds = range(first_real, first_real + arguments.real)
+            wrong, kills = run_on_processes(seeds, folder, strict=strict)
             for seed, found in wrong.items():
                 print(f"seed {seed}: {'; '.join(found)}")
-            print(f"{arguments.real} programs on processes, {len(wrong)} wrong; {dict(kills)}")
+            print(f"{arguments.real} {rules} on processes, {len(wrong)} wrong; {dict(kills)}")
             failures += len(wrong)
-    return 1 if failures else 0
+    print(dict(Counter(endings.values())), flush=True)
+    return failures
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ def store(folder: str, day: int, rows: list[int]) -> int:
     return len(rows)
 
 
-@hs.task(retries=3, backoff=1)
+@hs.workflow(retries=3, backoff=1)
 def pipeline(folder: str, days: int) -> int:
     ctx = hs.get_context()
     stored = 0

@@ -23,9 +23,11 @@ if TYPE_CHECKING:
 
     from . import certs, errors, loads, scenes, testing, viz
     from ._base.random_failures import RandomFailures
+    from ._client.cache import CachedResult
     from ._client.schedules import Schedule
     from ._client.stream import Stream
     from ._local.scoring import NodeLoad
+    from ._runner.per_runner import per_runner
     from .cluster import Cluster, current_cluster
     from .config import Config, ElectionConfig, Limits, ScoreWeights, StealPolicy
     from .context import Progress, TaskContext, get_context
@@ -57,7 +59,7 @@ if TYPE_CHECKING:
         Workload,
         grid,
     )
-    from .tasks import Task, task
+    from .tasks import Task, task, workflow
 
 # A runner, a node's process and `hustings --help` need little of this: the rest is imported when it
 # is first named.
@@ -106,6 +108,7 @@ _HOMES = {
     "NodeGroup": "node",
     "NodeLoad": "_local.scoring",
     "Limit": "options",
+    "CachedResult": "_client.cache",
     "Schedule": "_client.schedules",
     "Stream": "_client.stream",
     "LeadershipStats": "history.summary",
@@ -113,8 +116,10 @@ _HOMES = {
     "TaskRun": "simulation",
     "TaskSimulation": "simulation",
     "grid": "simulation",
+    "per_runner": "_runner.per_runner",
     "Task": "tasks",
     "task": "tasks",
+    "workflow": "tasks",
     "WORKLOADS": "simulation",
     "Workload": "simulation",
     # Aliases from earlier releases.
@@ -207,6 +212,7 @@ _ERRORS = (
     "TaskTimeoutError",
     "TlsConfigError",
     "TooManyParentsError",
+    "DeadlockError",
     "UnacceptedError",
     "UnsafeMembershipChangeError",
     "VersionMismatchError",
@@ -272,6 +278,7 @@ atexit.register(_core.shutdown)
 
 __all__ = [
     "WORKLOADS",
+    "CachedResult",
     "Cluster",
     "Config",
     "Election",
@@ -332,10 +339,12 @@ __all__ = [
     "get_context",
     "grid",
     "loads",
+    "per_runner",
     "scenes",
     "task",
     "testing",
     "viz",
     "wait",
+    "workflow",
 ]
 __all__ += _ERRORS

@@ -8,6 +8,8 @@ from mmap import mmap
 from types import GenericAlias
 from typing import Any, Generic, TypeVar, final
 
+from typing_extensions import Self, disjoint_base
+
 from ._base.durations import Duration
 from .context import Progress
 from .history.tasks import Explanation, TaskEvent
@@ -36,6 +38,7 @@ __all__ = [
     "TaskList",
     "__version__",
     "_drain",
+    "after_callbacks",
     "awaited_futures",
     "call_paused",
     "certs_enrol",
@@ -47,7 +50,6 @@ __all__ = [
     "certs_tokens",
     "certs_worker_token",
     "check_history",
-    "count_waits",
     "end_programs",
     "event_fields",
     "find_programs",
@@ -56,7 +58,6 @@ __all__ = [
     "is_in_task",
     "knobs",
     "mentions",
-    "note_wait",
     "read_traceparent",
     "resolve_config",
     "restore",
@@ -170,11 +171,13 @@ def certs_enrol(address: str, token: str, out: str | os.PathLike[str], name: str
     """Gets a certificate for a token, which must be for the node ``name`` unless that is empty.
     Raises ``AuthError``, ``ConfigError``, ``NoQuorumError``."""
 
-def restore(file: str | os.PathLike[str], data_dir: str | os.PathLike[str]) -> dict[str, Any]:
+def restore(
+    file: str | os.PathLike[str], data_dir: str | os.PathLike[str], is_shared: bool
+) -> dict[str, Any]:
     """Makes an empty folder the data directory of a cluster that continues a backup."""
 
 def force_new_cluster(
-    data_dir: str | os.PathLike[str], cluster: str | None = None
+    data_dir: str | os.PathLike[str], cluster: str | None = None, is_shared: bool = False
 ) -> tuple[str, str, int, int, list[tuple[str, str]]]:
     """Makes the voter of a stopped node's directory the only one, if ``cluster`` is its cluster's
     id; without that it only tells what is there.
@@ -282,6 +285,9 @@ def run_runner(
     ``load_function`` says so.
     """
 
+def after_callbacks(function: Callable[[], object]) -> None:
+    """Calls ``function`` once the callbacks of all finished futures have returned."""
+
 def awaited_futures() -> int:
     """How many futures coroutines of this process' tasks wait for."""
 
@@ -293,12 +299,6 @@ def fingerprint(data: bytes | memoryview) -> int:
 
 def is_in_task() -> bool:
     """Whether a task runs here whose slot can be given back."""
-
-def note_wait() -> None:
-    """Notes that this thread waits for a task or reads its result."""
-
-def count_waits() -> int:
-    """How often this thread has waited for a task or read its result."""
 
 @final
 class FreedSlot:
@@ -466,9 +466,13 @@ class Node:
         """
     def resume(self) -> None:
         """Lets a frozen node go on."""
-    def node_requests(self) -> tuple[int, list[str], int] | None:
-        """Return the revision and the names of the requests for nodes, and the number of tasks that
-        more nodes would start. ``None`` unless this node leads.
+    def recorded_calls(self, task: int) -> tuple[str, int] | None:
+        """Return the function of an unfinished task, and the number of calls in its journal."""
+    def running_tasks(self) -> list[int]:
+        """Return the ids of the tasks that run on this node."""
+    def node_requests(self) -> tuple[tuple[int, list[str]], float, list[str]] | None:
+        """Return the revision and the names of the requests for nodes, how many more nodes the
+        waiting tasks need, and the idle nodes that end too soon. ``None`` unless this node leads.
         """
 
     def request_nodes(self, revision: int, names: Sequence[str]) -> None:
@@ -528,6 +532,7 @@ class Call:
         traceparent: str | None = None,
         inputs: list[tuple[Future[Any], int, str]] | None = None,
         key: str | None = None,
+        cache: tuple[bytes, bytes, int] | None = None,
     ) -> Future[Any]:
         """Queues a task and returns at once; a refusal arrives as the future's exception.
 
@@ -551,6 +556,8 @@ _Encoded = tuple[str, bytes]
 _Written = tuple[tuple[bytes, int, str, int], str, _Encoded | None, int | None]
 """Key, number, name and position of a call; its state; its value; and in milliseconds the length of
 a sleep or wait, or when the call was cancelled."""
+_Retries = tuple[int, int, int, Sequence[str], Sequence[str]]
+"""The first fields of ``Policy`` in ``_runner.workflow.steps``."""
 _Blame = tuple[bytes, bytes, bytes]
 """Keys of blamed entries, ids of caught children, and ids of blamed children; 16 bytes each."""
 
@@ -575,11 +582,19 @@ class JournalEntry:
     def cancelled_ms(self) -> int:
         """The task cancelled the call this long after its attempt began; 0: it did not."""
     @property
+    def call(self) -> bytes:
+        """Describes the call of a workflow."""
+    @property
+    def child(self) -> bytes:
+        """The id of the task that the child of a workflow became; empty: it must be submitted."""
+    @property
+    def is_cleaning_up(self) -> bool: ...
+    @property
     def left_ms(self) -> int | None:
         """The time that is left of an open sleep or wait."""
     @property
     def state(self) -> str:
-        """returned, raised, sleeping, waiting, elapsed, signalled or cancelled."""
+        """returned, raised, sleeping, waiting, elapsed, signalled, cancelled, running or child."""
     @property
     def codec(self) -> str: ...
     def body(self) -> bytes:
@@ -670,10 +685,16 @@ class Client:
         token: int,
         entry: _Written | None = None,
         blame: _Blame | None = None,
-    ) -> tuple[str, list[JournalEntry]]:
+    ) -> tuple[str, list[JournalEntry], bool]:
         """Writes an entry or the blame for the attempt with that fencing token, and returns the
         entry that counts unless it is the step that was written. Without either, returns all
-        entries. The text is ``live``, ``replaced``, or ``cleans_up`` for a cancelled attempt."""
+        entries. The text is ``live``, ``replaced``, or ``cleans_up`` for a cancelled attempt. The
+        flag says whether its children are identified by value."""
+    def workflow(
+        self, task_id: bytes, token: int, change: object
+    ) -> tuple[str, list[JournalEntry], tuple[bytes, int, int, _Retries, bool, int] | None]:
+        """Like ``journal``, with a ``Change`` of ``_runner.workflow.log``. Also returns the fields
+        of ``WorkflowStatus``."""
     def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:
         """Sends a signal: its id, its name and its value. False if the task has ended."""
     def ignore_cancels(self, ignores: bool) -> None:
@@ -730,6 +751,10 @@ class Client:
         """Asks all voters why there is no leader. With ``force``, continues the cluster from its
         latest log if the ``diagnosis`` is ``"force"``."""
     def backup(self, file: str | os.PathLike[str], timeout: float) -> dict[str, Any]: ...
+    def list_cache(
+        self, function: str, after: bytes, timeout: float
+    ) -> list[tuple[bytes, str, int, int, int]]: ...
+    def clear_cache(self, function: str, timeout: float) -> int: ...
     def pause(self, function: str, paused: bool, timeout: float) -> None: ...
     def restart_runners(self, address: str, timeout: float = 5.0) -> int: ...
     def handover(self, to: str | None = None, timeout: float = 5.0) -> str: ...
@@ -802,6 +827,8 @@ class Client:
     def connected_to(self) -> str | None: ...
     @property
     def addresses(self) -> list[str]: ...
+    def keep_unread(self) -> None:
+        """Let the cluster keep unread outcomes after this client has closed."""
     def set_addresses(self, addresses: Sequence[str]) -> None:
         """Replace the addresses that were given at the start."""
 
@@ -856,15 +883,21 @@ class InlineCluster:
     def pass_time(self, seconds: float) -> None:
         """The clock moves."""
 
-@final
+@disjoint_base
 class Future(Generic[_R]):
     """A task's outcome to come. Thread-safe; the result stays bytes until it is asked for."""
 
+    def __new__(cls, other: Future[_R] | None = None, /) -> Self: ...
     @property
     def task_id(self) -> str:
         """Its id; once it joined another task by its key, that one's."""
     @property
     def _asked_id(self) -> str: ...
+    @property
+    def _id(self) -> str: ...
+    def _is_settled(self) -> bool: ...
+    def _is_done(self) -> bool: ...
+    def _on_done(self, fn: Callable[[Future[Any]], object], /) -> None: ...
     @property
     def key(self) -> str | None:
         """The ``key`` it was submitted with; ``None`` also where it was found by its id."""
@@ -896,7 +929,8 @@ class Future(Generic[_R]):
     @property
     def progress(self) -> Progress | None:
         """How far the task's attempt was when it last said so, by ``get_context().progress``; a few
-        times a second it is news. ``None``: it said nothing yet. Does not block.
+        times a second it is news. ``None``: it said nothing yet. A future that was created from an
+        id asks the leader once.
         """
     def output(self) -> str:
         """The last that the task's last attempt printed and logged, at most
@@ -945,6 +979,8 @@ class CompletionQueue:
     """Yields futures as they finish; one wake-up serves many."""
 
     def __new__(cls, futures: Iterable[Future[Any]]) -> CompletionQueue: ...
+    def add(self, future: Future[Any]) -> None:
+        """Adds a future, also while another thread waits."""
     def next(self, timeout: float | None = None) -> Future[Any] | None:
         """The next finished future; ``None`` when all were given out.
 

@@ -42,6 +42,8 @@ _SETTINGS = (
 clients ask, what is logged, this end's certificate, a join token, the allocator, whether runners
 import the script, the system whose implementations are used."""
 _INTERNAL = (
+    "RUN_FOLDER",
+    "JOB_CANCELLED",
     "SYS_PATH",
     "ALLOW_PICKLE",
     "PAYLOAD_LIMIT",
@@ -168,6 +170,12 @@ class Limits(_Section):
     copies_ratio: float | None = None
     worker_patience_s: float | None = None
     disk_timeout_s: float | None = None
+    fixed_ttl: bool | None = None
+    unread_ttl_s: float | None = None
+    dropped_bytes: int | None = None
+    cache_bytes: int | None = None
+    shared_cores: int | None = None
+    shared_data_dir: bool | None = None
 
 
 _SECTIONS: dict[str, type[_Section]] = {

@@ -13,11 +13,15 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 
-from ._base.durations import Duration
-from .errors import NoTaskError
+from ._base.durations import MAX_S, Duration, as_seconds, show
+from ._client.option_types import StepOptions, Unpack
+from .errors import NoTaskError, StepError
+from .options import TaskOptions, check_key
 
 if TYPE_CHECKING:
     from ._runner.running import Running
+    from ._runner.workflow.api import Workflow
+    from ._runner.workflow.steps import Step
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -52,9 +56,9 @@ class TaskContext:
     """The attempt that runs here. Get it with :func:`get_context`."""
 
     task_id: str
-    """The task's id, a UUID."""
+    """The task's id, a UUID. A resumed workflow keeps that of its first task."""
     attempt: int
-    """Counted from 1."""
+    """Counted from 1. In a step of a workflow, that of the step."""
     fencing_token: int
     """Grows with every attempt of every task. Store it with what the task writes, and refuse a
     write whose token is lower than the stored one: then an attempt that was given up and wakes up
@@ -83,7 +87,10 @@ class TaskContext:
     @property
     def idempotency_key(self) -> str:
         """A text that stays the same in every attempt, and also when the failed task is run again
-        under a new id. Give it to a service that must not act twice."""
+        under a new id. Give it to a service that must not act twice. In a workflow, each step has
+        its own, which stays the same in the step's attempts and after a resume."""
+        if self._step is not None:
+            return self._step.idempotency_key
         return str(self._info.get("first_id") or self.task_id)
 
     @property
@@ -96,6 +103,8 @@ class TaskContext:
     def random(self) -> random.Random:
         """A generator of the task's own, seeded by its id: another attempt draws the same numbers,
         another task others."""
+        if self._step is not None:
+            return self._step.random
         found = self._info.get("random")
         if found is None:
             seed = uuid.UUID(self._info.get("journal_id") or self.task_id).int
@@ -107,7 +116,9 @@ class TaskContext:
         """Whether this attempt is not wanted any more: it was cancelled, or its task is past its
         ``deadline``. A function that does not read this within half a second gets a
         ``CancelledError``; a second later it is killed with its process. What it returns or raises
-        is ignored."""
+        is ignored. The step of a workflow may finish instead, and can read this to end sooner."""
+        if self._workflow is not None:
+            return self._workflow.is_cancelled()
         if self._running.is_cancelled():
             self._info["knows_cancel"] = True
         return bool(self._info.get("knows_cancel"))
@@ -119,6 +130,19 @@ class TaskContext:
         self._info.setdefault("fencing_token", self.fencing_token)  # a unit test may make a context
         return Running(self._info, self._seat, self._started_at)
 
+    @property
+    def _workflow(self) -> Workflow | None:
+        return self._info.get("workflow")
+
+    @property
+    def _step(self) -> Step | None:
+        return None if self._workflow is None else self._workflow.current_step()
+
+    def _require_workflow(self, method: str) -> Workflow:
+        if self._workflow is None:
+            raise StepError(f"ctx.{method} needs a @hs.workflow")
+        return self._workflow
+
     def remaining(self) -> float | None:
         """Seconds until ``deadline``, never negative; ``None`` without one."""
         return None if self.deadline is None else max(0.0, self.deadline - time.time())
@@ -126,26 +150,43 @@ class TaskContext:
     def step(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls ``fn(*args, **kwargs)`` here, once for all attempts, and returns its result.
 
-        Before this returns, a majority of the voters has the result. When the task runs again after
-        a crash, a retry or a timeout, on whatever node, it gets that result at once and ``fn`` is
-        not called. A step is known by its function and arguments, or else by its position. A step
-        that raised runs again, unless the task caught the exception and went on. Of an ``async
-        def`` function: ``await ctx.step(fetch, url)``.
+        Before this returns, a majority of the voters has the result. A replay, on whatever node,
+        gets that result at once. In a workflow the step is retried, and only its last exception is
+        raised here. Of an ``async def`` function: ``await ctx.step(fetch, url)``.
 
         Raises:
-            StepError: The steps are not those of an earlier attempt, or another step still runs.
+            StepError: It was called inside of a step, or the steps of a task are not those of its
+                earlier attempts.
             PayloadTooLargeError: The result is over ``limits.blob_bytes``.
         """
+        if self._workflow is not None:
+            return cast("R", self._workflow.step(None, fn, args, kwargs))
         from ._runner.journal import api, calls
 
         return cast("R", api.step(self._running, calls.of_step(fn, args, kwargs), fn, args, kwargs))
 
     def named_step(self, name: str, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Like :meth:`step`, but the step is known by ``name`` alone: its function, its arguments
-        and its position may change. Calls with the same name are counted."""
-        from ._runner.journal import api
+        """Like :meth:`step`, but a replay compares only ``name``: the function and its arguments
+        may change."""
+        _check_named_step(name, fn)
+        if self._workflow is not None:
+            return cast("R", self._workflow.step(name, fn, args, kwargs))
+        from ._runner.journal import api, calls
 
-        return cast("R", api.step(self._running, api.named_call(name, fn), fn, args, kwargs))
+        return cast("R", api.step(self._running, calls.by_name("named", name), fn, args, kwargs))
+
+    def options(self, **options: Unpack[StepOptions]) -> Steps:
+        """In a workflow, gives steps their own retries, or a ``timeout`` for each attempt:
+        ``ctx.options(retries=10, timeout=30).step(fetch, url)``."""
+        from ._runner.workflow.api import policy_fields
+
+        for name in options.keys() - StepOptions.__optional_keys__:
+            known = ", ".join(StepOptions.__annotations__)
+            raise TypeError(f"ctx.options: a step has no option {name!r}; it has {known}")
+        own = policy_fields(TaskOptions(**options), options)
+        if "began_as_task" in self._info:  # it keeps the retries of its function
+            return cast("Steps", self)
+        return Steps(self._require_workflow("options"), own)
 
     def sleep(self, seconds: Duration) -> Any:
         """Waits up to a year without a slot or a process; in a coroutine, ``await`` it.
@@ -155,7 +196,35 @@ class TaskContext:
         """
         from ._runner.journal import api
 
-        return api.sleep(self._running, seconds)
+        ms = _milliseconds("seconds", seconds)
+        return api.sleep(self._running, ms) if self._workflow is None else self._workflow.sleep(ms)
+
+    def sleep_until(self, when: datetime | float) -> Any:
+        """Waits as :meth:`sleep` does until a ``datetime`` with a time zone, or
+        seconds since 1970. A time that has passed is no error."""
+        if isinstance(when, datetime) and when.utcoffset() is None:
+            raise ValueError(
+                f"ctx.sleep_until: {when} has no time zone, and nodes may differ in it"
+            )
+        moment = when.timestamp() if isinstance(when, datetime) else when
+        _check_number("when", moment, least=0.0)
+        if (workflow := self._workflow) is None:
+            return self.sleep(moment - time.time())
+        if moment - workflow.run.log.now() > MAX_S:
+            raise ValueError(f"ctx.sleep_until: {when} is more than 366 days ahead")
+        return workflow.sleep_until(moment)
+
+    def now(self) -> datetime:
+        """Returns the time in UTC at which the first run got here."""
+        workflow = self._workflow
+        moment = self.named_step("now", time.time) if workflow is None else workflow.now()
+        return datetime.fromtimestamp(moment, timezone.utc)
+
+    def patched(self, name: str) -> bool:
+        """In a workflow, returns ``False`` for runs that got past this place before the code had
+        the patch, and ``True`` for all others. A run keeps its first answer for each name."""
+        _check_name("ctx.patched", name, "a patch")
+        return "began_as_task" not in self._info and self._require_workflow("patched").patched(name)
 
     def wait_for(self, name: str, timeout: Duration | None = None) -> Any:
         """Waits as :meth:`sleep` does until the task has a signal of this name, and returns its
@@ -166,7 +235,11 @@ class TaskContext:
         """
         from ._runner.journal import api
 
-        return api.wait_for(self._running, name, timeout)
+        _check_name("ctx.wait_for", name, "a signal")
+        ms = None if timeout is None else _milliseconds("timeout", timeout)
+        if self._workflow is not None:
+            return self._workflow.wait_for(name, ms)
+        return api.wait_for(self._running, name, ms)
 
     def progress(self, done: float, total: float | None = 1.0, note: str = "") -> None:
         """Says how far this attempt is; whoever submitted the task sees it as ``future.progress``.
@@ -193,10 +266,65 @@ class TaskContext:
         if not isinstance(note, str):
             raise TypeError(f"note={note!r}: give text")
         told = float(done), float(total or 0.0), note[:MAX_NOTE]
+        if self._workflow is not None and not self._workflow.note_progress(told):
+            return
         if self._seat is not None:
             self._seat.progress(self.fencing_token, *told)
         else:
-            messages.report_progress(*told)
+            # The journal has it soon, and no earlier report may arrive after that.
+            messages.report_progress(*told, at_once=bool(self._workflow) and self._step is None)
+
+
+class _WorkflowContext(TaskContext):
+    """Inside of a step it describes that step, also if it was made outside."""
+
+    def __getattribute__(self, name: str) -> Any:
+        own = super().__getattribute__(name)
+        if name not in ("attempt", "timeout", "deadline") or (step := self._step) is None:
+            return own
+        if name == "attempt":
+            return step.place.call.attempts
+        if step.timeout_s is None:
+            return own
+        return min(own or math.inf, step.timeout_s + (step.began_at if name == "deadline" else 0))
+
+
+class Steps:
+    """Runs steps with the options given to ``ctx.options(...)``."""
+
+    _is_same_in_replays = True
+
+    def __init__(self, workflow: Workflow, options: dict[str, Any]) -> None:
+        self._workflow, self._options = workflow, options
+
+    def step(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """As ``ctx.step``, with the options."""
+        return cast("R", self._workflow.step(None, fn, args, kwargs, self._options))
+
+    def named_step(self, name: str, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """As ``ctx.named_step``, with the options."""
+        _check_named_step(name, fn)
+        return cast("R", self._workflow.step(name, fn, args, kwargs, self._options))
+
+
+def _check_named_step(name: object, fn: object) -> None:
+    if not isinstance(name, str) or not callable(fn):
+        raise TypeError("ctx.named_step: give a name and a function, named_step(name, fn, *args)")
+    check_key("ctx.named_step: name", name)
+
+
+def _check_name(method: str, name: object, of: str) -> None:
+    if not isinstance(name, str):
+        raise TypeError(f"{method}: {show('name', name)}: give the name of {of}")
+    check_key(f"{method}: name", name)
+
+
+def _milliseconds(name: str, duration: object) -> int:
+    """A time that is computed from the clock is negative in a replay, so that is no error."""
+    seconds = as_seconds(name, duration)
+    if not seconds <= MAX_S:
+        raise ValueError(f"{show(name, duration)}: give at most 366 days")
+    return math.ceil(max(seconds, 0) * 1000)
 
 
 def _check_number(name: str, value: object, *, least: float) -> None:
@@ -221,8 +349,11 @@ def get_context() -> TaskContext:
     ends = [end_by] if end_by is not None else []
     if timeout is not None:
         ends.append(started_at + timeout)
-    return TaskContext(
-        task_id=info.get("cleanup_of") or info["task_id"],
+    kind, task_id = TaskContext, info.get("cleanup_of") or info["task_id"]
+    if "workflow" in info:  # its steps may have the id among their arguments
+        kind, task_id = _WorkflowContext, str(uuid.UUID(bytes=info["workflow"].run.log.run_id))
+    return kind(
+        task_id=task_id,
         attempt=info["attempt"],
         fencing_token=info["fencing_token"],
         key=info["key"],

@@ -21,6 +21,7 @@
     │   └── UnacceptedError            what was submitted and not accepted; ``task_ids``
     ├── QueueFullError                 refused before acceptance; ``retry_after_s``
     ├── TooManyParentsError            too many tasks of a node wait for tasks of their own
+    ├── DeadlockError                  a task waits for one that needs its limit, key or resource
     ├── TaskIdConflictError            the same id with another function or payload
     ├── DuplicateTaskError             ``on_duplicate="reject"``: another task holds the key
     ├── InvalidTaskIdError (ValueError)
@@ -158,6 +159,11 @@ class QueueFullError(HustingsError):
     def __init__(self, message: str = "", retry_after_s: float = 0.0) -> None:
         super().__init__(message)
         self.retry_after_s = retry_after_s
+
+
+class DeadlockError(HustingsError):
+    """A task waits for another one that cannot end before it, because it needs a limit, key or
+    resource that waiting tasks hold. The other task is not cancelled."""
 
 
 class TooManyParentsError(HustingsError):
@@ -372,8 +378,8 @@ class Retry(TaskError):
 
 
 class StepError(TaskError):
-    """Steps of a task (``ctx.step``) that cannot be told apart, or are not those of its earlier
-    attempts. The text says which, and what to do."""
+    """A replay differs from the journal, or a task does something that no replay could repeat. The
+    text says which, and what to do."""
 
 
 class StreamError(TaskError):
@@ -417,6 +423,7 @@ __all__ = [
     "ConsensusError",
     "CorruptLogError",
     "DataDirLockedError",
+    "DeadlockError",
     "DivergedError",
     "DuplicateTaskError",
     "FaultInjectionDisabledError",

@@ -9,6 +9,7 @@ import contextlib
 import functools
 import re
 import threading
+import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,17 +20,18 @@ from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 from . import _core
 from ._base.imports import asyncio
 from ._base.tracing import pinned
-from ._client.binding import Send
+from ._client.binding import NamedCall, Send
 from ._client.current import current_cluster
+from ._client.map_results import check_map, chunks, unreturned
 from ._client.option_types import CallOptions, Unpack
+from ._client.room import RoomInTask, pause_for
 from ._client.std_future import StdFuture
 from ._client.submission import BaseCluster, Submission
+from ._client.waiting import Deadline
 from ._platform.processes import after_fork
 from ._serialization import initializers
 from ._serialization.calls import Series
-from ._serialization.capture.watch import begin_loop
 from .errors import ConfigError, QueueFullError
-from .future import Deadline, check_map, chunks
 from .tasks import Task, chunked
 
 P = ParamSpec("P")
@@ -56,6 +58,8 @@ class ExecutorFuture(StdFuture[R]):
         self._executor = executor
         self._task: _core.Future[R] | None = None
         self._ending = False
+        self._series: Series | None = None
+        """The ``map`` that the call belongs to."""
 
     @property
     def task(self) -> _core.Future[R] | None:
@@ -118,17 +122,21 @@ class Executor(concurrent.futures.Executor):
             raise ConfigError(f"initializer: on this connection it needs codec={usual!r}")
         self._initializer = initializers.for_calls(cluster, initializer, initargs)
         self._max_workers = max_workers
-        self._changed = threading.Condition()
+        # Entered directly: Ctrl-C in a condition's `__enter__` would leave it locked.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._open: set[ExecutorFuture[Any]] = set()
         self._waiting: deque[tuple[ExecutorFuture[Any], Send, bytes]] = deque()
-        self._sent = 0
+        self._sent: set[ExecutorFuture[Any]] = set()
+        """The calls that count towards ``max_workers``."""
         self._shut = False
         _live.add(self)
 
     def submit(
         self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> concurrent.futures.Future[R]:
-        """Queues ``fn(*args, **kwargs)`` and returns its future at once.
+        """Queues ``fn(*args, **kwargs)`` and returns its future. Waits only while the cluster has
+        no room for its large arrays.
 
         Raises:
             RuntimeError: After ``shutdown``, or while the interpreter exits.
@@ -159,10 +167,24 @@ class Executor(concurrent.futures.Executor):
             assert isinstance(called, Task)
             called, calls = chunked(called, chunksize), chunks(calls, chunksize)
         series = Series(iterables, buffersize)
-        more = (self._submit(called, call, {}, series) for call in calls)
-        pending = deque(islice(more, buffersize))
-        results = self._results(pending, more if buffersize is not None else iter(()), deadline)
+        more = (self._submit(called, call, {}, series, deadline) for call in calls)
+        with self._interruptible(series):
+            pending = deque(islice(more, buffersize))
+        results = self._results(pending, more, deadline, series)
         return (one for chunk in results for one in chunk) if grouped else results
+
+    @contextlib.contextmanager
+    def _interruptible(self, series: Series) -> Iterator[None]:
+        """Cancels the calls of a ``map`` at Ctrl-C; on a local cluster also those that run."""
+        try:
+            yield
+        except KeyboardInterrupt as interrupt:
+            with self._lock:
+                futures = [future for future in self._open if future._series is series]
+                self._sent -= {future for future in futures if future._task is None}
+            self._cancel_many(futures, kill=self._cluster._is_local)
+            self._cluster._cancel_many(unreturned(interrupt), kill=self._cluster._is_local)
+            raise
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Takes no more calls. Safe to call more than once.
@@ -171,7 +193,7 @@ class Executor(concurrent.futures.Executor):
             wait: Blocks until all its calls are done.
             cancel_futures: Cancels those that have not begun, in the cluster too.
         """
-        with self._changed:
+        with self._lock:
             self._shut = True
             pending = list(self._open) if cancel_futures else []
         self._cancel_many(pending)
@@ -181,7 +203,7 @@ class Executor(concurrent.futures.Executor):
     def kill_workers(self) -> None:
         """Takes no more calls and cancels all, also those that run. ``ProcessPoolExecutor`` has it
         from Python 3.14 on."""
-        with self._changed:
+        with self._lock:
             self._shut = True
             pending = list(self._open)
         self._cancel_many(pending, kill=True)
@@ -189,24 +211,28 @@ class Executor(concurrent.futures.Executor):
     terminate_workers = kill_workers
 
     def _submit(
-        self, fn: Any, args: tuple[Any, ...], kwargs: dict[str, Any], series: Series | None = None
+        self,
+        fn: Any,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        series: Series | None = None,
+        deadline: Deadline | None = None,
     ) -> ExecutorFuture[Any]:
         self._check_open()
         call, given = self._submission.call_of(fn), kwargs | self._initializer
         is_dask = getattr(fn, "__module__", None) == "dask.local"
-        if is_dask:
-            begin_loop()  # a scheduler's loop is not the user's
-        send, payload = self._cluster._bind(call).pack(call, args, given, series)
+        send, payload = self._pack(call, args, given, series, deadline)
         future: ExecutorFuture[Any] = ExecutorFuture(self)
+        future._series = series
         if is_dask and _DISK_SHUFFLE.search(payload):
             future.set_result(fn(*args, **kwargs))
             return future
-        with self._changed:
+        with self._lock:
             self._check_open()
-            free = self._max_workers is None or self._sent < self._max_workers
+            free = self._max_workers is None or len(self._sent) < self._max_workers
             at_once = free and not self._waiting
             if at_once:
-                self._sent += 1
+                self._sent.add(future)
             elif len(self._waiting) < MAX_WAITING:
                 self._waiting.append((future, pinned(send), payload))
             else:
@@ -217,12 +243,49 @@ class Executor(concurrent.futures.Executor):
             self._open.add(future)
         if at_once:
             try:
-                if not self._sends(future, send, payload):
+                if not self._sends(future, send if series is None else pinned(send), payload):
                     self._wait_room(future, pinned(send), payload)
             except BaseException:
-                self._leave(future, sent=True)
+                if future._task is None:
+                    self._leave(future)
+                else:  # Ctrl-C, perhaps before the callback was added
+                    future._task._on_done(functools.partial(self._on_done, future))
                 raise
         return future
+
+    def _pack(
+        self,
+        call: Task[..., Any] | NamedCall,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        series: Series | None,
+        deadline: Deadline | None,
+    ) -> tuple[Send, bytes]:
+        """Waits while the cluster has no room for shared arguments: running tasks make some."""
+        room = None
+        while True:
+            try:
+                return self._cluster._bind(call).pack(call, args, kwargs, series)
+            except QueueFullError as full:
+                pause = pause_for(full, deadline or Deadline(None))
+                running = self._replace_finished()
+                if self._cluster._is_nested:
+                    room = room or RoomInTask()
+                    if running:
+                        room.note(running[0])
+                    room.wait(full, pause)
+                else:
+                    time.sleep(pause)
+            self._check_open()
+
+    def _replace_finished(self) -> list[_core.Future[Any]]:
+        """Sends waiting calls, which hold room, and returns the tasks that the cluster has. A done
+        callback that waits for room blocks the thread that would send them."""
+        with self._lock:
+            self._sent = {x for x in self._sent if x._task is None or not x._task._is_done()}
+        self._send_waiting()
+        with self._lock:
+            return [x._task for x in self._sent if x._task is not None]
 
     def _check_open(self) -> None:
         if _exiting:
@@ -232,16 +295,16 @@ class Executor(concurrent.futures.Executor):
 
     def _sends(self, future: ExecutorFuture[Any], send: Send, payload: bytes) -> bool:
         """Hands the call to the cluster; false if that has no room for large arguments now."""
+        self._cluster._has_submitted = True
         try:
-            task = send(payload)
+            task = future._task = send(payload)
         except QueueFullError:
             return False
-        with self._changed:
-            future._task = task
+        with self._lock:
             unwanted = future._ending
         if unwanted:
             task.as_future().cancel()
-        task.add_done_callback(functools.partial(self._on_done, future))
+        task._on_done(functools.partial(self._on_done, future))
         return True
 
     def _on_done(self, future: ExecutorFuture[Any], task: _core.Future[Any]) -> None:
@@ -250,20 +313,20 @@ class Executor(concurrent.futures.Executor):
             if self._claim(future):
                 _copy_outcome(task, future)
         finally:
-            self._leave(future, sent=True)
+            self._leave(future)
 
     def _claim(self, future: ExecutorFuture[Any]) -> bool:
         """Whether the caller is the one that ends it."""
-        with self._changed:
+        with self._lock:
             mine = not future._ending
             future._ending = True
         return mine
 
-    def _leave(self, future: ExecutorFuture[Any], *, sent: bool) -> None:
+    def _leave(self, future: ExecutorFuture[Any]) -> None:
         """It is done: lets the next one go, and whoever waits for all of them."""
-        with self._changed:
+        with self._lock:
             self._open.discard(future)
-            self._sent -= sent
+            self._sent.discard(future)
             if not self._open:
                 self._changed.notify_all()
         del future
@@ -278,9 +341,9 @@ class Executor(concurrent.futures.Executor):
             except Exception as error:
                 if self._claim(following) and following.set_running_or_notify_cancel():
                     following.set_exception(error)
-                with self._changed:
+                with self._lock:
                     self._open.discard(following)
-                    self._sent -= 1
+                    self._sent.discard(following)
                     self._changed.notify_all()
 
     def _wait_room(self, future: ExecutorFuture[Any], send: Send, payload: bytes) -> None:
@@ -289,16 +352,18 @@ class Executor(concurrent.futures.Executor):
         later = threading.Timer(_ROOM_S, self._send_waiting)
         later.daemon = True
         later.start()
-        with self._changed:
-            self._sent -= 1
+        with self._lock:
+            self._sent.discard(future)
             self._waiting.appendleft((future, send, payload))
 
     def _next_waiting(self) -> tuple[ExecutorFuture[Any], Send, bytes] | None:
-        with self._changed:
-            while self._waiting and (self._max_workers is None or self._sent < self._max_workers):
+        with self._lock:
+            while self._waiting and (
+                self._max_workers is None or len(self._sent) < self._max_workers
+            ):
                 ready = self._waiting.popleft()
                 if not ready[0]._ending:
-                    self._sent += 1
+                    self._sent.add(ready[0])
                     return ready
         return None
 
@@ -331,7 +396,7 @@ class Executor(concurrent.futures.Executor):
         concurrent.futures.Future.cancel(future)
         future.set_running_or_notify_cancel()
         if future._task is None:
-            with self._changed:
+            with self._lock:
                 self._open.discard(future)
                 if not self._open:
                     self._changed.notify_all()
@@ -344,12 +409,14 @@ class Executor(concurrent.futures.Executor):
         pending: deque[ExecutorFuture[Any]],
         more: Iterator[ExecutorFuture[Any]],
         deadline: Deadline,
+        series: Series,
     ) -> Iterator[Any]:
         try:
-            while pending:
-                pending.extend(islice(more, 1))
-                # No reference to a result is kept while the consumer has it.
-                yield _result_or_cancel(pending.popleft(), deadline)
+            with self._interruptible(series):
+                while pending:
+                    pending.extend(islice(more, 1))
+                    # No reference to a result is kept while the consumer has it.
+                    yield _result_or_cancel(pending.popleft(), deadline)
         finally:
             self._cancel_many(f for f in pending if not f.done())
 
@@ -358,7 +425,7 @@ class Executor(concurrent.futures.Executor):
             _core.call_paused(self._wait_idle)
 
     def _wait_idle(self) -> None:
-        with self._changed:
+        with self._lock:
             self._changed.wait_for(lambda: not self._open)
 
     async def __aenter__(self) -> Executor:
@@ -373,7 +440,7 @@ class Executor(concurrent.futures.Executor):
         await asyncio.to_thread(self.shutdown)
 
     def _count_unsent(self) -> int:
-        with self._changed:
+        with self._lock:
             return sum(future._task is None for future in self._open)
 
     def __repr__(self) -> str:
@@ -402,8 +469,9 @@ def _result_or_cancel(future: ExecutorFuture[R], deadline: Deadline) -> R:
     try:
         try:
             return future.result(deadline.left())
-        finally:
+        except Exception:
             future.cancel()
+            raise
     finally:
         # Else an exception and the future that holds it would refer to each other.
         del future

@@ -17,6 +17,7 @@ from typing import Any, Generic, TypeVar
 
 from ._base.durations import MAX_S, Duration, as_seconds, show
 from ._base.tracing import read_traceparent
+from ._core import Future
 from ._serialization import codec as codecs
 from ._serialization.names import class_names, is_one_line
 from .errors import ConfigError, InvalidTaskIdError, did_you_mean
@@ -110,7 +111,7 @@ def _tasks() -> Any:
 
 
 def _identity(task: Any) -> Any:
-    return getattr(task, "task_id", task)
+    return task._id if isinstance(task, Future) else getattr(task, "task_id", task)
 
 
 def _classes() -> Any:
@@ -222,6 +223,15 @@ def _check_limit(name: str, value: object) -> object:
 def _limit_travels(name: str, value: Limit) -> Mapping[str, Any]:
     names = ("key", "concurrent", "per_second_thousandths")
     return {name: dict(zip(names, value.as_numbers(), strict=True))}
+
+
+def _check_cache(name: str, value: object) -> object:
+    text = f'{name}={value!r}: give True, False, or a text that names the code, such as "v2"'
+    if not isinstance(value, (bool, str)):
+        raise TypeError(text)
+    if value == "":
+        raise ValueError(text)
+    return value
 
 
 def _check_memory(name: str, value: object) -> object:
@@ -383,6 +393,12 @@ class TaskOptions:
     """The trace it belongs to, as W3C Trace Context has it in the head of a request:
     ``00-<32 hex>-<16 hex>-<2 hex>``. What is malformed there is ignored.
     ``None``: the current one, where the script uses opentelemetry."""
+    cache: bool | str = _option(False, _check_cache, lambda name, value: {})
+    """``True``: a call with the same code and arguments as an earlier one gets its result. A text
+    such as ``"v2"`` stands for the code, so that only a new text or other arguments compute again.
+    """
+    workflow: bool = _flag()
+    """It follows the rules of workflows. ``@workflow`` sets this."""
 
     def __post_init__(self) -> None:
         """Checks every field; raises ``ValueError`` or ``TypeError`` naming it."""
@@ -444,6 +460,12 @@ class Variants(Generic[V]):
 def _keep(options: TaskOptions, given: Mapping[str, Any]) -> None:
     checked = {name: _DECLARED[name][1](name, value) for name, value in given.items()}
     vars(options).update(checked)
+    # Tasks are pickled with their options, and earlier releases refuse one that they lack.
+    for name in ("cache", "workflow"):
+        if not getattr(options, name):
+            vars(options).pop(name, None)
+    if options.workflow and options.idempotent:
+        raise ConfigError("idempotent=True: a workflow never runs twice at once; its children may")
 
 
 def check_names(given: Mapping[str, Any]) -> None:

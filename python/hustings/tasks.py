@@ -31,7 +31,7 @@ from ._base.imports import asyncio
 from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
-from ._serialization.names import find, is_one_line, named, reference_of, unwrap
+from ._serialization.names import WORKFLOW_MARK, find, is_one_line, named, reference_of, unwrap
 from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 
@@ -285,6 +285,10 @@ class Task(Generic[P, R]):
         return self._packer
 
     def _check_place(self) -> None:
+        if self._options.workflow and self.yields:
+            raise TypeError(
+                f"workflow {self._name!r} yields, which no journal records; return a list"
+            )
         if self._options.run_in == "thread" and self.yields:
             raise TypeError(
                 f"task {self._name!r} yields, which needs a process: leave out run_in='thread', or "
@@ -372,11 +376,29 @@ def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
     def make(wrapped: Callable[..., Any]) -> Task[..., Any]:
         made: Task[..., Any] = Task(wrapped, name, checked)
         made.pace = pace
+        if checked.workflow and isinstance(wrapped, FunctionType):
+            setattr(wrapped, WORKFLOW_MARK, checked.to_json())
         if pace is not None and made.__module__ == "__main__" and has_local_cluster():
             warn_never_runs(made.name, stacklevel=3)
         return made
 
     return make if fn is None else make(fn)
+
+
+@overload
+def workflow(fn: Callable[P, R], /, **options: Unpack[DecoratorOptions]) -> Task[P, R]: ...
+@overload
+def workflow(
+    fn: None = None, /, **options: Unpack[DecoratorOptions]
+) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+def workflow(fn: Any = None, /, **options: Any) -> Any:
+    """Makes a function a workflow: a task whose replay repeats its recorded calls, or stops.
+
+    It takes the options of :func:`task`. ``retries``, ``retry_on`` and ``backoff`` hold for each of
+    its steps; the function itself is not retried.
+    """
+    options["workflow"] = True
+    return task(fn, **options)
 
 
 class ChunkCall:
@@ -430,4 +452,4 @@ def _checked_name(name: object) -> str:
     return name
 
 
-__all__ = ["Task", "TaskOptions", "task"]
+__all__ = ["Task", "TaskOptions", "task", "workflow"]

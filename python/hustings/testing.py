@@ -18,6 +18,7 @@ import math
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
@@ -25,15 +26,17 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from . import _core, cluster
 from ._base.durations import MAX_S, Duration, as_seconds
 from ._client import current
+from ._client.callbacks import after_callbacks
 from ._client.option_types import CallOptions, Unpack
 from ._client.registry import check_modules, import_tasks
 from ._client.stream import Stream
 from ._client.submission import BaseCluster
 from ._runner import branches, coroutine, execution, threads
 from ._runner.limits import here
+from ._runner.per_runner import Values
 from ._serialization.names import find
 from ._serialization.portable import PortableFunction
-from .errors import ConfigError, StoppedError, WaitTimeoutError
+from .errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
 from .future import Deadline
 
 if TYPE_CHECKING:
@@ -76,6 +79,7 @@ class InlineCluster(BaseCluster):
         self._native.drive_by(self)
         self._functions: dict[tuple[str, str | bytes | None], Callable[..., Any]] = {}
         self._threads: list[int] = []
+        self._values = Values()
         self._open = True
         self._entries = 0
         for reference in functions.values():
@@ -124,6 +128,7 @@ class InlineCluster(BaseCluster):
         self._native.drive_by(None)
         with current.lock:
             current.open_clusters.pop(self.name, None)
+        self._values.close()
 
     def executor(
         self,
@@ -160,7 +165,17 @@ class InlineCluster(BaseCluster):
         trace: TracebackType | None,
     ) -> None:
         current.entered.set(tuple(c for c in current.entered.get() if c.name != self.name))
-        self.close()
+        try:
+            if self._open and error is None:
+                self._has_submitted = True
+                while self._has_submitted:
+                    self._has_submitted = False
+                    after_callbacks().wait(cluster.CLOSE_TIMEOUT_S)
+                self._client.flush(0.0)
+        except UnacceptedError as refused:
+            warnings.warn(str(refused), HustingsWarning, stacklevel=2)
+        finally:
+            self.close()
 
     def __getattr__(self, name: str) -> NoReturn:
         hint = "; use hs.Cluster.local(1) for that" if hasattr(cluster.Cluster, name) else ""
@@ -253,6 +268,7 @@ class _Seat:
         self.payload_limit = self._native.payload_limit
         self.allow_pickle = cluster._allow_pickle
         self.client = cluster._client
+        self.values = cluster._values
 
     def is_coroutine(self) -> bool:
         """Whether the function is one; one that cannot be loaded says so when it is called."""

@@ -52,6 +52,8 @@ pub enum Error {
          or split the work less deep"
     )]
     TooManyParents { most: usize },
+    #[error("{problem}")]
+    Deadlock { problem: String },
     /// No answer arrived in time. The request may still succeed.
     #[error("timed out after {waited:?} waiting for {what}")]
     WaitTimeout { what: String, waited: Duration },

@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::ClockTokens.level();
+pub const LATEST_LEVEL: u32 = Feature::Workflows.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -36,6 +36,12 @@ pub enum Feature {
     Leadership,
     /// The tokens of attempts follow the clock of the log.
     ClockTokens,
+    /// Cached calls, marks on results, and further digests of a call.
+    Cache,
+    /// Outcomes that stay for their client, or go early.
+    Reservations,
+    /// Journals with strict rules, and children that are identified by value.
+    Workflows,
 }
 
 impl Feature {
@@ -50,6 +56,8 @@ impl Feature {
             Bundles | NodeRequests => 6,
             Leadership => 7,
             ClockTokens => 8,
+            Cache | Reservations => 9,
+            Workflows => 10,
         }
     }
 

@@ -5,10 +5,11 @@
 
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::load::{Load, Position};
+use crate::proto::DiagnosisKind;
 use crate::record::Record;
 use crate::registry::Registry;
 use crate::state::active::Holder;
-use crate::state::command::{Batch, Command, Function, Member, Outcome, TaskSpec};
+use crate::state::command::{Batch, Command, Function, Member, Outcome, Released, TaskSpec};
 use crate::task::Limit;
 pub use crate::task::{Assignment, Ended};
 use crate::values::{ValueChange, ValueStatus};
@@ -246,6 +247,7 @@ pub enum FromClient {
     Acknowledge(Vec<TaskId>),
     /// The client has downloaded the large results of these tasks. It will confirm later downloads too.
     Downloaded(Vec<TaskId>),
+    Release(Box<Released>),
     /// The client disconnected. Its tasks continue.
     Closed,
 }
@@ -272,6 +274,30 @@ pub enum ToClient {
     },
     /// The cluster does not know these tasks, which the client follows.
     Unknown(Vec<TaskId>),
+    /// This message may be lost.
+    Diagnosis(Diagnosis),
+}
+
+/// A problem of a task that its submitter should know.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Diagnosis {
+    pub task: TaskId,
+    pub kind: DiagnosisKind,
+    pub text: String,
+}
+
+impl Diagnosis {
+    pub fn into_proto(self) -> crate::proto::Diagnosis {
+        let task_id = crate::task::id_bytes(self.task.to_bytes());
+        crate::proto::Diagnosis { task_id, kind: self.kind as i32, text: self.text }
+    }
+}
+
+/// How a submission differs from the task whose outcome it gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Difference {
+    Arguments,
+    Modules,
 }
 
 /// One consequence of applying a log entry, returned by `ClusterState::apply`.
@@ -288,6 +314,7 @@ pub enum Change {
         asked: TaskId,
         /// The existing task: the same one, or the holder of the key.
         existing: TaskId,
+        difference: Option<Difference>,
         /// Bytes counted against the limits for this submission.
         bytes: u64,
     },
@@ -314,6 +341,20 @@ pub enum Change {
     },
     /// All inputs of a task are finished, or its signal has come, so it can run.
     Unblocked {
+        task: TaskId,
+    },
+    /// A workflow has stored its progress.
+    Progressed {
+        task: TaskId,
+        progress: Progress,
+    },
+    /// The steps of a cancelled workflow have no more time to finish on this node.
+    GraceEnded {
+        task: TaskId,
+        node: NodeId,
+    },
+    /// A task has got its first large input, and waits for others.
+    HoldsInput {
         task: TaskId,
     },
     /// An attempt of a task with this limit ended.
@@ -480,6 +521,11 @@ impl Progress {
             (0..=Self::MAX_NOTE).rev().find(|at| note.is_char_boundary(*at)).unwrap_or(0),
         );
         Progress { done: number(progress.done), total: number(progress.total), note }
+    }
+
+    pub fn into_proto(self) -> crate::proto::Progress {
+        let Progress { done, total, note } = self;
+        crate::proto::Progress { done, total, note, ..Default::default() }
     }
 }
 

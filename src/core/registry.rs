@@ -4,7 +4,7 @@ use crate::ids::FunctionHash;
 use crate::proto as pb;
 use crate::state::command::{Codec, TaskSpec};
 use crate::state::schedules::Schedule;
-use crate::task::{Limit, RetryRules};
+use crate::task::{DEFAULT_PRIORITY, Limit, RetryRules, Timing, id_bytes};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub struct Registry {
 }
 
 /// Default options of a function's attempts, from its registration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct OwnOptions {
     /// See [`TaskSpec::retries`].
     pub retries: u32,
@@ -37,6 +37,8 @@ pub struct OwnOptions {
     pub retry_rules: Option<Box<RetryRules>>,
     /// See [`TaskSpec::limit`].
     pub limit: Option<Arc<Limit>>,
+    /// Set for a workflow: a task with all options of its declaration.
+    pub workflow: Option<Arc<TaskSpec>>,
 }
 
 impl OwnOptions {
@@ -51,7 +53,19 @@ impl OwnOptions {
         limit.as_ref().map_or(Ok(()), |limit| limit.check())?;
         retry_rules.as_ref().map_or(Ok(()), |rules| rules.check())?;
         let pb::Registered { retries, timeout_ms, backoff_ms, .. } = declared;
-        Ok(OwnOptions { retries, timeout_ms, backoff_ms, retry_rules, limit })
+        let declaration = |options| {
+            let (task_id, codec) = (id_bytes([1; 16]), Codec::Json.to_proto());
+            TaskSpec::from_proto(pb::TaskSpec { task_id, codec, ..options }).map(Arc::new)
+        };
+        let workflow = declared.workflow.map(declaration).transpose().map_err(|(_, why)| why)?;
+        Ok(OwnOptions { retries, timeout_ms, backoff_ms, retry_rules, limit, workflow })
+    }
+
+    /// The retries of a task, without its other options.
+    pub fn retries_of(spec: &TaskSpec) -> Self {
+        let (retries, backoff_ms, retry_rules) =
+            (spec.retries, spec.backoff_ms, spec.retry_rules.clone());
+        OwnOptions { retries, backoff_ms, retry_rules, ..OwnOptions::default() }
     }
 
     /// For a function of this name and hash.
@@ -67,13 +81,14 @@ impl OwnOptions {
             retry_on: rules.on,
             no_retry_on: rules.not_on,
             max_backoff_ms: rules.max_backoff_ms,
+            workflow: self.workflow.as_deref().map(TaskSpec::to_proto),
         }
     }
 
     /// Fills in the options that the task does not set.
     pub fn complete(self, spec: &TaskSpec) -> TaskSpec {
         let or = |given: u64, own: u64| if given == 0 { own } else { given };
-        TaskSpec {
+        let spec = TaskSpec {
             retries: or(spec.retries.into(), self.retries.into()) as u32,
             timeout_ms: or(spec.timeout_ms, self.timeout_ms),
             backoff_ms: or(spec.backoff_ms, self.backoff_ms),
@@ -81,6 +96,21 @@ impl OwnOptions {
             own_options: false,
             limit: spec.limit.clone().or(self.limit),
             ..spec.clone()
+        };
+        let Some(own) = self.workflow else { return spec };
+        TaskSpec {
+            priority: if spec.priority == DEFAULT_PRIORITY { own.priority } else { spec.priority },
+            timing: Timing {
+                delay_ms: or(spec.timing.delay_ms, own.timing.delay_ms),
+                queue_timeout_ms: or(spec.timing.queue_timeout_ms, own.timing.queue_timeout_ms),
+                deadline_ms: or(spec.timing.deadline_ms, own.timing.deadline_ms),
+            },
+            dedup_key: spec.dedup_key.or_else(|| own.dedup_key.clone()),
+            needs: spec.needs.or_else(|| own.needs.clone()),
+            keep_ms: or(spec.keep_ms, own.keep_ms),
+            memory: or(spec.memory, own.memory),
+            drop_arguments: spec.drop_arguments || own.drop_arguments,
+            ..spec
         }
     }
 }
@@ -144,12 +174,19 @@ impl Registry {
             if let Some(rules) = &own.retry_rules {
                 hasher.update(format!("{rules:?}").as_bytes());
             }
+            if let Some(workflow) = &own.workflow {
+                hasher.update(format!("{workflow:?}").as_bytes());
+            }
             if let Some(limit) = &own.limit {
                 hasher.update(format!("{}: {limit}", limit.key).as_bytes());
             }
         }
         let id = if own_options.is_empty() { self.id } else { hasher.digest128() };
         Registry { own_options, id, ..self }
+    }
+
+    pub fn is_workflow(&self, name: &str) -> bool {
+        self.own_options.get(name).is_some_and(|own| own.workflow.is_some())
     }
 
     pub fn own_options(&self, name: &str) -> OwnOptions {

@@ -15,11 +15,12 @@ use crate::services::status;
 use crate::shutdown::Shutdown;
 use crate::startup::{self, Inherited, Parts};
 use hustings_core::error::{Error, Result};
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::messages::Event;
 use hustings_core::proto;
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::registry::OwnOptions;
+use hustings_core::scheduler::demand::Demand;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
 use hustings_core::state::requests::NodeRequests;
@@ -451,9 +452,19 @@ impl Node {
         self.ask(|answer| Request::LatestTasks(limit, answer)).await
     }
 
-    /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads.
-    pub async fn node_requests(&self) -> Result<Option<(NodeRequests, usize)>> {
+    /// The requests for nodes and what the waiting tasks need; `None` unless this node leads.
+    pub async fn node_requests(&self) -> Result<Option<(NodeRequests, Demand)>> {
         self.ask(Request::NodeRequests).await
+    }
+
+    /// The function of an unfinished task, and the number of calls in its journal.
+    pub async fn recorded_calls(&self, task: TaskId) -> Result<Option<(String, usize)>> {
+        self.ask(|answer| Request::RecordedCalls(task, answer)).await
+    }
+
+    /// The tasks that run on this node.
+    pub async fn running_tasks(&self) -> Result<Vec<TaskId>> {
+        self.ask(Request::Running).await
     }
 
     /// Proposes the next revision of the requests for nodes. [`Node::node_requests`] shows whether it counts.

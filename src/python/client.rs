@@ -13,13 +13,16 @@ use super::parts::{self, Part};
 use super::records::{
     explanation_dict, failed_dict, record_dicts, schedule_dict, status_dict, task_dict,
 };
+use super::resolver::Job;
 use super::runtime::{self, Live, Resident, parse_seconds, process};
 use super::task_list::TaskList;
+use super::workflow;
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
 use hustings_core::load::Position;
 use hustings_core::proto::{Blob, Input, RunSchedule};
+use hustings_core::proto::{CachedCall, ListCacheRequest};
 use hustings_core::state::command::Function;
 use hustings_core::task::{Codec, id_bytes};
 use hustings_core::values::Lease;
@@ -51,6 +54,9 @@ pub(super) struct Home {
     /// True while a task that is being suspended leaves its `finally` blocks, which must not cancel its children.
     ignores_cancels: AtomicBool,
 }
+
+/// Key, function, size, and the times of storing and of the last use.
+type CacheRow = (Bytes, String, u64, u64, u64);
 
 impl Home {
     pub(super) fn new(
@@ -177,6 +183,12 @@ impl Client {
         let options = ClientOptions { pinned, timeout, watch, tls, door };
         let client = process
             .block_on(py, async move { client::Client::connect(&addresses, options).await })?;
+        let resolver = process.resolver.clone();
+        client.on_warning(move |text| {
+            resolver.push(Job::Warn(text));
+            // Without a thread, the warning waits for the next callback's attempt to start one.
+            drop(resolver.start());
+        });
         let client = Resident::new(client);
         let home = Home::new(client, allow_pickle, None);
         let live: Arc<dyn Live> = home.clone();
@@ -382,6 +394,18 @@ impl Client {
         journal::ask(py, &self.home, (parse_id(py, task_id)?, token), (entry, blame))
     }
 
+    /// Changes the journal of a workflow, and returns the entries that are new to its attempt.
+    fn workflow(
+        &self,
+        py: Python<'_>,
+        task_id: &[u8],
+        token: u64,
+        change: workflow::Change<'_>,
+    ) -> PyResult<workflow::Answer> {
+        self.check(py)?;
+        workflow::ask(py, &self.home, (parse_id(py, task_id)?, token), change)
+    }
+
     /// Sends a signal: its id, its name and its value. Returns False if the task has ended.
     fn signal(
         &self,
@@ -553,6 +577,37 @@ impl Client {
     fn undrain(&self, py: Python<'_>, address: String, timeout: f64) -> PyResult<()> {
         let timeout = parse_seconds(py, "timeout", timeout)?;
         self.ask(py, |home| async move { home.client.undrain(&address, timeout).await })
+    }
+
+    /// The entries of the cache that follow the key `after`; none after the last one.
+    fn list_cache(
+        &self,
+        py: Python<'_>,
+        function: String,
+        after: Bytes,
+        timeout: f64,
+    ) -> PyResult<Vec<CacheRow>> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        let request = ListCacheRequest { function_name: function, after };
+        let entries = match &self.home.inline {
+            Some(inline) => inline.list_cache(&request),
+            None => {
+                self.ask(py, |home| async move { home.client.list_cache(&request, timeout).await })?
+            }
+        };
+        Ok(entries
+            .into_iter()
+            .map(|x| (x.key, x.function_name, x.size, x.stored_ms, x.used_ms))
+            .collect())
+    }
+
+    fn clear_cache(&self, py: Python<'_>, function: String, timeout: f64) -> PyResult<u64> {
+        let timeout = parse_seconds(py, "timeout", timeout)?;
+        match &self.home.inline {
+            Some(inline) => Ok(inline.clear_cache(function)),
+            None => self
+                .ask(py, |home| async move { home.client.clear_cache(&function, timeout).await }),
+        }
     }
 
     fn pause(&self, py: Python<'_>, function: String, paused: bool, timeout: f64) -> PyResult<()> {
@@ -734,6 +789,11 @@ impl Client {
         self.home.client.set_addresses(&addresses).map_err(|error| errors::raise(py, error))
     }
 
+    /// Lets the cluster keep unread outcomes after this client has closed.
+    fn keep_unread(&self) {
+        self.home.client.keep_unread();
+    }
+
     #[getter]
     fn addresses(&self, py: Python<'_>) -> PyResult<Vec<String>> {
         self.check(py)?;
@@ -837,8 +897,8 @@ impl Call {
     /// Queues a task and returns at once. A refusal arrives as the future's exception.
     ///
     /// `inputs` are futures whose values become arguments. Each has its position, counted from 1, or 0 and a name.
-    /// `key` replaces the key in the options.
-    #[pyo3(signature = (payload, traceparent=None, inputs=None, key=None))]
+    /// `key` replaces the key in the options. `cache` has the fields of `CachedCall` in `proto/`.
+    #[pyo3(signature = (payload, traceparent=None, inputs=None, key=None, cache=None))]
     fn submit(
         &self,
         py: Python<'_>,
@@ -846,13 +906,24 @@ impl Call {
         traceparent: Option<String>,
         inputs: Option<Vec<(Py<Future>, u32, String)>>,
         key: Option<String>,
+        cache: Option<(Bound<'_, PyBytes>, Bound<'_, PyBytes>, u64)>,
     ) -> PyResult<Future> {
         self.home.client.check(py, "client")?;
         let (mut task, mut attachments) = (self.task.clone(), Attachments::default());
         if let Some(key) = &key {
             task.key.clone_from(key);
         }
+        if let Some((digest, modules, code)) = cache {
+            let [digest, modules] = [digest, modules].map(|x| Bytes::copy_from_slice(x.as_bytes()));
+            task.cache = Some(Box::new(CachedCall { digest, modules, code }));
+        }
+        // The journal of a parent keeps the outcomes of its children.
+        task.reserves_outcome = task.parent.is_none() && task.keep_ms == 0;
+        let is_derived =
+            |id: TaskId| task.parent.as_ref().is_some_and(|parent| parent.key == id.to_bytes()[..]);
+        let is_reachable = task.cache.is_some() || self.id.is_some_and(|id| !is_derived(id));
         for (future, position, name) in inputs.into_iter().flatten() {
+            future.get().home().client.note_used(future.get().handle());
             let task_id = id_bytes(future.get().handle().task().to_bytes());
             task.inputs.push(Input { task_id, position, name, ..Input::default() });
             attachments.inputs.push(future.get().shared_handle());
@@ -869,6 +940,9 @@ impl Call {
             let submitted = self.home.client.try_submit_with(task, self.id, &mut attachments);
             match submitted.map_err(|error| errors::raise(py, error))? {
                 Submitted::Queued(handle) => {
+                    if is_reachable {
+                        handle.mark_reachable();
+                    }
                     if let Some(inline) = &self.home.inline {
                         inline.run(py)?;
                     }

@@ -3,45 +3,57 @@
 use super::errors;
 use super::future::Future;
 use super::inline::Inline;
+use super::pauses::is_in_task;
 use super::runtime::{check_fork, generation, parse_timeout, wait_sliced};
 use hustings_core::error::Error;
 use hustings_node::client;
 use hustings_node::platform::lock;
 use pyo3::prelude::*;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// Returns futures as they finish.
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct CompletionQueue {
     queue: client::CompletionQueue,
-    futures: Mutex<Vec<Option<Py<Future>>>>,
+    futures: Mutex<BTreeMap<usize, Py<Future>>>,
+    added: AtomicUsize,
     remaining: AtomicUsize,
     generation: u32,
     /// Set if the futures belong to a cluster of `hustings.testing`. Its clock advances only while a caller waits.
-    inline: Option<Arc<Inline>>,
+    inline: OnceLock<Option<Arc<Inline>>>,
 }
 
 #[pymethods]
 impl CompletionQueue {
     #[new]
     fn new(py: Python<'_>, futures: &Bound<'_, PyAny>) -> PyResult<Self> {
-        let list: Vec<Py<Future>> =
-            futures.try_iter()?.map(|item| Ok(item?.extract()?)).collect::<PyResult<_>>()?;
-        if let Some(first) = list.first() {
-            first.get().check(py)?;
-        }
-        let queue = client::CompletionQueue::new(list.iter().map(|future| future.get().handle()))
-            .map_err(|error| errors::raise(py, error))?;
-        let inline = list.first().and_then(|future| future.get().home().inline.clone());
-        Ok(CompletionQueue {
-            queue,
-            remaining: AtomicUsize::new(list.len()),
-            futures: Mutex::new(list.into_iter().map(Some).collect()),
+        let queue = client::CompletionQueue::new(std::iter::empty());
+        let made = CompletionQueue {
+            queue: queue.map_err(|error| errors::raise(py, error))?,
+            futures: Mutex::default(),
+            added: AtomicUsize::new(0),
+            remaining: AtomicUsize::new(0),
             generation: generation(),
-            inline,
-        })
+            inline: OnceLock::new(),
+        };
+        futures.try_iter()?.try_for_each(|future| made.add(py, future?.extract()?))?;
+        Ok(made)
+    }
+
+    /// Adds a future, also while another thread waits.
+    fn add(&self, py: Python<'_>, future: Py<Future>) -> PyResult<()> {
+        let added = future.get();
+        added.check(py)?;
+        self.inline.get_or_init(|| added.home().inline.clone());
+        let index = self.added.fetch_add(1, Ordering::AcqRel);
+        let mut futures = lock(&self.futures);
+        self.queue.add(added.handle(), index).map_err(|error| errors::raise(py, error))?;
+        futures.insert(index, future);
+        self.remaining.fetch_add(1, Ordering::AcqRel);
+        Ok(())
     }
 
     /// The next finished future; `None` after the last one.
@@ -49,7 +61,7 @@ impl CompletionQueue {
     fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<Py<Future>>> {
         check_fork(py, self.generation, "client and its futures")?;
         let timeout = parse_timeout(py, "timeout", timeout)?;
-        if let Some(inline) = &self.inline {
+        if let Some(Some(inline)) = self.inline.get() {
             self.move_clock(py, inline, timeout)?;
         }
         let next = wait_sliced(py, timeout, |at_most| {
@@ -60,11 +72,18 @@ impl CompletionQueue {
         })?;
         match next {
             Some(Some(index)) => {
+                let future = lock(&self.futures).remove(&index);
                 self.remaining.fetch_sub(1, Ordering::AcqRel);
-                Ok(lock(&self.futures).get_mut(index).and_then(Option::take))
+                Ok(future)
             }
             Some(None) => Ok(None),
             None => {
+                // A loop of waits without time is polling.
+                let polled = is_in_task()
+                    .then(|| lock(&self.futures).values().next().map(|f| f.clone_ref(py)));
+                if let Some(future) = polled.flatten() {
+                    Future::note_unseen_wait(future.bind(py), true)?;
+                }
                 let what = format!("the next of {} unfinished futures", self.remaining());
                 let waited = timeout.unwrap_or_default();
                 Err(errors::raise(py, Error::WaitTimeout { what, waited }))
@@ -86,7 +105,7 @@ impl CompletionQueue {
         timeout: Option<Duration>,
     ) -> PyResult<()> {
         let futures: Vec<Py<Future>> =
-            lock(&self.futures).iter().flatten().map(|future| future.clone_ref(py)).collect();
+            lock(&self.futures).values().map(|future| future.clone_ref(py)).collect();
         let is_done = |future: &Py<Future>| future.get().handle().settled().is_some();
         let is_over = || futures.is_empty() || futures.iter().any(is_done);
         inline.wait(py, timeout, is_over).map(drop)

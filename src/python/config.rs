@@ -7,7 +7,14 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
 /// The options that are on or off.
-const FLAGS: &[&str] = &["election.plain", "score.classic", "steal.random_victim", "speculate"];
+const FLAGS: &[&str] = &[
+    "election.plain",
+    "score.classic",
+    "steal.random_victim",
+    "limits.fixed_ttl",
+    "limits.shared_data_dir",
+    "speculate",
+];
 
 /// All numeric options: `name`, `doc`, `min`, `max`, `default`. Does not block.
 #[pyfunction]
@@ -65,6 +72,9 @@ fn apply(config: &mut Config, overrides: &Bound<'_, PyAny>) -> PyResult<()> {
     // A user who sets the lease has decided how long a silent node is waited for.
     if is_given("limits.worker_lease_s") && !is_given("limits.worker_patience_s") {
         config.limits.worker_patience = config.limits.worker_lease;
+    }
+    if is_given("limits.outcome_ttl_s") && !is_given("limits.fixed_ttl") {
+        config.limits.fixed_ttl = true;
     }
     config.validate().map_err(|error| errors::raise(py, error))
 }

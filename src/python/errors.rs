@@ -38,6 +38,7 @@ fn class_name(error: &Error) -> &'static str {
         Error::Bind { .. } => "BindError",
         Error::NoQuorum { .. } => "NoQuorumError",
         Error::QueueFull { .. } => "QueueFullError",
+        Error::Deadlock { .. } => "DeadlockError",
         Error::TooManyParents { .. } => "TooManyParentsError",
         Error::WaitTimeout { .. } => "WaitTimeoutError",
         Error::Unaccepted { .. } => "UnacceptedError",
@@ -125,4 +126,9 @@ pub(super) fn wait_timeout(
         _ => "accepted, no outcome yet".to_owned(),
     };
     Error::WaitTimeout { what: format!("task {task} ({why})"), waited }
+}
+
+/// Gives a `HustingsWarning` at the caller's line.
+pub(super) fn warn(py: Python<'_>, text: &str) -> PyResult<()> {
+    py.import("hustings._base.warning")?.call_method1("warn", (text,)).map(drop)
 }

@@ -4,11 +4,12 @@ use super::arguments::{optional_seconds, seconds};
 use super::client::{CANCEL_TIMEOUT, Home};
 use super::errors;
 use super::outcome::{self, Decoded};
-use super::pauses::{Awaited, note_wait};
+use super::pauses::{Awaited, is_in_task};
 use super::records::explanation_dict;
 use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
 use hustings_core::error::Error;
+use hustings_core::messages::Progress;
 use hustings_core::state::output;
 use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::node_text;
@@ -21,6 +22,7 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyCFunction, PyDict, PyTuple};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Longest time for the cluster to report the state of a task.
@@ -29,7 +31,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 const FOR_EVER: Duration = Duration::from_secs(1_000_000_000);
 
 /// The future result of a task. Thread-safe. The result is decoded when it is first read.
-#[pyclass(frozen, generic, weakref, module = "hustings._core")]
+#[pyclass(frozen, generic, weakref, subclass, module = "hustings._core")]
 pub(super) struct Future {
     handle: Arc<Handle>,
     home: Arc<Home>,
@@ -39,12 +41,21 @@ pub(super) struct Future {
     by_id: bool,
     /// Cached, so that each call returns the same object, as in the standard library.
     decoded: PyOnceLock<Decoded>,
+    /// True once the cluster was asked for the progress. Later progress arrives by itself.
+    has_asked_progress: AtomicBool,
 }
 
 impl Future {
     pub(crate) fn new(handle: Arc<Handle>, home: Arc<Home>, key: Option<&str>) -> Self {
         let key = key.filter(|key| !key.is_empty()).map(Box::from);
-        Future { handle, home, key, by_id: false, decoded: PyOnceLock::new() }
+        Future {
+            handle,
+            home,
+            key,
+            by_id: false,
+            decoded: PyOnceLock::new(),
+            has_asked_progress: false.into(),
+        }
     }
 
     pub(crate) fn by_id(handle: Arc<Handle>, home: Arc<Home>) -> Self {
@@ -130,8 +141,22 @@ impl Future {
     fn decode(&self, py: Python<'_>, settled: &Settled) -> PyResult<&Decoded> {
         self.home.client.note_read(&self.handle);
         self.decoded.get_or_try_init(py, || {
+            if let Some(text) = self.handle.take_warning() {
+                errors::warn(py, &text)?;
+            }
             outcome::decode(py, self.handle.task(), settled, self.home.allow_pickle)
         })
+    }
+
+    /// The caller waits for this future where hustings cannot see it. A task then gives back its slot.
+    pub(super) fn note_unseen_wait(slf: &Bound<'_, Self>, is_poll: bool) -> PyResult<()> {
+        let (py, handle) = (slf.py(), &slf.get().handle);
+        handle.set_awaited(true);
+        if is_in_task() && handle.settled().is_none() {
+            let module = py.import(intern!(py, "hustings._client.unseen_waits"))?;
+            module.call_method1(if is_poll { "note_poll" } else { "free_slot_until" }, (slf,))?;
+        }
+        Ok(())
     }
 
     /// Returns the value or raises the exception. If the result cannot be decoded, raises that error.
@@ -156,6 +181,28 @@ impl Future {
         }
         let asked = async move { home.client.explain(id, timeout).await };
         explanation_dict(py, &process(py)?.block_on(py, asked)?)
+    }
+
+    /// A future that was just created from an id has not heard the progress yet.
+    fn ask_progress(&self, py: Python<'_>) -> PyResult<()> {
+        let is_unknown =
+            self.by_id && self.handle.progress().is_none() && self.handle.settled().is_none();
+        if !is_unknown
+            || self.home.inline.is_some()
+            || self.has_asked_progress.swap(true, Ordering::Relaxed)
+        {
+            return Ok(());
+        }
+        self.check(py)?;
+        let (home, id) = (self.home.clone(), self.handle.task());
+        let told = process(py)?
+            .block_on(py, async move { Ok(home.client.explain(id, LOOK_TIMEOUT).await) })?;
+        if let Some(progress) = told.ok().and_then(|told| told.progress)
+            && self.handle.progress().is_none()
+        {
+            self.handle.note_progress(Progress::from_proto(progress));
+        }
+        Ok(())
     }
 
     fn is_cancelled(&self) -> bool {
@@ -248,8 +295,23 @@ impl Future {
 
 #[pymethods]
 impl Future {
+    /// For subclasses: another future of the same task.
+    #[new]
+    #[pyo3(signature = (other=None, /))]
+    fn copy_of(other: Option<&Future>) -> PyResult<Self> {
+        let other = other.ok_or_else(|| PyTypeError::new_err("a Future is made by submit()"))?;
+        Ok(Future::new(other.handle.clone(), other.home.clone(), other.key.as_deref()))
+    }
+
     #[getter]
     fn task_id(&self) -> String {
+        self.handle.mark_reachable();
+        self.known_id()
+    }
+
+    /// `task_id` for hustings itself: the result may still go when the future does.
+    #[getter(_id)]
+    fn known_id(&self) -> String {
         self.handle.task().to_string()
     }
 
@@ -350,9 +412,15 @@ impl Future {
         }
     }
 
+    /// Like `done()`, but it never asks the cluster.
+    fn _is_settled(&self) -> bool {
+        self.handle.settled().is_some()
+    }
+
     /// The last progress that the task reported, or `None`.
     #[getter]
     fn progress<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        self.ask_progress(py)?;
         let Some(told) = self.handle.progress() else { return Ok(None) };
         let total = Some(told.total).filter(|total| *total > 0.0);
         let class = py.import("hustings.context")?.getattr("Progress")?;
@@ -416,7 +484,13 @@ impl Future {
         }
     }
 
-    fn done(&self, py: Python<'_>) -> PyResult<bool> {
+    fn done(slf: Bound<'_, Self>) -> PyResult<bool> {
+        Self::note_unseen_wait(&slf, true)?;
+        slf.get()._is_done(slf.py())
+    }
+
+    /// `done` for hustings itself, which does not count as waiting.
+    fn _is_done(&self, py: Python<'_>) -> PyResult<bool> {
         self.look(py)?;
         Ok(self.handle.settled().is_some())
     }
@@ -466,6 +540,13 @@ impl Future {
     /// Calls `fn(self)` when the task is done: at once if it is, otherwise on a thread of hustings.
     #[pyo3(name = "add_done_callback", signature = (r#fn, /))]
     fn add_done_callback(slf: Bound<'_, Self>, r#fn: Bound<'_, PyAny>) -> PyResult<()> {
+        Self::note_unseen_wait(&slf, false)?;
+        Self::_on_done(slf, r#fn)
+    }
+
+    /// `add_done_callback` for hustings itself: a task keeps its slot.
+    #[pyo3(signature = (r#fn, /))]
+    fn _on_done(slf: Bound<'_, Self>, r#fn: Bound<'_, PyAny>) -> PyResult<()> {
         let (py, this) = (slf.py(), slf.get());
         this.check(py)?;
         let (callback, future) = (r#fn.unbind(), slf.clone().unbind());
@@ -503,7 +584,6 @@ impl Future {
     fn __await__<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
         this.check(py)?;
-        note_wait();
         let asyncio = py.import(intern!(py, "asyncio"))?;
         let event_loop = asyncio.call_method0(intern!(py, "get_running_loop"))?;
         let waiter = event_loop.call_method0(intern!(py, "create_future"))?;
@@ -533,7 +613,7 @@ impl Future {
     /// The display in notebooks.
     fn _repr_html_<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let state = self.handle.phase().as_str();
-        let row = (self.task_id(), state, self.node_name(), self.attempt());
+        let row = (self.known_id(), state, self.node_name(), self.attempt());
         py.import("hustings.history.members")?.getattr("future_card")?.call1(row)
     }
 

@@ -10,6 +10,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::messages::{Assignment, Ended, Progress};
 use hustings_core::proto::{self as pb, StepsRequest, StepsResponse};
+use hustings_core::proto::{CacheEntry, ListCacheRequest};
 use hustings_core::state::command::{FunctionSource, Report};
 use hustings_core::task::id_bytes;
 use hustings_node::clock::Clock;
@@ -154,6 +155,14 @@ impl Inline {
     }
 
     /// Explains the present state of a task.
+    pub(crate) fn list_cache(&self, request: &ListCacheRequest) -> Vec<CacheEntry> {
+        lock(&self.cluster).list_cache(request)
+    }
+
+    pub(crate) fn clear_cache(&self, name: String) -> u64 {
+        lock(&self.cluster).clear_cache(name)
+    }
+
     pub(crate) fn explain(&self, task: TaskId) -> client::messages::ExplainResponse {
         explanation_out(lock(&self.cluster).explain(task))
     }
@@ -192,7 +201,8 @@ impl InlineCluster {
         let mut config = Config::default();
         let set = settings.iter().try_for_each(|(name, value)| config.set(name, *value));
         set.map_err(|error| errors::raise(py, error))?;
-        let client = client::Client::unconnected().map_err(|error| errors::raise(py, error))?;
+        let client = client::Client::unconnected(&config.limits)
+            .map_err(|error| errors::raise(py, error))?;
         let wall_ms = Clock::wall_us() / 1_000;
         let cluster = inline::InlineCluster::new(functions, (config, allow_pickle), wall_ms);
         let inline = Arc::new(Inline {
@@ -240,6 +250,7 @@ impl InlineCluster {
         };
         let limit = lock(&self.inline.cluster).payload_limit();
         let report = read_answer(py, answer, &spec, limit, true, |r| runner::report(&r))?;
+        let report = report.marked(super::runner::marks_of(answer)?);
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
         self.inline.exchange(&self.home.client);

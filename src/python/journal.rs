@@ -18,12 +18,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The states of an entry by their names in Python. Steps that have ended are `returned` or `raised`.
-const STATES: [(&str, EntryState); 5] = [
+const STATES: [(&str, EntryState); 7] = [
     ("sleeping", EntryState::Sleeping),
     ("waiting", EntryState::Waiting),
     ("elapsed", EntryState::Elapsed),
     ("signalled", EntryState::Signalled),
     ("cancelled", EntryState::Cancelled),
+    ("running", EntryState::Running),
+    ("child", EntryState::Child),
 ];
 
 /// A codec and a value in it.
@@ -34,8 +36,8 @@ pub(super) type Written<'py> =
     ((Bytes, u32, String, u64), String, Option<Encoded<'py>>, Option<u64>);
 /// The fields of `Blame` in `proto/`.
 pub(super) type Blamed = (Bytes, Bytes, Bytes);
-/// `live`, `replaced` or `cleans_up`, as the attempt stands; and entries.
-pub(super) type Answer = (&'static str, Vec<JournalEntry>);
+/// `live`, `replaced` or `cleans_up`, as the attempt stands; entries; and whether its children are identified by value.
+pub(super) type Answer = (&'static str, Vec<JournalEntry>, bool);
 
 /// A step, a sleep or a wait, as the cluster has it.
 #[pyclass(frozen, module = "hustings._core")]
@@ -83,6 +85,21 @@ impl JournalEntry {
     #[getter]
     fn cancelled_ms(&self) -> u64 {
         self.entry.cancelled_ms
+    }
+
+    #[getter]
+    fn call(&self) -> &[u8] {
+        &self.entry.call
+    }
+
+    #[getter]
+    fn child(&self) -> &[u8] {
+        &self.entry.child
+    }
+
+    #[getter]
+    fn is_cleaning_up(&self) -> bool {
+        self.entry.is_cleaning_up
     }
 
     /// The time that is left of an open sleep or wait.
@@ -134,13 +151,26 @@ pub(super) fn ask(
         blamed_children,
     });
     let task_id = id_bytes(task.to_bytes());
-    let mut request = StepsRequest { task_id, token, store, blame, ..StepsRequest::default() };
+    let request = StepsRequest { task_id, token, store, blame, ..StepsRequest::default() };
+    let (status, entries, last) = send(py, home, task, request, upload.flatten().as_ref())?;
+    Ok((status, entries, last.children_by_value))
+}
+
+/// Sends a request until it is answered completely. Returns how the attempt stands, the entries, and the rest of the
+/// last answer.
+pub(super) fn send(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    task: TaskId,
+    mut request: StepsRequest,
+    upload: Option<&Upload>,
+) -> PyResult<(&'static str, Vec<JournalEntry>, pb::StepsResponse)> {
     let mut entries = Vec::new();
     loop {
-        if let Some(Some(upload)) = &upload {
+        if let Some(upload) = upload {
             put_blob(py, home, upload.clone(), Purpose::Result(None))?;
         }
-        let answer = match &home.inline {
+        let mut answer = match &home.inline {
             Some(inline) => {
                 inline.journal(request.clone()).map_err(|error| errors::raise(py, error))?
             }
@@ -153,12 +183,16 @@ pub(super) fn ask(
             continue;
         }
         if answer.replaced {
-            return Ok((if answer.cleans_up { "cleans_up" } else { "replaced" }, Vec::new()));
+            return Ok((
+                if answer.cleans_up { "cleans_up" } else { "replaced" },
+                Vec::new(),
+                answer,
+            ));
         }
-        let stored = answer.steps.into_iter();
+        let stored = std::mem::take(&mut answer.steps).into_iter();
         entries.extend(stored.map(|entry| JournalEntry { home: home.clone(), task, entry }));
         let Some(last) = entries.last().filter(|_| answer.more) else {
-            return Ok(("live", entries));
+            return Ok(("live", entries, answer));
         };
         (request.from, request.after_key) = (last.entry.number + 1, last.entry.key.clone());
     }
@@ -173,7 +207,7 @@ pub(super) fn signal(
     timeout: Duration,
 ) -> PyResult<bool> {
     let (value, upload) = payload(py, home, value)?;
-    let signal = pb::Signal { signal_id, name, value: Some(value) };
+    let signal = pb::Signal { signal_id, name, value: Some(value), at_ms: 0 };
     loop {
         if let Some(upload) = &upload {
             put_blob(py, home, upload.clone(), Purpose::Argument)?;
@@ -193,7 +227,7 @@ pub(super) fn signal(
     }
 }
 
-fn to_proto(
+pub(super) fn to_proto(
     py: Python<'_>,
     home: &Arc<Home>,
     ((key, number, name, position), state, value, ms): Written<'_>,

@@ -33,6 +33,7 @@ mod stream;
 mod task_history;
 mod task_list;
 mod threads;
+mod workflow;
 
 use hustings_node::platform;
 use pyo3::prelude::*;
@@ -69,15 +70,15 @@ mod _core {
     #[pymodule_export]
     use super::parts::Part;
     #[pymodule_export]
-    use super::pauses::{
-        FreedSlot, awaited_futures, call_paused, count_waits, is_in_task, note_wait,
-    };
+    use super::pauses::{FreedSlot, awaited_futures, call_paused, is_in_task};
     #[pymodule_export]
     use super::records::event_fields;
     #[pymodule_export]
     use super::recovery::{force_new_cluster, restore};
     #[pymodule_export]
     use super::resolver::_drain;
+    #[pymodule_export]
+    use super::resolver::after_callbacks;
     #[pymodule_export]
     use super::runner::{end_programs, find_programs, run_runner};
     #[pymodule_export]
@@ -107,8 +108,13 @@ mod _core {
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
         module.add("MAX_ACTION_BYTES", hustings_node::dashboard::MAX_ACTION_BYTES)?;
-        let features =
-            [Feature::Schedules, Feature::ManyParts, Feature::SharedGlobals, Feature::Bundles];
+        let features = [
+            Feature::Schedules,
+            Feature::ManyParts,
+            Feature::SharedGlobals,
+            Feature::Bundles,
+            Feature::Workflows,
+        ];
         let levels = features.map(|feature| (format!("{feature:?}"), feature.level()));
         module.add("FEATURE_LEVELS", std::collections::BTreeMap::from(levels))?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))

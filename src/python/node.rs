@@ -9,7 +9,7 @@ use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, proc
 use super::task_list::TaskList;
 use super::threads::NodeThreads;
 use hustings_core::error::Error;
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::{Load, Position};
 use hustings_core::proto::{Registered, TaskSpec};
 use hustings_core::registry::OwnOptions;
@@ -34,6 +34,9 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+
+/// The fields of [`NodeRequests`].
+type Requests = (u64, Vec<String>);
 
 /// A node: elections, scheduling and runners, all native. `hustings.Node` is its documented interface.
 #[pyclass(frozen, weakref, module = "hustings._core")]
@@ -128,6 +131,7 @@ impl Node {
         let config = config_from(config)?;
         let allow_threads = allow_threads || !runners::are_available();
         let threads = allow_threads.then(|| NodeThreads::shared(&name, &config, allow_pickle));
+        let folder = data_dir.map(|path| Folder::new(&path).shared(config.limits.shared_data_dir));
         let options = NodeOptions {
             name: name.clone(),
             listen: listen.to_owned(),
@@ -146,7 +150,7 @@ impl Node {
             own_score: own_score.then(Arc::default),
             config,
             may_vote,
-            disk: data_dir.map(|path| Arc::new(Folder::new(&path)) as Arc<dyn Disk>),
+            disk: folder.map(|folder| Arc::new(folder) as Arc<dyn Disk>),
             runner_argv,
             runner_env: runner_env.unwrap_or_default().into_iter().collect(),
             endpoints: Endpoints {
@@ -174,6 +178,7 @@ impl Node {
         let raise = |problem: String| errors::raise(py, Error::config("own", problem));
         let own: TaskSpec = serde_json::from_str(own).map_err(|e| raise(e.to_string()))?;
         let own = OwnOptions::from_proto(Registered {
+            workflow: own.workflow.then(|| own.clone()),
             retries: own.retries,
             timeout_ms: own.timeout_ms,
             backoff_ms: own.backoff_ms,
@@ -414,12 +419,27 @@ impl Node {
         status_dict(py, &status)
     }
 
-    /// The revision and the names of the requests for nodes, and the number of tasks that more nodes would start.
+    /// The revision and the names of the requests for nodes, and the fields of `Demand`.
     /// `None` unless this node leads.
-    fn node_requests(&self, py: Python<'_>) -> PyResult<Option<(u64, Vec<String>, usize)>> {
+    fn node_requests(&self, py: Python<'_>) -> PyResult<Option<(Requests, f64, Vec<String>)>> {
         let running = self.running(py)?.clone();
         let view = process(py)?.block_on(py, async move { running.node.node_requests().await })?;
-        Ok(view.map(|(NodeRequests { revision, names }, backlog)| (revision, names, backlog)))
+        Ok(view.map(|(NodeRequests { revision, names }, demand)| {
+            ((revision, names), demand.nodes, demand.short_of_time)
+        }))
+    }
+
+    /// The function of an unfinished task, and the number of calls in its journal.
+    fn recorded_calls(&self, py: Python<'_>, task: u128) -> PyResult<Option<(String, usize)>> {
+        let running = self.running(py)?.clone();
+        process(py)?.block_on(py, async move { running.node.recorded_calls(TaskId(task)).await })
+    }
+
+    /// The tasks that run on this node.
+    fn running_tasks(&self, py: Python<'_>) -> PyResult<Vec<u128>> {
+        let running = self.running(py)?.clone();
+        let tasks = process(py)?.block_on(py, async move { running.node.running_tasks().await })?;
+        Ok(tasks.into_iter().map(|task| task.0).collect())
     }
 
     /// Proposes the next revision of the requests for nodes.

@@ -6,6 +6,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::state::command::{Codec, Failure, Outcome, Payload};
 use hustings_core::state::output;
+use hustings_core::task::Marks;
 use hustings_node::client::words::node_text;
 use hustings_node::client::{Refusal, Settled};
 use hustings_node::platform::lock;
@@ -59,6 +60,9 @@ pub(super) fn decode(
 ) -> PyResult<Decoded> {
     let story = match settled {
         Settled::Outcome { outcome: Outcome::Value(value), .. } => {
+            if value.marks != Marks::NONE {
+                warn_of(py, task, value.marks)?;
+            }
             return decode_value(py, value, allow_pickle).map(Decoded::Value);
         }
         Settled::Failed(error) => {
@@ -90,6 +94,38 @@ pub(super) fn decode(
     story.set_item(intern!(py, "task_id"), task.to_string())?;
     let raised = hooks()?.rebuild.call1(py, (story,))?;
     Ok(Decoded::Raised(raised))
+}
+
+fn warn_of(py: Python<'_>, task: TaskId, marks: Marks) -> PyResult<()> {
+    py.import("hustings._client.parent")?.call_method1("note_marked_result", (marks.0,))?;
+    if marks.has(Marks::TIMED_OUT) {
+        let text = format!(
+            "task {task} timed out, but caught its timeout and returned, so its result may be incomplete; \
+             `except OSError` catches TaskTimeoutError too"
+        );
+        errors::warn(py, &text)?;
+    }
+    if marks.has(Marks::BY_POSITION) {
+        let text = format!(
+            "a step of task {task} or of its child has other arguments than in an earlier attempt, and got the result \
+             that was stored at its position, which may be wrong. Use @hs.workflow, which stops instead; or \
+             ctx.named_step(name, fn) if the arguments differ on purpose"
+        );
+        errors::warn(py, &text)?;
+    }
+    if marks.has(Marks::CHANGED_ARGUMENT) {
+        let text = format!(
+            "a step of workflow {task} or of its child changed one of its arguments. A replay does not repeat that, so \
+             the result may be wrong: let the step return the new value. The output names it"
+        );
+        errors::warn(py, &text)?;
+    }
+    if marks.has(Marks::OTHER_CODE) {
+        let text = "a result is not cached: its runner had other modules or other state than this script, \
+                    or it used a result that is not cached. The runner's log has the details";
+        errors::warn(py, text)?;
+    }
+    Ok(())
 }
 
 pub(super) fn decode_value(

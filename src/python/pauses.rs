@@ -8,7 +8,7 @@ use hustings_node::platform::lock;
 use hustings_node::platform::sockets::{BlockingStream, dial};
 use hustings_node::runner::thread_slot::ThreadSlot;
 use pyo3::prelude::*;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
@@ -25,25 +25,12 @@ static AWAITED: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     /// Set in a thread that runs tasks inside the node's process.
     static SEAT: RefCell<Option<Arc<TaskThread>>> = const { RefCell::new(None) };
-    static WAITS_OF_THREAD: Cell<u64> = const { Cell::new(0) };
 }
 
 /// A thread that runs tasks, with the number of pauses of its task.
 pub(super) struct TaskThread {
     slot: Arc<ThreadSlot>,
     pauses: Mutex<usize>,
-}
-
-/// Notes that this thread waits for a task or reads its result.
-#[pyfunction]
-pub(super) fn note_wait() {
-    WAITS_OF_THREAD.set(WAITS_OF_THREAD.get() + 1);
-}
-
-/// Number of calls of [`note_wait`] in this thread.
-#[pyfunction]
-pub(super) fn count_waits() -> u64 {
-    WAITS_OF_THREAD.get()
 }
 
 pub(super) struct Line {

@@ -21,13 +21,14 @@ type Told = (String, String, u64, u64, Vec<(String, String)>);
 /// Makes a stopped node the only voter of its cluster. Without the cluster's id, only reports the content of its
 /// directory.
 #[pyfunction]
-#[pyo3(signature = (data_dir, cluster=None))]
+#[pyo3(signature = (data_dir, cluster=None, is_shared=false))]
 pub(super) fn force_new_cluster(
     py: Python<'_>,
     data_dir: PathBuf,
     cluster: Option<&str>,
+    is_shared: bool,
 ) -> PyResult<Told> {
-    let disk = Arc::new(Folder::new(&data_dir)) as Arc<dyn Disk>;
+    let disk = Arc::new(Folder::new(&data_dir).shared(is_shared)) as Arc<dyn Disk>;
     let done = py.detach(|| match cluster {
         Some(text) => alone::force(&disk, parse(text)?),
         None => alone::examine(&disk),
@@ -41,9 +42,11 @@ pub(super) fn restore(
     py: Python<'_>,
     file: PathBuf,
     data_dir: PathBuf,
+    is_shared: bool,
 ) -> PyResult<Bound<'_, PyDict>> {
     let now_ms = Clock::wall_us() / 1_000;
-    let restored = py.detach(|| backup::restore(&file, &Folder::new(&data_dir), now_ms));
+    let restored =
+        py.detach(|| backup::restore(&file, &Folder::new(&data_dir).shared(is_shared), now_ms));
     summary_dict(py, restored.map_err(|error| errors::raise(py, error))?)
 }
 

@@ -18,6 +18,10 @@ pub(super) enum Job {
     Callback { callback: Py<PyAny>, future: Py<Future>, context: Py<PyAny> },
     /// Copy the outcome into a `concurrent.futures.Future`.
     Complete { std_future: Py<PyAny>, future: Py<Future> },
+    /// Call a function without arguments.
+    Call(Py<PyAny>),
+    /// Give a `HustingsWarning`.
+    Warn(String),
     /// Wake an `asyncio` future on its own loop.
     Wake { event_loop: Py<PyAny>, waiter: Py<PyAny>, future: Py<Future> },
 }
@@ -101,6 +105,20 @@ impl Resolver {
     }
 }
 
+/// Calls `function()` once the callbacks of all finished futures have returned; at once in a callback, which cannot
+/// wait for itself.
+#[pyfunction]
+pub(super) fn after_callbacks(py: Python<'_>, function: Py<PyAny>) -> PyResult<()> {
+    let is_other = |thread: &JoinHandle<()>| thread.thread().id() != std::thread::current().id();
+    match super::runtime::process(py) {
+        Ok(process) if lock(&process.resolver.queue).thread.as_ref().is_some_and(is_other) => {
+            process.resolver.push(Job::Call(function));
+            Ok(())
+        }
+        _ => function.call0(py).map(drop),
+    }
+}
+
 fn perform(py: Python<'_>, jobs: VecDeque<Job>) {
     let mut loops: Vec<(Py<PyAny>, Bound<'_, PyList>)> = Vec::new();
     for job in jobs {
@@ -114,6 +132,16 @@ fn perform(py: Python<'_>, jobs: VecDeque<Job>) {
             Job::Complete { std_future, future } => {
                 if let Err(error) = future.get().fill_std(py, std_future.bind(py)) {
                     report(py, "completing a concurrent.futures.Future failed", error);
+                }
+            }
+            Job::Call(function) => {
+                if let Err(error) = function.call0(py) {
+                    report(py, CALLBACK_FAILED, error);
+                }
+            }
+            Job::Warn(text) => {
+                if let Err(error) = super::errors::warn(py, &text) {
+                    report(py, "a warning was raised where no caller can catch it", error);
                 }
             }
             Job::Wake { event_loop, waiter, future } => {

@@ -11,6 +11,7 @@ use super::runner_values;
 use bytes::Bytes;
 use hustings_core::config::Config;
 use hustings_core::ids::{BlobRef, FunctionHash};
+use hustings_core::task::Marks;
 use hustings_core::task::{Assignment, Codec, Retry, TaskSpec};
 use hustings_node::content::region::LEAST;
 use hustings_node::platform::lock;
@@ -134,6 +135,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 | Frame::Loading { .. }
                 | Frame::Done { .. }
                 | Frame::Placed { .. }
+                | Frame::Marked { .. }
                 | Frame::Waiting { .. }
                 | Frame::Item { .. } => {
                     return Err(PyRuntimeError::new_err("the node sent a runner's frame"));
@@ -267,6 +269,12 @@ impl<'py> Attempt<'py> {
             info.set_item(intern!(py, "gpus"), gpus)?;
         }
         info.set_item(intern!(py, "depth"), spec.depth())?;
+        if spec.workflow {
+            info.set_item(intern!(py, "is_workflow"), true)?;
+        }
+        if let Some(call) = &spec.cache {
+            info.set_item(intern!(py, "keyed_modules"), PyBytes::new(py, &call.modules))?;
+        }
         if let Some(lineage) = &spec.lineage {
             let (first, journal) = (lineage.first.to_string(), lineage.journal.to_string());
             info.set_item(intern!(py, "first_id"), first)?;
@@ -454,7 +462,10 @@ impl<'py> RunnerLoop<'py> {
         spec: &TaskSpec,
         loaded: bool,
     ) -> PyResult<()> {
-        let body = answer.get_item(2)?;
+        let (body, marks) = (answer.get_item(2)?, marks_of(answer)?);
+        if marks != Marks::NONE {
+            self.line.send(py, &Frame::Marked { seq, marks })?;
+        }
         let is_small = body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST);
         if !is_small && answer.get_item(0)?.is_truthy()? {
             let pieces = runner_values::pieces_of(&body)?;
@@ -470,12 +481,23 @@ impl<'py> RunnerLoop<'py> {
             }
         }
         read_answer(py, answer, spec, self.payload_limit, loaded, |result| {
-            self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, result));
+            // The result must follow its marks through the socket.
+            let batch = self.batch.as_mut().filter(|_| marks == Marks::NONE);
+            self.next = batch.and_then(|batch| batch.advance(seq, result));
             match self.next {
                 Some(_) => Ok(()),
                 None => self.line.send(py, &Frame::Done { seq, result }),
             }
         })?
+    }
+}
+
+/// The marks of a successful answer of `call`, which has them in the place of the time until a retry.
+pub(super) fn marks_of(answer: &Bound<'_, PyTuple>) -> PyResult<Marks> {
+    let last = answer.get_borrowed_item(7)?;
+    match last.is_none() || !answer.get_item(0)?.is_truthy()? {
+        true => Ok(Marks::NONE),
+        false => last.extract().map(Marks),
     }
 }
 

@@ -278,7 +278,6 @@ pub(super) fn wait_sliced<T: Send>(
     timeout: Option<Duration>,
     poll: impl Fn(Duration) -> Option<T> + Sync,
 ) -> PyResult<Option<T>> {
-    pauses::note_wait();
     if let Some(value) = poll(Duration::ZERO) {
         return Ok(Some(value));
     }

@@ -245,7 +245,8 @@ impl ThreadSeat {
         let loaded = !self.failed_to_load.swap(false, Ordering::Relaxed);
         let limit = self.shared.payload_limit;
         let spec = work.assignment().spec.clone();
-        read_answer(py, answer, &spec, limit, loaded, |result| self.seat.end(seq, &result))
+        let marks = super::runner::marks_of(answer)?;
+        read_answer(py, answer, &spec, limit, loaded, |result| self.seat.end(seq, &result, marks))
     }
 
     /// True if the attempt with this fencing token was cancelled.

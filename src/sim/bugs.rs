@@ -10,11 +10,12 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{Command, Member, Outcome, TaskSpec};
+use hustings_core::state::command::{Command, Member, Outcome, Released, Rules, TaskSpec};
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::{EntryState, JournalChange};
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::Input;
+use hustings_core::values::ValueCommand;
 use hustings_node::net::raft_transport::{HeartbeatReply, Reply};
 use hustings_node::storage::Stores;
 use std::sync::Arc;
@@ -83,6 +84,12 @@ pub enum Bug {
     LimitIgnored,
     /// The tasks of a paused function are not started again when it is resumed.
     ResumeForgotten,
+    /// Cached calls run like others.
+    CacheIgnored,
+    /// All cached calls of a function have one key.
+    ArgumentsNotKeyed,
+    /// An unread outcome goes at its usual time, although its client has not closed.
+    UnreadExpires,
     /// The log does not have the time at which a node will stop.
     TimeLeftIgnored,
     /// A child is known by its id alone, so it runs again once its outcome has expired.
@@ -91,6 +98,12 @@ pub enum Bug {
     SleepShortened,
     /// A signal is acknowledged but not kept, unless its task waits already.
     EarlySignalLost,
+    /// Of the waits of a workflow, the first in its code takes a signal, not the one with the oldest signal.
+    SignalOvertakes,
+    /// The next round of a workflow is not recognised, so it lacks the signals that were left.
+    RoundLosesSignals,
+    /// The result of a step is dropped if its workflow was cancelled meanwhile.
+    LateStepDropped,
     /// A large value is listed although only the leader has it.
     CopyNotAwaited,
     /// A voter drops its copy of a large value before it has seen whether the log lists it.
@@ -101,6 +114,8 @@ pub enum Bug {
     CopyLeaked,
     /// Read results stay in a full store.
     StoreUnbounded,
+    /// A result counts as downloaded and dropped by its client as soon as it is there.
+    DroppedUnread,
     /// The log does not keep the bundle of a task.
     BundleDropped,
 }
@@ -155,17 +170,24 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
     ("repair_skipped", Bug::RepairSkipped),
     ("copy_leaked", Bug::CopyLeaked),
     ("store_unbounded", Bug::StoreUnbounded),
+    ("dropped_unread", Bug::DroppedUnread),
     ("bundle_dropped", Bug::BundleDropped),
 ];
 
 /// Bugs that only the simulation of many hours can show.
 pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
     ("limit_ignored", Bug::LimitIgnored),
+    ("cache_ignored", Bug::CacheIgnored),
+    ("arguments_not_keyed", Bug::ArgumentsNotKeyed),
+    ("unread_expires", Bug::UnreadExpires),
     ("resume_forgotten", Bug::ResumeForgotten),
     ("time_left_ignored", Bug::TimeLeftIgnored),
     ("child_not_journaled", Bug::ChildNotJournaled),
     ("sleep_shortened", Bug::SleepShortened),
     ("early_signal_lost", Bug::EarlySignalLost),
+    ("signal_overtakes", Bug::SignalOvertakes),
+    ("round_loses_signals", Bug::RoundLosesSignals),
+    ("late_step_dropped", Bug::LateStepDropped),
 ];
 
 /// How late a run is that [`Bug::MissedRunForgotten`] forgets.
@@ -205,6 +227,27 @@ pub(super) fn distort(
             vec![Command::Submit { spec, to }]
         }
         (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => Vec::new(),
+        (
+            Bug::CacheIgnored | Bug::ArgumentsNotKeyed | Bug::UnreadExpires,
+            Command::Submit { mut spec, to },
+        ) => {
+            let TaskSpec { cache, reserves_outcome, .. } = Arc::make_mut(&mut spec);
+            match bug {
+                Bug::CacheIgnored => *cache = None,
+                Bug::ArgumentsNotKeyed => cache.iter_mut().for_each(|call| call.digest = 1),
+                _ => *reserves_outcome = false,
+            }
+            vec![Command::Submit { spec, to }]
+        }
+        (Bug::DroppedUnread, Command::Adopt(rules)) => {
+            vec![Command::Adopt(Rules { dropped_bytes: 1, ..rules })]
+        }
+        (Bug::DroppedUnread, complete @ Command::Complete { task, .. }) => {
+            let session = state.live().get(&task).map(|live| live.spec.session).unwrap_or_default();
+            let released = Box::new(Released { dropped: vec![task], ..Released::default() });
+            let delivered = Command::Value(ValueCommand::Delivered(vec![task]));
+            vec![complete, delivered, Command::ReleaseOutcomes { session, released }]
+        }
         (Bug::TimeLeftIgnored, Command::Admit(member)) => {
             vec![Command::Admit(Member { ends_ms: 0, ..member })]
         }
@@ -243,6 +286,22 @@ pub(super) fn distort(
                 signal.name.clear();
             }
             vec![Command::Journal { task, change }]
+        }
+        (Bug::SignalOvertakes | Bug::LateStepDropped, Command::Journal { task, mut change }) => {
+            match &mut *change {
+                JournalChange::Workflow(_, change) if bug == Bug::SignalOvertakes => {
+                    change.awaited.truncate(1)
+                }
+                JournalChange::Workflow(_, change) if !state.live().contains_key(&task) => {
+                    change.entries.clear()
+                }
+                _ => {}
+            }
+            vec![Command::Journal { task, change }]
+        }
+        (Bug::RoundLosesSignals, Command::Submit { mut spec, to }) if spec.workflow => {
+            Arc::make_mut(&mut spec).dedup_key = None;
+            vec![Command::Submit { spec, to }]
         }
         (_, command) => vec![command],
     }

@@ -14,7 +14,7 @@ use hustings_core::registry::Registry;
 use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explanation::{Explanation, explain};
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome};
+use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome, Released};
 use hustings_core::testing::{Notice, TestCluster};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
 use hustings_core::{MonotonicTime, proto as pb};
@@ -108,6 +108,11 @@ impl InlineCluster {
         }
         if !read.is_empty() {
             self.tell(Event::FromClient { session, message: FromClient::Acknowledge(read) });
+        }
+        if !wishes.received.is_empty() {
+            let released =
+                Box::new(Released { received: ids(&wishes.received), ..Released::default() });
+            self.tell(Event::FromClient { session, message: FromClient::Release(released) });
         }
     }
 
@@ -275,6 +280,23 @@ impl InlineCluster {
         schedules::rows_out(self.scheduler().schedule_rows(self.cluster.state())).schedules
     }
 
+    pub fn list_cache(&self, request: &pb::ListCacheRequest) -> Vec<pb::CacheEntry> {
+        let listed = hustings_node::services::cache::list(
+            self.cluster.state(),
+            &self.scheduler().log_clock(),
+            request,
+        );
+        listed.unwrap_or_default().entries
+    }
+
+    /// Returns the number of removed entries.
+    pub fn clear_cache(&mut self, name: String) -> u64 {
+        let count = self.cluster.state().cache().of(&name, 0).count();
+        self.cluster.propose(NODE, Command::ClearCache { name });
+        self.tell(Event::TimerFired);
+        count as u64
+    }
+
     pub fn explain(&self, task: TaskId) -> Explanation {
         explain(self.scheduler(), self.cluster.state(), self.cluster.now, task)
     }
@@ -374,6 +396,7 @@ impl InlineCluster {
             ToClient::Progress { task, progress } => {
                 outcomes.progress.push(wire::client_progress_out(task, progress));
             }
+            ToClient::Diagnosis(diagnosis) => outcomes.diagnoses.push(diagnosis.into_proto()),
             ToClient::Unknown(tasks) => outcomes.unknown.extend(wire::task_ids_out(&tasks)),
         }
     }

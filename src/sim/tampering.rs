@@ -30,6 +30,7 @@ pub(super) fn between(
             | B::FailedInputIgnored
             | B::CopyLeaked
             | B::StoreUnbounded
+            | B::DroppedUnread
             | B::BundleDropped),
         ) => Arc::new(Tampering { bug, world: world.clone(), commit, consensus }),
         _ => commit,

@@ -139,7 +139,7 @@ impl Work {
             let body: Bytes = task.to_bytes().into_iter().cycle().take(size as usize).collect();
             let mut naming = Naming::by_checksum(token.0.to_be_bytes());
             naming.add(&body);
-            Report::Value(Payload { codec: Codec::Json, body, blob: Some(naming.name()) })
+            Report::Value(Payload::large(Codec::Json, body, naming.name()))
         } else {
             let body = Bytes::from(token.0.to_string());
             Report::Value(Payload::inline(Codec::Json, body))

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import glob
 import json
+import os
+import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -94,9 +98,7 @@ def test_a_script_moves_to_three_hosts_and_outlives_that_of_its_leader(hosts, st
             hosts.boot(leader)
         script.communicate("\n")
     assert script.returncode == 0
-    assert ("-L " in (hosts.folder / "commands").read_text() if not is_local else False) == (
-        start == "tunnels"
-    )
+    assert is_local or [hosts.logins(x) for x in NAMES if x != leader] == [1, 1]
     for name in NAMES:
         assert not hosts.processes(name)
 
@@ -166,7 +168,7 @@ def test_a_broken_tunnel_is_opened_again(hosts):
     with hs.Cluster.ssh(["a"], ship_code=False) as cluster:
         waiting = cluster.options(delay=1).submit(socket.gethostname)
         waiting.accepted(30)
-        cluster._deployment.attachment.launcher._tunnels["a"]._process.kill()
+        cluster._deployment.attachment.launcher._logins["a"]._session._process.kill()
         assert waiting.result(60) == "a"
     assert_nothing_left(hosts)
 
@@ -252,3 +254,163 @@ def test_packages_are_installed_and_another_platform_needs_a_wheel(hosts, monkey
     ):
         hs.Cluster.ssh(["a"], wheel=wheel, packages=["no; such $(thing)"])
     assert_nothing_left(hosts)
+
+
+def test_a_refused_login_is_not_repeated(hosts):
+    with hs.Cluster.ssh(["a"], keep=True, ship_code=False) as cluster:
+        key = (hosts.folder / "user_key.pub").rename(hosts.folder / "revoked")
+        cluster._deployment.attachment.launcher._logins["a"]._session._process.kill()
+        with pytest.warns(hs.HustingsWarning, match="a has refused a login") as caught:
+            eventually(lambda: len(caught))
+        with pytest.raises(hs.LaunchError, match="Permission denied"):
+            cluster.fetch()
+        assert cluster.submit(abs, -1).result(60) == 1
+    assert hosts.logins("a") == 2
+    key.rename(hosts.folder / "user_key.pub")
+    assert run_command("down").returncode == 0
+
+
+INTERRUPTED = """
+import signal, time, hustings as hs
+signal.signal(signal.SIGINT, signal.default_int_handler)
+with hs.Cluster.ssh("a") as cluster:
+    try:
+        print(flush=True), time.sleep(200)
+    except KeyboardInterrupt:
+        print(len(cluster.submit(bytes, 50 << 20).result()))
+"""
+
+
+def test_ctrl_c_leaves_the_tunnel_open(hosts):
+    hosts.allow_only_ssh("a")
+    command = [sys.executable, "-c", INTERRUPTED]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as script:
+        script.stdout.readline()
+        os.killpg(script.pid, signal.SIGINT)
+        assert int(script.communicate()[0]) == 50 << 20
+    assert hosts.logins("a") == 1
+
+
+def test_hosts_are_skipped_added_and_given_options_of_their_own(hosts):
+    hosts.kill("c")
+    wheel = make_wheel("answers", "1", {"answers.py": b""})
+    Path("needs.txt").write_text(f"--no-index\n{wheel.absolute()}")
+    up = [
+        "up",
+        "--env=A=it's",
+        "--setup=export B=$(hostname)",
+        f"--requirements={Path.cwd()}/needs.txt",
+    ]
+    first = run_command(*up, "--ssh=a,c")
+    assert (first.returncode, "runs without them" in first.stderr) == (0, True), first.stderr
+    own = [f"--host-option=b:{x}" for x in ("resources.gpu=1", "env.C=3", "folder=~/scratch")]
+    more = run_command(*up, "--ssh=b,a,c", *own, "--json")
+    assert {x["name"]: x["voter"] for x in json.loads(more.stdout)["nodes"]} == {"a": 1, "b": 0}
+    with hs.Cluster.attach(ship_code=False) as cluster:
+        command = 'python3 -c "import answers" && echo $A $B $C'
+        found = cluster.options(resources={"gpu": 1}).submit(subprocess.getoutput, command)
+        assert found.result(60) == "it's b 3"
+    assert list(hosts.home("b").glob("scratch/nodes/*"))
+    assert run_command("down").returncode == 0
+    with pytest.raises(hs.LaunchError, match=r"absent.* command 2 of setup= ended with exit code"):
+        hs.Cluster.ssh("a", setup=["cat", "absent"])
+
+
+def test_changed_files_outlast_other_scripts_a_reboot_and_the_cluster(hosts, capfd):
+    Path("table").write_text("0\n")
+    for number in (1, 2):
+        with hs.Cluster.ssh("a", files=["table"], keep=True, ship_code=False) as cluster:
+            cluster.submit(os.system, f"echo {number} | tee -a table new{number}").result(60)
+    assert "tasks have written new1, new2, table" in capfd.readouterr().err
+    hosts.kill("a")
+    hosts.boot("a")
+    assert "hustings fetch" in run_command("down").stderr
+    assert "put beside" in run_command("fetch", f"--into={hosts.laptop}").stderr
+    found = [x.read_text() for x in sorted(Path().glob("[nt]*"))]
+    assert found == ["1\n", "2\n", "0\n", "0\n2\n", "0\n1\n"]
+
+
+def test_without_files_tasks_run_at_home_and_only_their_files_are_fetched(hosts):
+    (hosts.home("a") / "data").mkdir()
+    for name in ("in", "out"):
+        (hosts.home("a") / "data" / name).write_text(name)
+    with hs.Cluster.ssh("a", ship_code=False) as cluster:
+        cluster.submit(shutil.copyfile, "data/in", "data/out").result(60)
+    (hosts.home("a") / "later").touch()
+    assert {x: x.read_text() for x in cluster.fetch()} == {hosts.laptop / "data/out": "in"}
+
+
+def test_each_script_is_told_of_a_variable_that_differs_for_it(hosts):
+    Path("model.py").write_text("import os\ndef fit():\n    return os.getenv('SCALE')")
+    code = "import model, hustings as hs\nhs.Cluster.ssh('a', keep=True).submit(model.fit).result()"
+    for own in ({}, {"SCALE": "secret"}):
+        done = subprocess.run(
+            [sys.executable, "-c", code], env=os.environ | own, capture_output=True
+        )
+        assert (b"env=['SCALE']" in done.stderr, b"secret" in done.stderr) == (bool(own), False)
+    assert run_command("down").returncode == 0
+
+
+def test_a_kept_cluster_keeps_unread_results_after_their_script(hosts):
+    config = hs.Config(limits=hs.Limits(outcome_ttl_s=1, fixed_ttl=False))
+    with hs.Cluster.ssh("a", keep=True, ship_code=False, config=config) as cluster:
+        unread = cluster.options(delay=3).submit(bytes, 5 << 20)
+    with hs.Cluster.attach(ship_code=False) as cluster:
+        later = cluster.options(delay=5).submit(abs, -1)
+        later.result(60)
+        eventually(lambda: cluster.why(later.task_id).kind != "succeeded")
+        assert len(cluster.future(unread.task_id).result(60)) == 5 << 20
+        cluster.shutdown(0)
+
+
+def test_a_script_starts_the_node_of_a_rebooted_host_again(hosts):
+    with hs.Cluster.ssh("a", ship_code=False) as cluster:
+        waiting = cluster.submit(os.system, "until test -e go; do sleep 0.1; done")
+        waiting.accepted(30)
+        hosts.kill("a")
+        (hosts.home("a") / "go").touch()
+        hosts.boot("a")
+        assert waiting.result(90) == 0
+    assert_nothing_left(hosts)
+
+
+def test_a_second_script_restores_no_file_under_a_running_task(hosts, recwarn):
+    Path("log").write_text("0\n")
+    script = "echo 1 >> log; touch ~/began; until test -e ~/go; do sleep 0.1; done; cat log"
+    with hs.Cluster.ssh("a", name="lab", files=["log"], slots=2, ship_code=False) as first:
+        list(first.map(subprocess.getoutput, ["sleep 1"] * 4))  # no runner is fresh
+        running = first.submit(subprocess.getoutput, script)
+        eventually((hosts.home("a") / "began").exists)
+        with hs.Cluster.attach("lab", files=["log"], ship_code=False) as second:
+            second.submit(os.system, "touch ~/go").result(60)
+        assert running.result(60) == "0\n1"
+    assert "two scripts share shipped files such as log" in str(recwarn[0].message)
+
+
+def test_a_second_run_gets_what_a_program_overwrites_and_is_told_of_old_files(hosts, capfd):
+    (hosts.home("a") / "solver").write_text("mkdir -p out; echo $1 > out/x")
+    for run in "12":
+        with hs.Cluster.ssh("a", ship_code=False) as cluster:
+            cluster.submit(os.system, f"sh solver {run}").result(60)
+            assert [x.read_text() for x in cluster.fetch(run)] == [f"{run}\n"]
+            cluster.submit(Path("solver").read_text).result(60)
+            assert cluster.submit(glob.glob, f"{run}/*").result(60) == []
+        said = capfd.readouterr().err
+        assert "a task reads solver in" in said
+        assert f"did not find {run}, which is here" in said
+        assert ("have left files such as out/x" in said) == (run == "2")
+
+
+def test_a_fetch_names_runs_that_were_never_fetched_and_files_that_a_later_one_changed(
+    hosts, capfd
+):
+    runs = []
+    for text in "12":
+        with hs.Cluster.ssh("a", ship_code=False) as cluster:
+            cluster.submit(Path("out").write_text, text)
+        runs.append(cluster)
+    runs[1].fetch()
+    assert "1 other run(s)" in capfd.readouterr().err
+    with pytest.warns(hs.HustingsWarning, match="as by a later run: out"):
+        runs[0].fetch()
+    assert "other run(s)" not in capfd.readouterr().err

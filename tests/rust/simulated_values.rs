@@ -10,6 +10,8 @@ fn large_values_keep_their_promises_whatever_fails() {
         let run = |(seed, store_bytes)| {
             let mut spec = spec(fate, seed, 90);
             spec.config.limits.blobs_bytes = store_bytes;
+            // With odd seeds, a result goes as soon as its future has gone.
+            spec.config.limits.dropped_bytes = seed % 2;
             checked(spec, &format!("{fate:?}, seed {seed}")).values
         };
         // The usual store fills up only with some seeds.

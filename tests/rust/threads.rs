@@ -66,7 +66,11 @@ impl Stage {
             }
             other => other,
         };
-        seat.end(work.seq(), &RunResult::Value { codec: Codec::Json, body: value });
+        seat.end(
+            work.seq(),
+            &RunResult::Value { codec: Codec::Json, body: value },
+            Default::default(),
+        );
     }
 }
 

@@ -60,11 +60,14 @@ def run_suite(folder: Path, plugin: str, *arguments: str) -> dict[str, int]:
     """Another library's tests, with a plugin of ours and nothing of our settings; how many passed,
     were skipped and so on. None may fail."""
     settings = folder / "empty.ini"
-    settings.write_text("[pytest]\n")
-    options = ["-p", plugin, "-c", str(settings), "-o", "filterwarnings=ignore"]
+    # Their tasks see the right state, so these warnings would be false.
+    about_state = "tasks (do not )?see|each runner draws|the global|.* has no effect on tasks"
+    settings.write_text(f"[pytest]\nfilterwarnings =\n  ignore\n  error:{about_state}\n")
+    options = ["-p", plugin, "-c", str(settings)]
     quiet = ["-p", "no:cacheprovider", "-p", "no:asyncio", "-q", "-rs", "--tb=short"]
+    # One of Dask's tests computes for half a minute, and four times as long on a busy machine.
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options, *quiet, "--timeout=100", *arguments],
+        [sys.executable, "-m", "pytest", *options, *quiet, "--timeout=300", *arguments],
         capture_output=True,
         text=True,
         timeout=580,

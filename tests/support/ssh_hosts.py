@@ -4,6 +4,7 @@ Python, but see neither this checkout nor the folder of the script. Needs root."
 from __future__ import annotations
 
 import os
+import pwd
 import shlex
 import shutil
 import socket
@@ -16,12 +17,17 @@ from harness import ROOT, alive, eventually
 from namespaces import Hosts
 
 NAMES = "abc"
+USER = "daemon"
+"""An account without privileges that every Debian has."""
 
 
 class SshHosts:
     """The hosts ``a``, ``b`` and ``c``. Scripts run in ``laptop``, with ``environment``."""
 
-    def __init__(self, folder: Path, hidden: tuple[Path, ...] = (ROOT,)) -> None:
+    def __init__(
+        self, folder: Path, hidden: tuple[Path, ...] = (ROOT,), user: str = "root"
+    ) -> None:
+        self._user = pwd.getpwnam(user)
         self.folder, self.laptop = folder, folder / "laptop"
         self._hidden = (*hidden, self.laptop)
         self.network = Hosts(len(NAMES))
@@ -59,6 +65,9 @@ class SshHosts:
             f'exec {shutil.which("ssh")} -F {self.folder}/config "$@"\n'
         )
         wrapper.chmod(0o755)
+        for name in ("user_key", "commands", "known_hosts", "laptop"):
+            (self.folder / name).touch()
+            shutil.chown(self.folder / name, self._user.pw_name)
         self.network.__enter__()
         try:
             for name in NAMES:
@@ -72,6 +81,12 @@ class SshHosts:
         """Start the host, with the files that it had before."""
         home = self.home(name)
         (home / "tmp").mkdir(parents=True, exist_ok=True)
+        for folder in (home, home / "tmp"):
+            shutil.chown(folder, self._user.pw_name)
+        # On the host, the account has a shell and this home.
+        account = ":".join(map(str, [*self._user[:5], home, "/bin/sh"]))
+        accounts = self.folder / f"{name}.passwd"
+        accounts.write_text(f"{account}\n{Path('/etc/passwd').read_text()}")
         path = f"{sys.base_prefix}/bin:/usr/bin:/bin"
         options = [
             f"ListenAddress {self.address(name)}:22",
@@ -84,6 +99,7 @@ class SshHosts:
         sshd = ["/usr/sbin/sshd", "-D", "-e", "-f", "/dev/null", "-h", f"{self.folder}/host_key"]
         sshd += [word for option in options for word in ("-o", option)]
         hide = "".join(f"mount -t tmpfs none {shlex.quote(str(x))}; " for x in self._hidden)
+        hide += f"mount --bind {accounts} /etc/passwd; "
         # The shell stays as the first process, which reaps orphans.
         script = f"cd /; hostname {name}; {hide}{shlex.join(sshd)} & wait"
         unshare = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -114,6 +130,10 @@ class SshHosts:
                 if alive(int(pid)) and Path(f"/proc/{pid}/comm").read_text().strip() not in but:
                     found.append(Path(f"/proc/{pid}/cmdline").read_text().replace("\0", " "))
         return found
+
+    def logins(self, name: str) -> int:
+        """Return how often ssh was run for a host."""
+        return (self.folder / "commands").read_text().count(f" -- {name} ")
 
     def allow_only_ssh(self, name: str) -> None:
         """Drop what the laptop sends to other ports of the host than that of SSH."""

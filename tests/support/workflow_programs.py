@@ -33,6 +33,13 @@ class Program(NamedTuple):
     root: Op
     """Of the kind ``task``."""
     is_cancelled: bool
+    change: str = ""
+    """How it differs from the generated program; see ``edit``."""
+
+    @property
+    def value(self):
+        """The number that it begins with, which a workflow reads outside of its steps."""
+        return self.seed + (self.change == "data")
 
     def ops(self, kind):
         return [op for op in walk(self.root) if op.kind == kind]
@@ -121,6 +128,30 @@ class _Generator:
         return self.op(kind, size=self.random.choice(SIZES))
 
 
+HARMLESS = ("", "keywords")
+CHANGES = (*HARMLESS, "data", "clock", "order", "insert", "delete", "swap", "replace")
+
+
+def edit(program):
+    """Returns the program as a deploy or other data leave it."""
+    chance = random.Random(f"edit {program.seed}")
+    change, new = chance.choice(CHANGES), Op("step", 9_999, "plain")
+
+    def changed(body):
+        at = chance.randrange(len(body))
+        op, after = body[at], body[at + 1 :]
+        if op.kind in ("gather", "branch") or (op.kind == "finally" and chance.random() < 0.7):
+            return (*body[:at], op._replace(body=changed(op.body)), *after)
+        rest = {"insert": (new, op, *after), "delete": after, "replace": (new, *after)}
+        rest["swap"] = (*after[:1], op, *after[1:])
+        return body[:at] + rest.get(change, body[at:])
+
+    body = program.root.body
+    end = len(body) - program.is_cancelled
+    root = program.root._replace(body=changed(body[:end]) + body[end:])
+    return program._replace(root=root, change=change)
+
+
 class Expected(NamedTuple):
     value: int | None
     """``None``: the task is cancelled."""
@@ -135,7 +166,7 @@ class _HeldError(Exception):
 def interpret(program):
     runs = Counter()
     try:
-        return Expected(_run(program.root, program.seed, runs), runs)
+        return Expected(_run(program.root, program.value, runs), runs)
     except _HeldError:
         return Expected(None, runs)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import random
 import threading
 import warnings
@@ -15,7 +14,7 @@ import hustings as hs
 from workflow_programs import LOOP_ITEMS, SIGNAL_OFFSET, mix, retries
 
 # Steps of the style "timestamp" are matched by their position on purpose.
-EXPECTED_WARNING = "step .* has other arguments"
+EXPECTED_WARNING = ".*step .* has other arguments"
 warnings.filterwarnings("ignore", EXPECTED_WARNING)
 
 before_and_after_effects = []
@@ -39,9 +38,14 @@ class World(NamedTuple):
         for inject in before_and_after_effects:
             inject()
         with Path(self.path).open("a") as file:
-            file.write(f"{what} {name} {os.getpid()}\n")
+            file.write(f"{what} {name} {hs.get_context().fencing_token}\n")
         for inject in before_and_after_effects:
             inject()
+
+    @property
+    def deployed(self):
+        """A file that exists once the program of a workflow is edited."""
+        return Path(f"{self.path}.deployed")
 
     def lines(self):
         return [line.split() for line in Path(self.path).read_text().splitlines()]
@@ -119,6 +123,9 @@ def submit(cluster, world, task, value, **options):
 class Base:
     def __init__(self, world):
         self.world, self.ctx = world, hs.get_context()
+
+    def submit(self, task, value):
+        return submit(hs.current_cluster(), self.world, task, value)
 
     def call(self, fn, op, value):
         ctx, arguments = self.ctx, (self.world, op.id, value, op.id, op.size, op.fails)
@@ -246,12 +253,12 @@ class Run(Base):
             return self.step(op, value)
 
     def spawn(self, op, value):
-        submit(hs.current_cluster(), self.world, op.body[0], 0)
+        self.submit(op.body[0], 0)
         return value
 
     def child(self, op, value):
         (task,) = op.body
-        future = submit(hs.current_cluster(), self.world, task, value)
+        future = self.submit(task, value)
         if op.kind == "tell":
             number = task.body[0].id
             hs.current_cluster().signal(future, str(number), (SIGNAL_OFFSET + number, b""))

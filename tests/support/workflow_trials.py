@@ -14,19 +14,33 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import hustings as hs
+import workflow_strict
 import workflow_tasks as tasks
 from hustings import _core
 from hustings.testing import InlineCluster
-from workflow_programs import SIGNAL_OFFSET, generate, interpret, retries
+from workflow_programs import HARMLESS, SIGNAL_OFFSET, edit, generate, interpret, retries
 
 SETTINGS = {"outcome_ttl_s": 1, "crash_budget": 1000}
 MAX_CRASHES = 6
 """Of one simulated program."""
 PATIENCE_S = 120
+endings = {}
+"""How the workflow of each seed has ended."""
+
+
+def _last_attempt(program, world):
+    """Returns the program that a workflow ran last, and the side effects of that attempt."""
+    lines = world.lines()
+    began = [(int(token), name) for what, name, token in lines if what == "began"]
+    last, version = max(began, default=(0, ""))
+    effects = [name for what, name, token in lines if what == "ran" and int(token) == last]
+    return edit(program) if version == "edited" else program, effects
 
 
 def judge(program, world, outcome, kills):
     """Returns what is wrong with a run that ended with ``outcome``, a value or an exception."""
+    program, last_effects = _last_attempt(program, world)
+    endings[program.seed] = "ended after a change" if program.change else "ended"
     expected, runs, stored, wrong = interpret(program), Counter(), set(), []
     for what, name, _ in world.lines():
         if what == "stored":
@@ -35,10 +49,15 @@ def judge(program, world, outcome, kills):
             runs[name] += 1
             if name in stored:
                 wrong.append(f"{name} ran after it was stored")
+    # The outcome of a cancelled workflow does not tell that its cleanup has stopped.
+    has_stopped = isinstance(outcome, hs.StepError) or (program.is_cancelled and not last_effects)
+    if has_stopped and program.change not in HARMLESS and world.count("began", "generated"):
+        endings[program.seed] = "stopped"
+        return wrong + [f"{name} ran in a replay that differs" for name in last_effects]
     # The steps of an unordered loop without names are either right or refused.
     has_plain_loop = any(op.style == "plain" for op in program.ops("loop"))
     is_refused = isinstance(outcome, hs.StepError) and kills and has_plain_loop
-    if is_refused and "named_step" in str(outcome):
+    if is_refused and "another order" in str(outcome):
         return wrong
     if isinstance(outcome, hs.CancelledError) and program.is_cancelled:
         outcome = None
@@ -54,6 +73,7 @@ def judge(program, world, outcome, kills):
 def _begin(folder, program, pause):
     world = tasks.World(str(Path(folder, str(program.seed))), pause)
     Path(world.path).write_text("")
+    world.deployed.unlink(missing_ok=True)
     signals = [
         (str(op.id), (SIGNAL_OFFSET + op.id, bytes(op.size))) for op in program.ops("signal")
     ]
@@ -62,8 +82,14 @@ def _begin(folder, program, pause):
 
 def _is_held(program, world):
     """The cancellation would also reach the next rounds, so it comes after them."""
+    program, _ = _last_attempt(program, world)
     last = [op.id for op in program.ops("hold")] + [f"{x.id}-second" for x in program.ops("rounds")]
     return program.is_cancelled and all(world.count("ran", name) for name in last)
+
+
+def _deploy_by_chance(world, chance):
+    if chance.random() < 0.4:
+        world.deployed.touch()
 
 
 def _outcome(future):
@@ -93,6 +119,7 @@ class FaultyCluster(InlineCluster):
         self.random, self.kills = random.Random(seed), 0
         self._rate = self.random.choice((0, 0.02, 0.1))
         self._tokens, self._crashed = [], set()
+        self.on_crash = lambda: None
 
     def _call(self, begun):
         self._tokens.append(begun[0])
@@ -108,12 +135,13 @@ class FaultyCluster(InlineCluster):
         if self.random.random() < self._rate and self.kills < MAX_CRASHES:
             self.kills += victim not in self._crashed
             self._crashed.add(victim)
+            self.on_crash()
             self._native.crash(victim)
         if self._tokens[-1] in self._crashed:
             raise _Crashed
 
 
-def simulate(seed, folder):
+def simulate(seed, folder, *, strict=False):
     """Runs one program in this process with a simulated clock; returns what is wrong."""
     program = generate(seed)
     world, signals = _begin(folder, program, pause=100)
@@ -121,9 +149,15 @@ def simulate(seed, folder):
         warnings.filterwarnings("ignore", tasks.EXPECTED_WARNING)
         tasks.before_and_after_effects.append(cluster.inject)
         try:
-            future = tasks.submit(cluster, world, program.root, seed)
+            if strict:
+                cluster.on_crash = lambda: _deploy_by_chance(world, cluster.random)
+                future = workflow_strict.submit(cluster, world, program)
+            else:
+                future = tasks.submit(cluster, world, program.root, seed)
             for _ in range(500):
-                if future.done() and cluster._native.is_empty():
+                _deploy_by_chance(world, cluster.random)
+                is_stopped = future.done() and isinstance(_outcome(future), hs.StepError) and strict
+                if future.done() and (cluster._native.is_empty() or is_stopped):
                     return judge(program, world, _outcome(future), cluster.kills)
                 if signals and cluster.random.random() < 0.5 and not future.done():
                     cluster.signal(future, *signals.pop())
@@ -167,14 +201,17 @@ class Killer(threading.Thread):
             os.kill(self.random.choice(runners), signal.SIGKILL)
 
 
-def _drive(cluster, killer, seed, folder):
+def _drive(cluster, killer, seed, folder, strict):
     program, rng = generate(seed), random.Random(seed)
     world, signals = _begin(folder, program, pause=rng.choice((0.01, 0.01, 0.2, 1.5)))
     # Some programs get their retries from an operator.
-    resumes = retries(program.root) if seed % 3 == 0 else 0
+    resumes = retries(program.root) if seed % 3 == 0 and not strict else 0
     kills_before, end = killer.ended, time.monotonic() + PATIENCE_S
     options = {"retries": 0} if resumes else {}
-    future = tasks.submit(cluster, world, program.root, seed, **options)
+    if strict:
+        future = workflow_strict.submit(cluster, world, program)
+    else:
+        future = tasks.submit(cluster, world, program.root, seed, **options)
     while time.monotonic() < end:
         if hs.wait([future], rng.uniform(0.01, 0.2)).done:
             outcome = _outcome(future)
@@ -182,6 +219,8 @@ def _drive(cluster, killer, seed, folder):
                 (future,), resumes = cluster.retry(future, resume=True), resumes - 1
                 continue
             return program, world, outcome, kills_before
+        if world.lines():
+            _deploy_by_chance(world, rng)
         if signals:
             with contextlib.suppress(hs.TaskNotFoundError):  # it has failed, and will be resumed
                 cluster.signal(future, *signals[-1])
@@ -191,7 +230,7 @@ def _drive(cluster, killer, seed, folder):
     return program, world, TimeoutError(f"it does not end: {future.why()}"), kills_before
 
 
-def run_on_processes(seeds, folder, *, kill_every_s=1.0, at_once=12):
+def run_on_processes(seeds, folder, *, kill_every_s=1.0, at_once=12, strict=False):
     """Runs programs on three nodes under kills. Returns what is wrong by seed, and the kills."""
     config = hs.Config.ci(limits=hs.Limits(**SETTINGS))
     options = {"isolated": True, "slots": 2, "config": config, "on_exit": "cancel"}
@@ -200,7 +239,7 @@ def run_on_processes(seeds, folder, *, kill_every_s=1.0, at_once=12):
         killer = Killer(cluster, seeds[0], kill_every_s)
 
         def drive(seed):
-            program, world, outcome, kills_before = _drive(cluster, killer, seed, folder)
+            program, world, outcome, kills_before = _drive(cluster, killer, seed, folder, strict)
             # Cleanups and next rounds go on after the outcome.
             end = time.monotonic() + PATIENCE_S / 4
             while judge(program, world, outcome, killer.begun - kills_before):

@@ -42,7 +42,8 @@ _NOT_SIMULATED = (
     "limits.events limits.waiting_parents limits.ready_runners limits.max_tasks_per_runner "
     "limits.runner_memory limits.sessions limits.task_output_bytes limits.stream_* "
     "limits.function_bytes limits.functions limits.journal_bytes limits.cleanup_grace_s "
-    "limits.blob_bytes limits.blobs_bytes limits.lifetime_s"
+    "limits.blob_bytes limits.blobs_bytes limits.lifetime_s limits.fixed_ttl "
+    "limits.unread_ttl_s limits.dropped_bytes limits.cache_bytes limits.shared_data_dir"
 )
 SIMULATION = Rule("a simulation has no runners, streams, steps or large values", _NOT_SIMULATED)
 NO_SCRIPTS = Rule("no simulated node holds a leadership", "election.leadership_lease_s")

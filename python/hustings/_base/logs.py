@@ -6,6 +6,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
+from collections.abc import Callable
 from typing import Any
 
 Row = tuple[int, str, str, float, "dict[str, Any] | None"]
@@ -21,12 +22,18 @@ if _tasks.level == logging.NOTSET:
     _tasks.setLevel(logging.INFO)
 
 
+listeners: list[Callable[[list[Row], int], None]] = []
+"""They get the arguments of :func:`deliver` first."""
+
+
 def deliver(rows: list[Row], dropped: int) -> None:
     """Hands lines to ``logging``; called on one native thread of this process.
 
     Where nothing is set up to show what tasks say, it is printed, as it would have been without
     us: ``[square n2] ...``.
     """
+    for listener in listeners:
+        listener(rows, dropped)
     for level, name, text, at_s, said_by in rows:
         logger = logging.getLogger(name)
         if said_by is not None and not logger.hasHandlers():

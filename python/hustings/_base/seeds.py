@@ -1,4 +1,4 @@
-"""Keeps a seed at the top of a module from making all runners draw the same numbers."""
+"""Keeps the generators of ``random`` and ``numpy.random`` different in each runner."""
 
 from __future__ import annotations
 
@@ -9,6 +9,15 @@ from contextlib import contextmanager
 
 _GENERATORS = {"random": ("getstate", "setstate"), "numpy.random": ("get_state", "set_state")}
 """Modules with a generator of their own, and their functions that read and set its state."""
+_INSTANCES = {"random": "_inst", "numpy.random.mtrand": "_rand"}
+
+
+def process_generator_name(value: object) -> tuple[str, str] | None:
+    """Return module and name if this is one of these generators. ``from random import random`` and
+    the distributions of SciPy hold them."""
+    module = str(type(value).__module__)
+    name = _INSTANCES.get(module)
+    return (module, name) if name and value is getattr(sys.modules[module], name, None) else None
 
 
 @contextmanager

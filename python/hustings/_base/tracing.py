@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextvars
 import functools
+import itertools
 import sys
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -44,15 +45,34 @@ def current() -> str | None:
     return f"00-{context.trace_id:032x}-{context.span_id:016x}-{flags:02x}"
 
 
-def carrying(submit: Callable[..., R], given: str | None) -> Callable[..., R]:
+def carrying(
+    submit: Callable[..., R], given: str | None, on_sent: Callable[[R], None] | None = None
+) -> Callable[..., R]:
     """``submit`` with the trace context that was ``given`` for its task; else with the one that
-    comes with the call, else with the current one."""
+    comes with the call, else with the current one. ``on_sent`` gets what it returns."""
 
     def send(
-        payload: bytes, traceparent: str | None = None, key: str | None = None, inputs: Any = None
+        payload: bytes,
+        traceparent: str | None = None,
+        key: str | None = None,
+        inputs: Any = None,
+        cache: Any = None,
     ) -> R:
         context = given or (current() if traceparent is None else traceparent)
-        return submit(payload, context or None, inputs, key)
+        if traceparent is None and on_sent is None:
+            return submit(payload, context or None, inputs, key, cache)
+        # A `map` must learn of each call to end it at Ctrl-C, which Python raises just as a native
+        # call returns. `extend` stores the future before that.
+        sent: list[R] = []
+        try:
+            sent.extend(itertools.starmap(submit, [(payload, context or None, inputs, key, cache)]))
+            if on_sent is not None:
+                on_sent(sent[0])
+        except KeyboardInterrupt as interrupt:
+            if traceparent is not None:
+                vars(interrupt)["_hustings_submitted"] = sent
+            raise
+        return sent[0]
 
     return send
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import pickle
 from collections.abc import Callable, Mapping
@@ -9,16 +10,19 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .. import _core
 from .._base.tracing import carrying
-from .._serialization.calls import CallEncoder, Series
+from .._serialization import input_classes
+from .._serialization.calls import CallEncoder, Series, digest_by_value
 from .._serialization.portable import PortableFunction
 from ..errors import TaskNotRegisteredError
 from ..options import TaskOptions, Variants, task_id_bytes
 from ..tasks import Task
 from . import parent
+from .cache import ProjectCode
 from .registered import registration_of
 
 if TYPE_CHECKING:
     from .._serialization.capture.script import FunctionSnapshot
+    from .._serialization.state.verification import Expected
 
 CALL_CARRIED = "hustings._unpickling:call_carried"
 """Entry point for a callable that is sent with its arguments."""
@@ -79,6 +83,9 @@ class Connection(Protocol):
     _shipping: Shipping | None
     _is_nested: bool
 
+    @property
+    def _project_code(self) -> ProjectCode: ...
+
 
 class Bound:
     """A task's function and options, prepared for one cluster.
@@ -87,7 +94,16 @@ class Bound:
     keeps the object of a submitted method alive.
     """
 
-    __slots__ = ("_by_name", "_codec", "_encoder", "_sent", "_shipping", "cluster")
+    __slots__ = (
+        "_by_name",
+        "_cached",
+        "_codec",
+        "_encoder",
+        "_sent",
+        "_shipping",
+        "_state",
+        "cluster",
+    )
 
     def __init__(self, cluster: Connection, call: Task[..., Any] | NamedCall) -> None:
         self.cluster = cluster
@@ -99,13 +115,35 @@ class Bound:
                 packer = call.packer
             if shipping is not None:
                 shipping.note(function)
+        self._state = self._cached = None
+        cache = call._options.cache
+        # A task's own state is that of a runner, which its children are not expected to have,
+        # unless it is part of their keys.
+        if (
+            function is not None
+            and packer is not None
+            and (cache is True or not cluster._is_nested)
+        ):
+            from .._serialization.state.expectations import StateWatch
+
+            self._state = StateWatch(
+                function, is_remote=shipping is not None, is_wide=cache is True
+            )
+        if cache:
+            from .cached_calls import CachedCalls
+
+            self._cached = CachedCalls(
+                function, call.name, call._options, cluster._project_code, self._state
+            )
         has_id = call._options.task_id is not None
-        self._encoder = CallEncoder(cluster._client, codec, function, packer, has_id=has_id)
+        self._encoder = CallEncoder(
+            cluster._client, codec, function, packer, has_id=has_id, is_cached=bool(cache)
+        )
         self._shipping = shipping
         self._by_name = None if cluster._allow_pickle else function
         """The function, if the nodes run their registered copy of it."""
-        self._sent: tuple[object, _core.SharedPart | None, Send] | None = None
-        """The identity of the last call's snapshot, its bundle, and its send function."""
+        self._sent: tuple[object, _core.SharedPart | None, Expected | None, Send] | None = None
+        """The identity of the last call's snapshot, its bundle and state, and its send function."""
 
     def pack(
         self,
@@ -117,20 +155,60 @@ class Bound:
         """Serialize a call, and return its send function and payload."""
         cluster = self.cluster
         is_child = cluster._is_nested
-        payload, snapshot, inputs, digest = self._encoder.encode(args, kwargs, series, is_child)
+        by_value = is_child and parent.task.has_children_by_value(cluster._client)
+        payload, snapshot, inputs, digest = self._encoder.encode(
+            args, kwargs, series, is_child, by_value
+        )
         if self._by_name is not None and (known := registration_of(self._by_name)):
             known.warn_if_changed()
         bundle = None if self._shipping is None else self._shipping.part_at(cluster._client)
+        expected = None
+        if self._state is not None:
+            missing = () if snapshot is None else snapshot.function.missing
+            expected = self._state.expected(args, kwargs, missing, series and series.identity)
+        key = None
+        if self._cached is not None:
+            key = self._cached.key_of(
+                (args, kwargs), snapshot, expected, series, has_inputs=bool(inputs)
+            )
         if digest:
-            lineage = _describe_child(call, digest) if is_child else {}
-            send = _sender(cluster, call, self._codec, snapshot, bundle, digest, lineage)
+            if is_child:
+                # Other clients compare the digest of a call with an id, so it has the globals.
+                has_id = call._options.task_id is not None
+                lineage = _describe_child(call, b"" if by_value and has_id else digest)
+            else:
+                lineage = self._describe_id(call, snapshot, (args, kwargs), has_inputs=bool(inputs))
+            send = _sender(cluster, call, self._codec, snapshot, bundle, expected, digest, lineage)
         else:
             sent, identity = self._sent, None if snapshot is None else snapshot.identity
-            if sent is None or sent[0] is not identity or sent[1] is not bundle:
-                send = _sender(cluster, call, self._codec, snapshot, bundle)
-                sent = self._sent = identity, bundle, send
-            send = sent[2]
-        return send if inputs is None else functools.partial(send, inputs=inputs), payload
+            if (
+                sent is None
+                or sent[0] is not identity
+                or sent[1] is not bundle
+                or sent[2] is not expected
+            ):
+                send = _sender(cluster, call, self._codec, snapshot, bundle, expected)
+                sent = self._sent = identity, bundle, expected, send
+            send = sent[3]
+        if inputs is None and key is None:
+            return send, payload
+        return functools.partial(send, inputs=inputs, cache=key), payload
+
+    def _describe_id(
+        self,
+        call: Task[..., Any] | NamedCall,
+        snapshot: FunctionSnapshot | None,
+        arguments: tuple[tuple[Any, ...], dict[str, Any]],
+        *,
+        has_inputs: bool,
+    ) -> dict[str, Any]:
+        """Return the further ``TaskSpec`` fields by which calls with one id are compared."""
+        function = call._function if isinstance(call, Task) else None
+        by_value = digest_by_value(function, snapshot, arguments, has_inputs=has_inputs)
+        # Without pickle the nodes run their own code, whatever this script has.
+        has_code = function is not None and self.cluster._allow_pickle
+        version = self.cluster._project_code.version_for(function, snapshot) if has_code else 0
+        return {"value_digest": list(by_value), "code_version": version}
 
     def schedule(
         self,
@@ -169,15 +247,18 @@ def _sender(
     codec: str,
     snapshot: FunctionSnapshot | None,
     bundle: _core.SharedPart | None,
+    expected: Expected | None,
     digest: bytes = b"",
     lineage: Mapping[str, Any] = {},
 ) -> Send:
     """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
-    function, plain = _function_hashes(cluster, call, codec, snapshot)
+    function, plain = _function_hashes(cluster, call, codec, snapshot, expected)
     fields = options.to_json(digest, lineage)
     bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
-    return carrying(bound.submit, options.traceparent)
+    classes = () if snapshot is None else snapshot.classes
+    on_sent = functools.partial(input_classes.note, classes) if classes else None
+    return carrying(bound.submit, options.traceparent, on_sent)
 
 
 def _function_hashes(
@@ -185,15 +266,18 @@ def _function_hashes(
     call: Task[..., Any] | NamedCall,
     codec: str,
     snapshot: FunctionSnapshot | None,
+    expected: Expected | None = None,
 ) -> tuple[bytes | None, bytes | None]:
     """Return the hash by which nodes find the function, or ``None`` if they use its registered
-    name. If the function describes the script's packages, the second is its hash without them."""
+    name. If it describes the script's packages or state, the second is its hash without them."""
     if isinstance(call, NamedCall):
         return None, None
     client, shipping = cluster._client, cluster._shipping
     describe = None if shipping is None else shipping.describer_at(client)
+    if expected is not None and (shipping is None or describe is not None):
+        describe = functools.partial(_with_state, describe or copy.copy, expected)
     if snapshot is not None:
-        return snapshot.hash_at(client, call.name, describe)
+        return snapshot.hash_at(client, call.name, describe, expected)
     # With other codecs a node without pickle can run it, if it has registered the same reference.
     if describe is None or codec != "pickle":
         return _reference_hash(cluster, call), None
@@ -201,6 +285,16 @@ def _function_hashes(
     function.target = "import", reference
     described = client.function(call.name, pickled=pickle.dumps(describe(function), 5))
     return described, client.hash_of(call.name, reference)
+
+
+def _with_state(
+    describe: Callable[[PortableFunction], PortableFunction],
+    expected: Expected,
+    function: PortableFunction,
+) -> PortableFunction:
+    described = describe(function)
+    described.expected = expected
+    return described
 
 
 def _reference_hash(cluster: Connection, call: Task[..., Any]) -> bytes | None:

@@ -23,14 +23,19 @@ else:
             return Any
 
 
-class _SharedOptions(TypedDict, total=False):
-    name: str | None
+class StepOptions(TypedDict, total=False):
+    """The arguments of ``ctx.options(...)``."""
+
     retries: int
     timeout: Duration | None
     backoff: Duration
     max_backoff: Duration | None
     retry_on: ExceptionClass | Sequence[ExceptionClass] | None
     no_retry_on: ExceptionClass | Sequence[ExceptionClass] | None
+
+
+class _SharedOptions(StepOptions, total=False):
+    name: str | None
     priority: int
     codec: str | None
     on_expired: str
@@ -50,6 +55,8 @@ class _SharedOptions(TypedDict, total=False):
     memory: float | None
     run_in: str
     traceparent: str | None
+    cache: bool | str
+    workflow: bool
 
 
 class CallOptions(_SharedOptions, total=False):

@@ -3,11 +3,40 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
+    from .._core import Client, Future
     from ..cluster import Cluster
+
+
+class RecordedCalls(Protocol):
+    """The client operations that a workflow records, so that a replay gets the same answers."""
+
+    def submit(
+        self,
+        task: Any,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        send: Callable[[], Future[Any]],
+    ) -> Future[Any]:
+        """Submit a child by ``send``, unless the journal has it."""
+
+    def follow(self, task_id: bytes) -> Future[Any]:
+        """Return the future of any task, whose answers are recorded like those of a child."""
+
+    def once(self, kind: str, name: str, fn: Callable[[], Any], /, **compared: Any) -> Any:
+        """Run a request to the cluster as a step."""
+
+    def seconds_left(self, timeout: float) -> float:
+        """Return what is left of a timeout that began when the first run got here."""
+
+    def completions(self, futures: Iterable[Future[Any]]) -> Any:
+        """Return a replacement for ``CompletionQueue``."""
+
+    def arrivals(self, futures: Iterable[Future[Any]]) -> Any:
+        """Return a replacement for ``Arrivals``."""
 
 
 class ParentTask:
@@ -29,12 +58,20 @@ class ParentTask:
         """Return the cluster for a module that a runner is importing, or ``None``."""
         return None
 
+    def recorded_calls(self) -> RecordedCalls | None:
+        """Return the workflow whose own code calls; ``None`` elsewhere, also in its steps."""
+        return None
+
+    def has_children_by_value(self, client: Client) -> bool:
+        """Return True if neither globals nor layouts count for the identity of a child."""
+        return False
+
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
         """Return the ``TaskSpec`` fields that make a call a child of the task."""
         return {}
 
     def send_signal(
-        self, name: str, receiver: tuple[str, bytes], send: Callable[[bytes], bool]
+        self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]
     ) -> bool:
         """Call ``send`` with a signal id, once for all attempts of the task. Return False if the
         receiver, given by its submitted and its present id, has ended."""
@@ -43,3 +80,10 @@ class ParentTask:
 
 task = ParentTask()
 """Replaced by ``_runner.hooks`` in processes that run tasks."""
+
+
+def note_marked_result(marks: int) -> None:
+    """The caller has read a result that is not cached, so its own must not be cached either."""
+    if (attempt := task.attempt()) is not None:
+        attempt["has_marked_input"] = True
+        attempt["marks"] = attempt.get("marks", 0) | marks

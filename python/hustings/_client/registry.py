@@ -3,12 +3,15 @@ tasks, or import them."""
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
 import sys
+import threading
 import traceback
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -22,6 +25,10 @@ from .schedules import warn_never_runs
 
 ENVIRONMENT = "HUSTINGS_TASKS"
 """Tells runners which modules to import before anything else, with commas in between."""
+CONNECT_NOTICE_S = 1.0
+"""A module of tasks that waits so long for a connection during its import is reported."""
+
+_importing: ContextVar[str] = ContextVar("hustings_importing", default="")
 
 
 def check_modules(value: object) -> tuple[str, ...]:
@@ -124,8 +131,26 @@ def search_folder() -> None:
         sys.path.insert(0, os.getcwd())
 
 
+@contextlib.contextmanager
+def reporting_wait(addresses: Sequence[str]) -> Iterator[None]:
+    """Says why a node does not start, if a module of its tasks waits here for a connection."""
+    text = (
+        f"hustings: --tasks {_importing.get()} waits for {', '.join(addresses)} while it is "
+        "imported. This node starts only afterwards, so it may wait for itself: connect in the "
+        "program that submits"
+    )
+    notice = threading.Timer(CONNECT_NOTICE_S, lambda: print(text, file=sys.stderr, flush=True))
+    if _importing.get():
+        notice.start()
+    try:
+        yield
+    finally:
+        notice.cancel()
+
+
 def _import(name: str) -> ModuleType:
     search_folder()
+    outer = _importing.set(name)
     try:
         return importlib.import_module(name)
     except ImportError as error:
@@ -141,6 +166,8 @@ def _import(name: str) -> ModuleType:
         last = traceback.extract_tb(error.__traceback__)[-1]
         text = f"{type(error).__name__}: {error} ({last.filename}, line {last.lineno})"
         raise ConfigError(f"--tasks {name}: {text}") from error
+    finally:
+        _importing.reset(outer)
 
 
 def _reached(module: ModuleType) -> Iterator[ModuleType]:

@@ -1,4 +1,4 @@
-"""Lets a task wait for room for the arguments of a child or the result of a step."""
+"""Waits for room for the arguments of a call or the result of a step."""
 
 from __future__ import annotations
 
@@ -9,10 +9,19 @@ from typing import Any
 
 from .._core import Future, call_paused
 from ..errors import QueueFullError
+from .waiting import Deadline
 
 PATIENCE_S = 30.0
 """How long a task waits while none of its children is left to make room. The room may be held by
 the task itself, or by others that wait like it."""
+
+
+def pause_for(full: QueueFullError, deadline: Deadline) -> float:
+    """Returns the seconds until the next try, or raises ``full`` if the deadline has passed."""
+    if deadline.passed():
+        raise full
+    left = deadline.left()
+    return full.retry_after_s if left is None else min(full.retry_after_s, left)
 
 
 class RoomInTask:
@@ -39,5 +48,5 @@ class RoomInTask:
         call_paused(functools.partial(time.sleep, seconds))
 
     def _drop_finished(self) -> None:
-        while self._children and self._children[0].done():
+        while self._children and self._children[0]._is_done():
             self._children.popleft()

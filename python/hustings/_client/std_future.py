@@ -21,7 +21,7 @@ class StdFuture(concurrent.futures.Future[R]):
     def __init__(self) -> None:
         super().__init__()
         if _core.is_in_task():
-            self._waiters = _Waiters()
+            self._waiters = PausingWaiters()
 
     def result(self, timeout: float | None = None) -> R:
         """Returns the value, or raises the exception."""
@@ -37,7 +37,6 @@ class StdFuture(concurrent.futures.Future[R]):
         return super().exception(0)
 
     def _wait(self, timeout: float | None) -> None:
-        _core.note_wait()
         if not self.done() and timeout != 0:
             _core.call_paused(functools.partial(self._wait_here, timeout))
 
@@ -51,7 +50,7 @@ class StdFuture(concurrent.futures.Future[R]):
         Until then a task that asks for this has no slot: dask, joblib and asyncio wait for such
         callbacks where hustings cannot see it.
         """
-        freed = None if self.done() else _free_slot()
+        freed = None if self.done() else free_slot()
         if freed is not None:
             self._add_own_callback(lambda _: freed())
         self._add_own_callback(fn)
@@ -60,7 +59,7 @@ class StdFuture(concurrent.futures.Future[R]):
         super().add_done_callback(fn)
 
 
-def _free_slot() -> Callable[[], None] | None:
+def free_slot() -> Callable[[], None] | None:
     """Frees the slot of the running task, at most until it ends. Returns the function that asks for
     the slot again."""
     attempt = parent.task.attempt() if _core.is_in_task() else None
@@ -80,7 +79,7 @@ def _free_slot() -> Callable[[], None] | None:
 @contextlib.contextmanager
 def without_slot() -> Iterator[None]:
     """Frees the slot of the running task, for a coroutine that must not block its loop."""
-    take_again = _free_slot()
+    take_again = free_slot()
     try:
         yield
     finally:
@@ -88,7 +87,7 @@ def without_slot() -> Iterator[None]:
             take_again()
 
 
-class _Waiters(list[Any]):
+class PausingWaiters(list[Any]):
     """``concurrent.futures.wait`` and ``as_completed`` add a waiter, then wait for its event."""
 
     def append(self, waiter: Any) -> None:

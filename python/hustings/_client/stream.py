@@ -160,6 +160,8 @@ class Stream(Generic[T]):
 
 def check_stream(options: TaskOptions) -> None:
     """Reject options that could make two streams share a task, which has only one reader."""
+    if options.cache:
+        raise ConfigError("cache: the items of a stream are not stored; return a list instead")
     for name in ("key", "task_id"):
         if (value := getattr(options, name)) is not None:
             raise ConfigError(

@@ -8,7 +8,6 @@ import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
-from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, TypeVar, cast, overload
 
 from .. import _core
@@ -23,7 +22,7 @@ from ..errors import (
     HustingsWarning,
     TaskNotFoundError,
 )
-from ..future import Deadline, Results, check_map, chunks, gather
+from ..future import gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
@@ -31,16 +30,20 @@ from . import parent
 from .binding import CALL_CARRIED as CALL_CARRIED
 from .binding import Bound, NamedCall, Shipping
 from .binding import Send as Send
+from .cache import CachedResult, ProjectCode, list_cache
+from .earlier_work import EarlierWork
+from .map_results import Results, check_map, chunks
 from .option_types import CallOptions, Unpack
+from .prepared import MAX_CACHED as MAX_CACHED
+from .prepared import Prepared
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
+from .waiting import Deadline
 
 R = TypeVar("R")
 
 MAX_CANCELLED = 10_000
 """Maximum number of tasks cancelled by one request to the leader."""
-MAX_CACHED = 1024
-"""Maximum number of functions whose options or serialized form are cached."""
 
 
 class BaseCluster:
@@ -52,6 +55,13 @@ class BaseCluster:
     _is_same_in_replays = True
     _is_nested = False
     """True if the submitter is itself a task."""
+    _earlier_work: EarlierWork | None = None
+    _initializer_key: Callable[[], bytes] | None = None
+    """Returns the digest of the runners' initializer, which cached results depend on."""
+    _is_local = False
+    """True for ``Cluster.local``."""
+    _has_submitted = False
+    """Set by each ``submit``. The end of a ``with`` clears it to learn whether callbacks submit."""
     _streams: weakref.WeakSet[Stream[Any]]
     """Streams that may still have a reader."""
     _streamed: list[_core.Future[Any]]
@@ -104,7 +114,7 @@ class BaseCluster:
         stream: Stream[Any] = Stream(send(payload))
         self._streams.add(stream)
         if len(self._streamed) >= 2 * self._streamed_before + 16:
-            self._streamed = [future for future in self._streamed if not future.done()]
+            self._streamed = [future for future in self._streamed if not future._is_done()]
             self._streamed_before = len(self._streamed)
         self._streamed.append(stream.future)
         return stream
@@ -154,8 +164,8 @@ class BaseCluster:
     ) -> Results[Any]:
         """Calls ``fn`` for every tuple of arguments; yields results to ``for`` or ``async for``.
 
-        Leaving the iterator early cancels what has not finished. A ``key`` or ``task_id`` is
-        refused: all calls would be one task.
+        Leaving the iterator early cancels what has not begun. On a local cluster, Ctrl-C also ends
+        the calls that run. A ``key`` or ``task_id`` is refused: all calls would be one task.
 
         Args:
             fn: A task, a function, or a registered name.
@@ -164,7 +174,7 @@ class BaseCluster:
             chunksize: So many calls travel, run and fail as one task (where pickle is allowed).
             buffersize: Tasks submitted ahead of the consumer; ``None``: all, at once.
             ordered: Results in the order of the calls, else as they come.
-            progress: Shows a bar, which counts tasks.
+            progress: Shows a bar, which counts finished calls.
 
         Raises:
             WaitTimeoutError: Raised during iteration if the timeout expires.
@@ -173,14 +183,15 @@ class BaseCluster:
         check_map(chunksize, buffersize, called._options)
         if not iterables:
             raise TypeError("map: give at least one iterable of arguments")
-        deadline = Deadline(timeout)
+        deadline = Deadline.for_futures(timeout)
         total = min((len(i) for i in iterables if isinstance(i, Sized)), default=None)
         calls: Iterable[tuple[Any, ...]] = zip(*iterables, strict=False)
-        grouped = chunksize > 1 and self._allow_pickle and isinstance(called, Task)
+        # A chunk would have one key, which changes with each of its calls, and one journal.
+        may_group = self._allow_pickle and isinstance(called, Task) and not called._options.cache
+        grouped = chunksize > 1 and may_group and not called._options.workflow
         if grouped:
             assert isinstance(called, Task)
             called, calls = chunked(called, chunksize), chunks(calls, chunksize)
-            total = None if total is None else -(-total // chunksize)
         # All calls belong to where they were asked for, however late they are sent.
         trace = current() or ""
         series = Series(iterables, buffersize)
@@ -189,8 +200,12 @@ class BaseCluster:
             send, payload = self._bind(called).pack(called, call, {}, series)
             return send(payload, traceparent=trace)
 
+        def submit_recorded(call: tuple[Any, ...]) -> _core.Future[Any]:
+            return self._submit(called, call, {})
+
+        is_recorded = self._is_nested and parent.task.recorded_calls() is not None
         return Results(
-            submit,
+            submit_recorded if is_recorded else submit,
             calls,
             cancel=self._cancel_many,
             deadline=deadline,
@@ -199,7 +214,8 @@ class BaseCluster:
             progress=progress,
             total=total,
             chunked=grouped,
-            is_nested=self._is_nested,
+            is_nested=self._is_nested and not is_recorded,
+            interrupt=functools.partial(self._cancel_many, kill=self._is_local),
         )
 
     def put(self, value: R) -> Ref[R]:
@@ -261,6 +277,8 @@ class BaseCluster:
         call = task_of(fn)
         if call._options.task_id is not None:
             raise ConfigError("schedule: task_id= belongs to one call; each run has its own")
+        if call._options.cache:
+            raise ConfigError("schedule: with cache= only its first run would compute anything")
         self._check_open()
         digest = digest_of(None, None, args, kwargs)
         if name is None:
@@ -287,6 +305,30 @@ class BaseCluster:
         """Return the cluster's schedules, sorted by name."""
         return [build_schedule(self._client, told) for told in self._client.schedules()]
 
+    def cached(
+        self, fn: Callable[..., Any] | str | None = None, *, timeout: Duration = 10.0
+    ) -> list[CachedResult]:
+        """Return the entries of the cache, oldest first: all, or those of a function or name."""
+        self._check_open()
+        listed = list_cache(self._client, _name_of(fn), as_seconds("timeout", timeout))
+        return sorted(listed, key=lambda entry: entry.stored_at)
+
+    def clear_cache(
+        self, fn: Callable[..., Any] | str | None = None, *, timeout: Duration = 10.0
+    ) -> int:
+        """Remove the entries that :meth:`cached` returns, and return their number."""
+        self._check_open()
+        return self._client.clear_cache(_name_of(fn), as_seconds("timeout", timeout))
+
+    @functools.cached_property
+    def _project_code(self) -> ProjectCode:
+        return ProjectCode(
+            getattr(self._shipping, "sources", None),
+            self._initializer_key,
+            self._earlier_work,
+            is_local=self._is_local,
+        )
+
     def gather(
         self,
         *fs: Any,
@@ -304,14 +346,31 @@ class BaseCluster:
         nobody can say, ``state`` raises ``NoQuorumError``, and the other two are false. Whoever
         stops waiting for it cancels nothing.
         """
+        if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
+            return workflow.follow(self._id_bytes(task_id))
         return self._client.future(self._id_bytes(task_id))
 
     def cancel(
         self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False
     ) -> bool:
         """Cancels a task; ``kill``: also one that runs. False if it had finished (or runs)
-        already."""
-        return bool(self._client.cancel([self._id_bytes(task)], kill=kill))
+        already. The id of a workflow also stands for its later rounds."""
+        if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
+            if isinstance(task, _core.Future) and type(task) is not _core.Future:
+                return task.cancel(kill)
+            cancel = functools.partial(self.cancel, task, kill=kill)
+            return bool(workflow.once("cancel", "cancel", cancel, task=task, kill=kill))
+        try:
+            is_cancelled = bool(self._client.cancel([self._id_bytes(task)], kill=kill))
+        except TaskNotFoundError:
+            if not self._cancel_later_round(task, kill=kill):
+                raise
+            return True
+        return is_cancelled or self._cancel_later_round(task, kill=kill)
+
+    def _cancel_later_round(self, task: Any, *, kill: bool) -> bool:
+        later = self.why(task).facts.get("continues_as")
+        return later is not None and self.cancel(str(later), kill=kill)
 
     def signal(
         self,
@@ -346,7 +405,7 @@ class BaseCluster:
 
         if self._is_nested:
             asked = task._asked_id if isinstance(task, _core.Future) else identity.hex()
-            is_sent = parent.task.send_signal(name, (asked, identity), send)
+            is_sent = parent.task.send_signal(name, (asked, identity), value, send)
         else:
             is_sent = send(uuid.uuid4().bytes)
         if not is_sent:
@@ -364,11 +423,20 @@ class BaseCluster:
         return self._client.explain(self._id_bytes(task))
 
     def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
-        return task_id_bytes(task.task_id if isinstance(task, _core.Future) else task)
+        return task_id_bytes(task._id if isinstance(task, _core.Future) else task)
 
     def _submit(
-        self, call: Task[..., Any] | NamedCall, args: tuple[Any, ...], kwargs: dict[str, Any]
+        self,
+        call: Task[..., Any] | NamedCall,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        *,
+        is_recorded: bool = False,
     ) -> _core.Future[Any]:
+        if self._is_nested and not is_recorded and (workflow := parent.task.recorded_calls()):
+            recorded = functools.partial(self._submit, call, args, kwargs, is_recorded=True)
+            return workflow.submit(call, args, kwargs, recorded)
+        self._has_submitted = True
         keyless = call._keyless
         plain = keyless or call
         bound = plain._bound
@@ -401,8 +469,12 @@ class BaseCluster:
     def _cancel_many(self, futures: Iterable[_core.Future[Any]], *, kill: bool = False) -> None:
         """Cancel tasks in batches; with ``kill``, running ones too. Errors are reported by the
         futures."""
-        ids = [task_id_bytes(f.task_id) for f in futures if not f.done()]
-        for start in range(0, len(ids), MAX_CANCELLED):
+        # The children of a workflow have a subclass. Only a recorded call may cancel them.
+        ids = [
+            task_id_bytes(f._id) for f in futures if type(f) is _core.Future and not f._is_done()
+        ]
+        # The last ones first, or they would begin in the slots of those that are killed.
+        for start in reversed(range(0, len(ids), MAX_CANCELLED)):
             with contextlib.suppress(HustingsError):
                 self._client.cancel(ids[start : start + MAX_CANCELLED], kill=kill)
 
@@ -424,7 +496,7 @@ class Submission:
         self._others = others
         self._cluster = cluster
         self._options = dict(options)
-        self._calls: dict[Any, Task[..., Any] | NamedCall] = {}
+        self._calls: Prepared[Task[..., Any] | NamedCall] = Prepared()
 
     @overload
     def submit(self, fn: str, /, *args: Any, **kwargs: Any) -> _core.Future[Any]: ...
@@ -465,14 +537,16 @@ class Submission:
             return self._others.call_of(fn).options(**self._options)
         if not self._options:
             return task_of(fn)
-        if not (isinstance(fn, (str, Task)) or _is_cacheable(fn)):
-            return task_of(fn).options(**self._options)
-        call = self._calls.get(fn)
-        if call is None:
-            if len(self._calls) >= MAX_CACHED:
-                self._calls.clear()
-            call = self._calls[fn] = task_of(fn).options(**self._options)
-        return call
+        return self._calls.get(fn, self._with_options)
+
+    def _with_options(self, fn: Callable[..., Any] | str) -> Task[..., Any] | NamedCall:
+        return task_of(fn).options(**self._options)
+
+
+def _name_of(fn: Callable[..., Any] | str | None) -> str:
+    if fn == "":
+        raise ConfigError('fn="": give a function or its name, or nothing for all')
+    return "" if fn is None else task_of(fn).name
 
 
 def check_options(options: Mapping[str, Any]) -> TaskOptions:
@@ -495,20 +569,10 @@ def task_of(fn: Callable[..., Any] | str | NamedCall) -> Task[..., Any] | NamedC
         raise TypeError(
             f"fn={fn!r} ({type(fn).__name__}): give a function, a task or a registered name"
         )
-    return _plain(fn) if _is_cacheable(fn) else as_task(fn)
+    return _tasks.get(fn, as_task)
 
 
-def _is_cacheable(fn: Callable[..., Any]) -> bool:
-    """Return True if ``fn`` can be cached without keeping an object alive, as a bound method
-    would."""
-    if type(fn) is BuiltinFunctionType:
-        return isinstance(fn.__self__, ModuleType)
-    return isinstance(fn, (FunctionType, type))
-
-
-@functools.lru_cache(maxsize=MAX_CACHED)
-def _plain(fn: Callable[..., Any]) -> Task[..., Any]:
-    return as_task(fn)
+_tasks: Prepared[Task[..., Any]] = Prepared()
 
 
 @functools.lru_cache(maxsize=MAX_CACHED)

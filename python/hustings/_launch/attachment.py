@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
+import reprlib
 import threading
 import time
 import warnings
+from pathlib import Path
 from typing import Any
 
 from .. import _core
@@ -21,7 +22,8 @@ from ..errors import (
     WaitTimeoutError,
 )
 from .launcher import GONE, STOPPED, Launcher
-from .records import DEFAULT_NAME, Record
+from .records import DEFAULT_NAME, Record, all_runs
+from .reports import say
 from .slurm import SlurmLauncher
 from .ssh import SshLauncher
 
@@ -29,14 +31,12 @@ _LAUNCHERS: dict[str, type[Launcher]] = {x.kind: x for x in (SshLauncher, SlurmL
 _FOLLOW_S = 1.0
 """Time between two looks at the addresses of the nodes."""
 _CONNECT_S = 2.0
+_LISTED = 5
+_PRIVATE = ("env", "host_options", "requirements", "packages", "setup", "contents of wheels")
+"""Options whose values no message shows."""
 _POLL_S = 0.02
 _NOTICE_S = 10.0
 """Wait for a start after which a notice is printed. It doubles each time."""
-
-
-def _say(text: str) -> None:
-    with contextlib.suppress(OSError, ValueError):  # nobody listens
-        print(f"hustings: {text}", file=sys.stderr, flush=True)
 
 
 class Attachment:
@@ -55,6 +55,7 @@ class Attachment:
         self._is_stopped = False
         self._tls = launcher.record.client_certificate(launcher.authority)
         self.client = self._connect(timeout, is_start)
+        self.client.keep_unread()
         self._follower = threading.Thread(target=self._follow, name="hustings-follow", daemon=True)
         self._follower.start()
 
@@ -82,7 +83,7 @@ class Attachment:
                         f"for {awaited}: {self.launcher.explain()}"
                     )
                 if waited > notice_s:
-                    _say(f"waiting for {awaited}: {self.launcher.explain()}")
+                    say(f"waiting for {awaited}: {self.launcher.explain()}")
                     notice_s *= 2
                 time.sleep(_POLL_S if waited < _NOTICE_S else _FOLLOW_S)
         except BaseException:
@@ -101,7 +102,8 @@ class Attachment:
             except LaunchError as error:
                 # Closing the client ends the waits for results that will never come.
                 self.ended = str(error)
-                _say(f"cluster {self.launcher.record.name!r} has ended: {error}")
+                self.launcher.catch_up()
+                say(f"cluster {self.launcher.record.name!r} has ended: {error}")
                 self.client.close()
                 self.launcher.detach()
                 return
@@ -122,9 +124,25 @@ class Attachment:
     def close(self) -> None:
         """Detach; an owner also stops the cluster."""
         self.stop_following()
-        self.launcher.detach()
-        if self.is_owner and not self._is_stopped:
+        if self._is_stopped:
+            return
+        if self.is_owner:
             warn_of_left(self.shut_down(0.0))
+            return
+        try:
+            self.launcher.catch_up()
+            if self.launcher.reports.is_script and not self.ended:
+                self.launcher.tell_of_outputs(has_ended=False)
+        finally:
+            self.launcher.detach()
+
+    def fetch(self, into: str | os.PathLike[str] | None) -> list[Path]:
+        """See ``Cluster.fetch``."""
+        try:
+            return self.launcher.fetch(into)
+        finally:
+            if self._closed.is_set():
+                self.launcher.detach()
 
 
 def launch(
@@ -146,14 +164,10 @@ def launch(
             record.remove()  # what a start has left that was killed
             record.lock()
             known = {"id": identity, "kind": kind, "plan": plan, "keep": keep}
-        elif (known["kind"], known["plan"]) != (kind, plan):
-            old, new = (x | x["nodes"] | {"nodes": None} for x in (known["plan"], plan))
-            other = [name for name in new if old.get(name) != new[name]]
-            what = ", ".join(other) if known["kind"] == kind else known["kind"]
-            raise ConfigError(
-                f"cluster {record.name!r} exists with other options ({what}); connect with "
-                f"Cluster.attach, or end it with: hustings down {record.name}"
-            )
+            _tell_of_abandoned()
+            known |= {"began": time.time(), "folder": os.getcwd()}
+        else:
+            known["plan"] = _take_over(record.name, known, kind, plan)
         known["keep"] = known["keep"] or keep
         is_owner = not known["keep"]
         launcher = _LAUNCHERS[kind](record, known)
@@ -161,14 +175,32 @@ def launch(
             launcher.start(timeout)
             return Attachment(launcher, timeout, is_owner=is_owner, is_start=True)
         except BaseException as error:
-            launcher.detach()
             is_queued = isinstance(error, WaitTimeoutError) and launcher.has_queue
             if is_owner or (is_new and not is_queued):
                 warn_of_left(left_of(stop(launcher, 0.0)))
+            launcher.detach()
             raise
     finally:
         if not is_owner:
             record.unlock()
+
+
+def _take_over(name: str, known: dict[str, Any], kind: str, plan: dict[str, Any]) -> dict[str, Any]:
+    """Return the plan with which a running cluster goes on. Raises ``ConfigError``."""
+    other, has = [known["kind"]], ""
+    if known["kind"] == kind:
+        before, plan = _LAUNCHERS[kind].comparable(known, plan)
+        old, new = (x | x["nodes"] | {"nodes": None} for x in (before, plan))
+        # The plan of an earlier release lacks some options.
+        other = [x for x in new if (old[x] != new[x] if x in old else new[x])]
+        public = (x for x in other if x not in _PRIVATE)
+        has = "".join(f"; it has {x}={reprlib.repr(old.get(x))}" for x in public)
+    if other:
+        raise ConfigError(
+            f"cluster {name!r} exists with other options ({', '.join(other)}){has}. Give those, "
+            f"connect with Cluster.attach, or end it with: hustings down {name}"
+        )
+    return plan
 
 
 def find(name: str) -> Launcher:
@@ -179,6 +211,22 @@ def find(name: str) -> Launcher:
         names = ", ".join(other.name for other in Record.all()) or "none"
         raise NoClusterError(f"this machine has launched no cluster {name!r}; it knows: {names}")
     return _LAUNCHERS[known["kind"]](record, known)
+
+
+def find_run(name: str | None) -> Launcher:
+    """Return the launcher of a cluster that runs or has left files: the latest with this name or
+    id, or else the latest that was started in this folder. Raises ``NoClusterError``."""
+    runs = all_runs()
+    if name is None:
+        found = [x for x in runs if x.get("folder") == os.getcwd()]
+        found = found or [x for x in runs if x["name"] == DEFAULT_NAME]
+    else:
+        found = [x for x in runs if name in (x["name"], x["id"])]
+    if not found:
+        which = "that was started in this folder" if name is None else repr(name)
+        names = ", ".join(f"{x['id']} ({x['name']})" for x in runs[-_LISTED:]) or "none"
+        raise NoClusterError(f"no cluster {which} runs or has left files; the latest are: {names}")
+    return _LAUNCHERS[found[-1]["kind"]](Record(found[-1]["name"]), found[-1])
 
 
 def attach(name: str, timeout: float) -> Attachment:
@@ -196,12 +244,16 @@ def stop(launcher: Launcher, grace: float) -> dict[str, str]:
     record, known = launcher.record, launcher.record.read()
     if known is not None and known["id"] != launcher.known["id"]:
         record.unlock()
+        launcher.detach()
         return {}  # it was stopped, and another one has its name
     try:
         ended = launcher.stop(grace)
+        launcher.tell_of_outputs(has_ended=True)
     except KeyboardInterrupt:
-        _say(f"interrupted: nodes may still run. End them with: hustings down {record.name}")
+        say(f"interrupted: nodes may still run. End them with: hustings down {record.name}")
         raise
+    finally:
+        launcher.detach()
     if left_of(ended) and known is not None:
         record.set_aside(launcher.known)
     else:
@@ -230,3 +282,13 @@ def abandoned() -> list[Launcher]:
     """Return the clusters that should have ended with a script, or at an earlier stop."""
     launchers = [find(record.name) for record in Record.all()]
     return [x for x in launchers if not x.known["keep"] and x.record.lock()]
+
+
+def _tell_of_abandoned() -> None:
+    with contextlib.suppress(HustingsError):  # another script has just ended its cluster
+        for record in [launcher.record for launcher in abandoned()]:
+            record.unlock()
+            say(
+                "the cluster of an earlier script was not stopped, and may still run its tasks. "
+                f"End it with: hustings down {record.name}"
+            )

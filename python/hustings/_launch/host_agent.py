@@ -1,13 +1,13 @@
 """Runs on a host at the other end of ``ssh``, and installs, starts and stops one node there.
 
-This file is sent as text, so it imports only the standard library and ``environments``, which is
-sent too. Each request is a line of JSON on standard input, with its ``size`` bytes of content after
-it. Each answer is a line that begins with ``MARK``, because the user's shell may print other lines.
+This file is sent as text, so it imports only the standard library and modules that are sent too.
+A request is a line of JSON with the name and the arguments of a function, and content after it.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import io
 import ipaddress
@@ -23,14 +23,17 @@ import sys
 import sysconfig
 import tarfile
 import tempfile
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from hustings._base.relay import RUN_FOLDER, Page, read
+from hustings._base.written_files import File, finish, list_files, read_piece
+from hustings._launch.multiplex import BYTES, ERROR, GREETING, OPEN, VALUE, Link, dial
 from hustings._platform.environments import has_entry, with_entry
 
-MARK = "hustings-answer "
 NODE_MODULE = "hustings._launch.ssh_node"
 READY = "ready"
 """The file that a node makes in its folder once it listens."""
@@ -40,7 +43,11 @@ _PORTS = range(20_000, 32_000)
 _EXIT_S = 10.0
 """How long a node may take to exit after its grace period."""
 _POLL_S = 0.01
+_DIAL_S = 5.0
 _TAIL_BYTES = 2_000
+_CHECK_S = 3.0
+"""Time between two looks for the process of a node, which on macOS need ``ps``."""
+_next_check: dict[str, float] = {}
 
 
 class HostError(Exception):
@@ -57,12 +64,20 @@ def _base(variable: str, default: str) -> Path:
 
 
 def _folder(node: str) -> Path:
-    return _base("XDG_STATE_HOME", ".local/state") / "nodes" / node
+    """``node`` is a name, after the user's ``folder=`` if there is one."""
+    given, name = os.path.split(node)
+    base = Path.home() / os.path.expandvars(os.path.expanduser(given))
+    return (base if given else _base("XDG_STATE_HOME", ".local/state")) / "nodes" / name
+
+
+def _run_folder(node: str) -> Path:
+    """Return the folder that outlives the node."""
+    return _folder(node).parents[1] / "runs" / _folder(node).name
 
 
 def _cached(*key: object) -> Path:
     """Return the place of an installation. Hosts of different kinds may share a home folder."""
-    text = json.dumps([*key, this_platform(), platform.libc_ver()])
+    text = json.dumps([*key, this_platform(), platform.libc_ver(), sys.executable])
     return _base("XDG_CACHE_HOME", ".cache") / hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
@@ -80,15 +95,17 @@ def _install(place: Path, fill: Callable[[Path], None]) -> str:
     return str(place / "site-packages")
 
 
-def _environment(path: list[str]) -> dict[str, str]:
-    entries = [*path, *filter(None, [os.environ.get("PYTHONPATH")])]
-    return {**os.environ, "PYTHONPATH": os.pathsep.join(entries)} if entries else dict(os.environ)
+def _environment(path: list[str], env: dict[str, str]) -> dict[str, str]:
+    found = os.environ | env
+    programs = [x for entry in path if os.path.isdir(x := os.path.join(entry, "bin"))]
+    for name, entries in (("PYTHONPATH", path), ("PATH", programs)):
+        if entries:
+            found[name] = os.pathsep.join([*entries, *filter(None, [found.get(name)])])
+    return found
 
 
-def _run(command: list[str], path: list[str]) -> None:
-    done = subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, env=_environment(path), cwd="/"
-    )
+def _run(command: list[str], env: dict[str, str], cwd: str = "/") -> None:
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, env=env, cwd=cwd)
     if done.returncode != 0:
         raise HostError(_last_lines(done.stderr) or f"exit code {done.returncode}")
 
@@ -164,7 +181,7 @@ def find(key: list[str]) -> str | None:
 
 def check(path: list[str]) -> None:
     """Raise ``HostError`` unless a node can start with these entries of ``PYTHONPATH``."""
-    _run([sys.executable, "-c", f"import {NODE_MODULE}"], path)
+    _run([sys.executable, "-c", f"import {NODE_MODULE}"], _environment(path, {}))
 
 
 def unpack(key: list[str], content: bytes) -> str:
@@ -180,9 +197,15 @@ def unpack(key: list[str], content: bytes) -> str:
 
 
 def install(
-    key: list[str], packages: list[str], wheels: list[tuple[str, int]], content: bytes
+    key: list[str],
+    packages: list[str],
+    wheels: list[tuple[str, int]],
+    lists: dict[str, list[str]],
+    env: dict[str, str],
+    content: bytes,
 ) -> str:
-    """Install packages, and wheels of these names and sizes, by uv or else pip."""
+    """Install by uv or else pip: packages, wheels of these names and sizes, and the lines of
+    ``requirements`` and ``constraints``."""
 
     def fill(folder: Path) -> None:
         uv = shutil.which("uv") or shutil.which("uv", path=Path.home() / ".local/bin")
@@ -192,9 +215,13 @@ def install(
             files = [Path(given, name) for name, _ in wheels]
             for file, (_, size) in zip(files, wheels, strict=True):
                 file.write_bytes(contents.read(size))
+            for kind, lines in lists.items():
+                Path(given, f"{kind}.txt").write_text("\n".join(lines), "utf-8")
+                command += [f"-{kind[0]}", f"{kind}.txt"]
             _run(
                 [*command, "--quiet", "--target", str(folder), *packages, *map(Path.as_uri, files)],
-                [],
+                _environment([], env),
+                given,
             )
 
     return _install(_cached(*key), fill)
@@ -207,22 +234,24 @@ def renew(node: str, certificate: dict[str, str]) -> None:
         _write_private(_folder(node) / "tls" / name, text)
 
 
-def start(node: str, options: dict[str, Any], path: list[str]) -> None:
+def start(node: str, options: dict[str, Any], path: list[str], env: dict[str, str]) -> None:
     """Start the node in a session of its own, and wait until it listens."""
-    folder = _folder(node)
+    folder, run = _folder(node), _run_folder(node)
+    run.mkdir(mode=0o700, parents=True, exist_ok=True)
     _write_private(folder / "node.json", json.dumps(options))
     (folder / READY).unlink(missing_ok=True)
     safe = ["-P"] if sys.version_info >= (3, 11) else []
-    with (folder / "node.log").open("ab") as file:
+    with (run / "node.log").open("ab") as file:
         process = subprocess.Popen(
             [sys.executable, *safe, "-m", NODE_MODULE, str(folder)],
             stdin=subprocess.DEVNULL,
             stdout=file,
             stderr=file,
-            env={**_environment(path), _VARIABLE: str(folder)},
+            env={**_environment(path, env), _VARIABLE: str(folder), RUN_FOLDER: str(run)},
             start_new_session=True,
         )
     _write_private(folder / "pid", str(process.pid))
+    threading.Thread(target=process.wait, daemon=True).start()
     while not (folder / READY).exists():
         if process.poll() is not None:
             raise HostError(f"its node ended at once: {log(node)}")
@@ -231,7 +260,7 @@ def start(node: str, options: dict[str, Any], path: list[str]) -> None:
 
 def log(node: str) -> str:
     """Return the end of the node's log."""
-    with contextlib.suppress(OSError), (_folder(node) / "node.log").open("rb") as file:
+    with contextlib.suppress(OSError), (_run_folder(node) / "node.log").open("rb") as file:
         file.seek(max(0, file.seek(0, os.SEEK_END) - _TAIL_BYTES))
         return _last_lines(file.read())
     return ""
@@ -243,7 +272,7 @@ def runs(node: str) -> bool:
 
 
 def stop(node: str, grace: float) -> bool:
-    """End the node and all that it has started, and remove its folder. Returns True if it ran."""
+    """End the node and all that it has started, and remove its data. Returns True if it ran."""
     folder = _folder(node)
     pid = _node_process(folder)
     if pid is not None:
@@ -259,8 +288,39 @@ def stop(node: str, grace: float) -> bool:
         for other in left:
             _signal(other, signal.SIGKILL)
         time.sleep(_POLL_S)
+    if (folder / "node.log").exists():  # an earlier release has started it
+        os.renames(folder / "node.log", _run_folder(node) / "earlier.log")
     shutil.rmtree(folder, ignore_errors=True)
     return pid is not None
+
+
+def reports(node: str, offsets: dict[str, int], age_s: float) -> tuple[Page, bool]:
+    """Return what the node has reported, and whether it has ended without being stopped."""
+    is_gone, folder = False, _folder(node)
+    if time.monotonic() >= _next_check.get(node, 0.0):
+        _next_check[node] = time.monotonic() + _CHECK_S
+        is_gone = not runs(node) and not (folder / "grace").exists() and (folder / "pid").exists()
+    return read(_run_folder(node), offsets, age_s), is_gone
+
+
+def outputs(node: str) -> list[File]:
+    """Return the files that the node's tasks have written."""
+    return list_files(_run_folder(node))
+
+
+def clean_up(node: str) -> str:
+    """Leave only what has to outlive a stopped node. Returns its folder, if there is anything."""
+    run = _run_folder(node)
+    with contextlib.suppress(OSError):
+        if (run / "node.log").stat().st_size == 0:
+            (run / "node.log").unlink()
+    # The locks of runners that were killed; see `_runner/unpacked.py`.
+    for link in list(Path(tempfile.gettempdir()).glob(f"hustings-code-{os.getuid()}-*/*/*")):
+        with contextlib.suppress(OSError):
+            if run in link.readlink().parents:
+                shutil.rmtree(link.parent)
+    finish(run)
+    return str(run) if run.exists() else ""
 
 
 def _signal(pid: int, *numbers: int) -> None:
@@ -269,19 +329,37 @@ def _signal(pid: int, *numbers: int) -> None:
             os.kill(pid, number)
 
 
+_REQUESTS: list[Callable[..., Any]] = [
+    *(describe, find, check, unpack, install, renew, start, log, runs, stop),
+    *(reports, outputs, read_piece, clean_up),
+]
+
+
+def _answer(link: Link, number: int, request: bytes) -> None:
+    line, has_content, content = request.partition(b"\n")
+    name, arguments = json.loads(line)
+    try:
+        function = next(x for x in _REQUESTS if x.__name__ == name)
+        value = function(**arguments, **({"content": content} if has_content else {}))
+        kind, answer = (
+            (BYTES, value) if type(value) is bytes else (VALUE, json.dumps(value).encode())
+        )
+    except Exception as error:
+        kind, answer = ERROR, str(error).encode("utf-8", "replace")
+    link.send(kind, number, answer)
+
+
 def serve() -> None:
-    """Answer requests until standard input ends."""
-    requests = describe, find, check, unpack, install, renew, start, log, runs, stop
-    by_name: dict[str, Callable[..., Any]] = {function.__name__: function for function in requests}
-    while line := sys.stdin.buffer.readline():
-        name, size, arguments = json.loads(line)
-        if size is not None:
-            arguments["content"] = sys.stdin.buffer.read(size)
-        try:
-            answer = {"value": by_name[name](**arguments)}
-        except (HostError, OSError, tarfile.TarError) as error:
-            answer = {"error": str(error)}
-        print(f"\n{MARK}{json.dumps(answer)}", flush=True)
+    """Answer requests and carry connections until standard input ends."""
+    link = Link(io.FileIO(0), io.FileIO(os.dup(1), "w"))
+    os.dup2(2, 1)
+    link.write(GREETING)
+    while (frame := link.receive()) is not None:
+        kind, number, content = frame
+        if kind == OPEN:
+            link.carry(number, functools.partial(dial, content.decode(), _DIAL_S))
+        else:
+            threading.Thread(target=_answer, args=(link, number, content)).start()
 
 
 if __name__ == "__main__":

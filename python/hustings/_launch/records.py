@@ -6,12 +6,15 @@ import json
 import os
 import re
 import shutil
+import socket
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
 from .. import certs
+from .._base.written_files import load
 from .._platform import files
+from .._platform.processes import start_time
 from ..errors import ConfigError
 
 DEFAULT_NAME = "default"
@@ -38,6 +41,25 @@ def write_private(path: Path, text: str) -> None:
     ) as file:
         file.write(text)
     fresh.replace(path)
+
+
+def remember_run(name: str, known: dict[str, Any]) -> None:
+    """Keep what a later fetch needs of a cluster that has ended, without its secrets."""
+
+    def public(options: dict[str, Any]) -> dict[str, Any]:
+        return {k: x for k, x in options.items() if k not in ("env", "requirements", "packages")}
+
+    by_host = {host: public(x) for host, x in known["plan"].get("host_options", {}).items()}
+    plan = public(known["plan"]) | {"host_options": by_host}
+    (folder := state_dir() / "runs").mkdir(mode=0o700, exist_ok=True)
+    write_private(folder / f"{known['id']}.json", json.dumps(known | {"name": name, "plan": plan}))
+
+
+def all_runs() -> list[dict[str, Any]]:
+    """Return what is known of the clusters that run or have left files, the latest last."""
+    ended = [load(path) for path in state_dir().glob("runs/*.json")]
+    running = [known | {"name": x.name} for x in Record.all() if (known := x.read())]
+    return sorted(filter(None, ended + running), key=lambda known: known.get("began", 0))
 
 
 class Record:
@@ -82,14 +104,26 @@ class Record:
             except BlockingIOError:
                 file.close()
                 return False
-            except OSError:
-                pass  # some shared file systems have no locks
+            except OSError:  # some shared file systems have no locks
+                if not self._note_owner():
+                    file.close()
+                    return False
             self._lock = file
+        return True
+
+    def _note_owner(self) -> bool:
+        """Stands in for the lock. Returns False if another process of this machine has it."""
+        owner, host = load(self.folder / "owner"), socket.gethostname()
+        if owner.get("host") == host and start_time(owner["pid"]) == owner["began"]:
+            return False
+        owner = {"host": host, "pid": os.getpid(), "began": start_time(os.getpid())}
+        write_private(self.folder / "owner", json.dumps(owner))
         return True
 
     def unlock(self) -> None:
         """Undo :meth:`lock`."""
         if self._lock is not None:
+            (self.folder / "owner").unlink(missing_ok=True)
             self._lock.close()
             self._lock = None
 

@@ -7,7 +7,6 @@ order the same node, and nothing that an earlier leader ordered is left unused.
 
 from __future__ import annotations
 
-import math
 import os
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
@@ -16,11 +15,10 @@ from .slurm_queue import Job
 
 
 class Bounds(NamedTuple):
-    """The least and the most workers, and the slots of each."""
+    """The least and the most workers."""
 
     least: int
     most: int
-    slots: int
 
 
 class Decision(NamedTuple):
@@ -34,7 +32,7 @@ def decide(
     requests: Sequence[str],
     jobs: Sequence[Job],
     idle: Collection[str],
-    backlog: int,
+    needed: int,
     bounds: Bounds,
     *,
     may_cancel: bool = True,
@@ -44,19 +42,19 @@ def decide(
     Args:
         requests: The names in the log, oldest first.
         jobs: The jobs in the queue.
-        idle: The workers that had no task for the idle timeout.
-        backlog: Tasks that wait for a node.
+        idle: The workers that had no task for the idle timeout, or end too soon for any.
+        needed: How many more nodes the waiting tasks need.
         bounds: See :class:`Bounds`.
-        may_cancel: False keeps all queued jobs, also those that the backlog does not need.
+        may_cancel: False keeps all queued jobs, also those that are not needed.
     """
     open_jobs = {job.node: job for job in jobs if not job.is_ending}
     running = [name for name in requests if name in open_jobs and not open_jobs[name].is_pending]
     pending = [name for name in requests if name in open_jobs and open_jobs[name].is_pending]
     # An idle worker goes even if tasks wait: they need more time than it has left.
-    spare = len(running) - (0 if backlog else bounds.least)
+    spare = len(running) - (0 if needed else bounds.least)
     leaving = [name for name in running if name in idle][: max(spare, 0)]
     running = [name for name in running if name not in leaving]
-    wanted = min(max(len(running) + math.ceil(backlog / bounds.slots), bounds.least), bounds.most)
+    wanted = min(max(len(running) + needed, bounds.least), bounds.most)
     kept = running + (pending[: max(wanted - len(running), 0)] if may_cancel else pending)
     # Jobs that are about to end count until they have.
     others = sum(is_worker(name) and name not in kept for name in open_jobs)

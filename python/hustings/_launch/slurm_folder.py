@@ -6,7 +6,14 @@
     ca/              the authority
     v1/data, ...     the data directory of each voter; its jobs use it one after the other
     v1/address       where that voter listens now
+    v1/claims/       which process uses the data
+    v1/term          when its job ends; rewritten while it takes part
+    v1/awaited       its job has ended in order, and no successor has started yet
+    cutoffs/         tasks that ran when a job reached its limit
+    runs/            the run folder of each job
     logs/            the output of each job
+
+Only the last two outlive the cluster.
 """
 
 from __future__ import annotations
@@ -18,12 +25,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from .._base.written_files import load
 from .._serialization.names import in_one_line
 from .records import write_private
 from .slurm_queue import Queue
+from .slurm_terms import Term
 
 OWNER_LEASE_S = 600.0
 """A cluster that is not kept ends when its script has given no sign for so long."""
+ENDED = "ended"
+"""The file in a run folder after which nothing more is reported there."""
+_PRESENT_S = 10.0
 _TAIL_BYTES = 2_000
 
 
@@ -47,6 +59,20 @@ class SharedFolder:
     def announce(self, voter: str, address: str) -> None:
         """Say where a voter listens."""
         write_private(self.path / voter / "address", address)
+
+    def note_term(self, voter: str, term: Term | None) -> None:
+        """Say that a voter takes part now, or that it leaves."""
+        write_private(self.path / voter / "term", json.dumps({"at": time.time(), "term": term}))
+
+    def terms(self) -> dict[str, Term]:
+        """Return the terms of the voters that take part now."""
+        notes = {voter: load(self.path / voter / "term") for voter in self.voters}
+        since = time.time() - _PRESENT_S
+        return {k: Term(*x["term"]) for k, x in notes.items() if x.get("term") and x["at"] > since}
+
+    def away_since(self, voter: str) -> float:
+        """Return when a voter last took part, or else when its first job was ordered."""
+        return float(load(self.path / voter / "term").get("at", time.time()))
 
     def must_found(self, voter: str) -> bool:
         """Return True if the voter is the first that ever ran, and the cluster has no log yet."""
@@ -91,5 +117,7 @@ class SharedFolder:
             with latest.open("rb") as file:
                 file.seek(max(0, file.seek(0, os.SEEK_END) - _TAIL_BYTES))
                 lines = file.read().decode("utf-8", "replace").strip().splitlines()
-            return f"{latest.stem} said: {in_one_line(lines[-1])}"
+            # The line about a failed set-up command comes after what that has said.
+            said = " ".join(lines[-2:]) if " of setup= " in lines[-1] else lines[-1]
+            return f"{latest.stem} said: {in_one_line(said)} (see {latest})"
         return f"no job wrote a log; the compute nodes must be able to write to {self.path}"

@@ -11,17 +11,23 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from .. import certs
+from .._base import relay
 from ..errors import DataDirLockedError, HustingsError
 from ..node import Node, cores
-from .host_node import make_node
+from . import slurm_cutoffs
+from .backoff import Backoff
+from .claims import Claim, ClaimedError
+from .host_node import make_node, prepare_process
 from .node_options import free_ports
-from .slurm_folder import SharedFolder
+from .slurm_folder import ENDED, SharedFolder
 from .slurm_orders import Orders
 from .slurm_queue import QueueError
+from .slurm_terms import Term, Times, early_end, spare_voters
 
 T = TypeVar("T")
 
@@ -29,23 +35,8 @@ CANCELLED_GRACE_S = 10.0
 """For running tasks after ``scancel``. By default Slurm kills a job 30 s later."""
 _STEP_S = 1.0
 _TICK_S = 0.1
-
-
-class Times(NamedTuple):
-    """How a job uses its time limit, in seconds."""
-
-    margin: float
-    """Reserved for the start of the node, and again for its exit."""
-    grace: float
-    """The node takes no more tasks this long before it must stop."""
-    stagger: float
-    """Each voter's first job ends so much earlier than that of the one before, so that they do not
-    all wait for their successors at once."""
-
-    @classmethod
-    def of(cls, limit: float, voters: int) -> Times:
-        """Return the times for a job with this limit."""
-        return cls(min(max(limit / 20, 10.0), 60.0), min(limit / 10, 300.0), limit / 3 / voters)
+_MAX_RETRY_S = 60.0
+_FOR_EVER_S = 366 * 86_400.0
 
 
 def _say(text: str) -> None:
@@ -58,40 +49,65 @@ class JobNode:
     def __init__(self, folder: SharedFolder, name: str, job: str) -> None:
         self._folder, self._name, self._job = folder, name, job
         self._votes = name in folder.voters
-        self._ends = math.inf
-        """When the node must have stopped, by the monotonic clock."""
-        self._drains = math.inf
-        """When it takes no more tasks."""
-        signal.signal(signal.SIGTERM, lambda *_: self._end_in(CANCELLED_GRACE_S))
-        signal.signal(signal.SIGINT, lambda *_: self._end_in(CANCELLED_GRACE_S))
+        self._run = folder.path / "runs" / f"{name}-{job}"
+        self._cancelled = folder.path / f"cancelled-{job}"
+        """See ``_runner/preemption.py``."""
+        self._limit_at = self._ends = math.inf
+        """When the node must have stopped, by the monotonic clock: for its limit, and for any
+        reason."""
+        self._length = math.inf
+        self._grace = 0.0
+        self._is_leaving = False
+        """It stops as soon as its tasks have ended."""
+        self._early_at = math.inf
+        """When it should leave, so that the ends of the voters stay spread."""
+        self._claim: Claim | None = None
+        signal.signal(signal.SIGTERM, self._on_cancel)
+        signal.signal(signal.SIGINT, self._on_cancel)
         signal.signal(signal.SIGUSR1, lambda *_: self._end_in(math.inf))
 
+    def _on_cancel(self, *_: object) -> None:
+        try:
+            self._cancelled.touch()
+        except OSError:  # runners would go on, with programs that were cut short
+            self._end_in(0.0)
+        self._end_in(CANCELLED_GRACE_S)
+
     def _end_in(self, seconds: float) -> None:
-        self._drains, self._ends = 0.0, min(self._ends, time.monotonic() + seconds)
+        self._is_leaving, self._ends = True, min(self._ends, time.monotonic() + seconds)
+
+    def _warn(self, text: str, subject: str = "") -> None:
+        _say(text)
+        relay.append(self._run, "warnings", [(text, subject)])
 
     def _retry(self, action: Callable[[], T]) -> T:
         """Repeat an action while Slurm does not answer, or the last job of this voter runs."""
-        wait_s = _STEP_S / 2
-        while time.monotonic() < self._drains and self._folder.stop_grace() is None:
-            try:
-                return action()
-            except (QueueError, DataDirLockedError) as error:
-                _say(f"waiting: {error}")
-            time.sleep(wait_s)
-            wait_s = min(2 * wait_s, CANCELLED_GRACE_S)
+        backoff = Backoff()
+        while not self._is_leaving and time.monotonic() < self._ends - self._grace:
+            if self._folder.stop_grace() is not None:
+                break
+            if backoff.is_due():
+                try:
+                    return action()
+                except (QueueError, ClaimedError, DataDirLockedError) as error:
+                    is_lasting = backoff.fail(_MAX_RETRY_S) >= _MAX_RETRY_S
+                    (self._warn if is_lasting else _say)(f"node {self._name} waits: {error}")
+            time.sleep(_STEP_S / 2)
         raise SystemExit(0)
 
     def run(self) -> None:
         """Returns when the node has stopped."""
+        self._run.mkdir(parents=True, exist_ok=True)
+        (self._folder.path / self._name / "awaited").unlink(missing_ok=True)
+        os.environ.update(self._folder.setup.get("env", {}))
+        os.environ["HUSTINGS_JOB_CANCELLED"] = str(self._cancelled)
+        prepare_process(self._run)
         left, limit = self._retry(lambda: self._folder.queue.times(self._job))
         longest_s = 0.0
         if left is not None and limit is not None:
-            times = Times.of(limit, len(self._folder.voters))
-            is_first = self._votes and not (self._folder.path / self._name / "address").exists()
-            earlier = times.stagger * self._folder.voters.index(self._name) if is_first else 0.0
-            self._ends = min(self._ends, time.monotonic() + left - times.margin - earlier)
-            self._drains = min(self._drains, self._ends - times.grace)
-            longest_s = limit - 2 * times.margin
+            margin, self._grace = Times.of(limit)
+            self._limit_at, self._length = time.monotonic() + left - margin, limit - margin
+            self._ends, longest_s = min(self._ends, self._limit_at), limit - 2 * margin
         with tempfile.TemporaryDirectory(prefix="tls-", dir=self._folder.path) as tls:
             certs.issue("peer", self._name, ca=self._folder.path / "ca", out=tls)
             node = self._retry(lambda: self._start(tls, longest_s))
@@ -100,15 +116,20 @@ class JobNode:
                 self._serve(node)
             finally:
                 node.abort()
+                if self._claim is not None:
+                    self._claim.release()
+        if self._votes and not self._cancelled.exists():
+            (self._folder.path / self._name / "awaited").touch()
+        (self._run / ENDED).touch()
 
     def _start(self, tls: str, longest_s: float) -> Node:
         folder, name, host = self._folder, self._name, socket.gethostname()
         if self._votes:
-            # Slurm starts a successor while a cancelled job is still ending, and some shared file
-            # systems have no locks between machines.
+            # Slurm starts a successor while a cancelled job is still ending.
             others = [x for x in folder.queue.jobs() if x.node == name and x.id != self._job]
             if running := [job.id for job in others if not job.is_pending]:
                 raise QueueError(f"job {running[0]} still has the data of {name}")
+            self._claim = self._claim or Claim(folder.path / name / "claims")
         port = free_ports(1, "0.0.0.0")[0]
         address, options = f"{host}:{port}", dict(folder.setup["nodes"])
         allotted = int(os.environ.get("SLURM_CPUS_ON_NODE") or cores())
@@ -139,40 +160,69 @@ class JobNode:
         # A slow `squeue` or file system must not delay the drain.
         watcher = threading.Thread(target=self._watch, args=(node, is_over), daemon=True)
         watcher.start()
-        while time.monotonic() < self._drains:
-            if node.failure is not None:
-                raise node.failure
-            time.sleep(_TICK_S)
+        self._wait(node, lambda now: now >= min(self._ends, self._early_at) - self._grace)
         _say(f"node {self._name} takes no more tasks")
+        if self._votes and spare_voters(len(self._folder.voters)) and not self._is_leaving:
+            # The others may need its vote until the last moment.
+            node.drain(0.0)
+            self._wait(
+                node,
+                lambda now: (
+                    now >= self._ends or (now >= self._early_at and not node._node.running_tasks())
+                ),
+            )
+        self._is_leaving = True
         # A signal may shorten the time while the node stops.
-        stopper = threading.Thread(target=node.stop, args=(366 * 86_400.0,), daemon=True)
+        stopper = threading.Thread(target=node.stop, args=(_FOR_EVER_S,), daemon=True)
         stopper.start()
+        while stopper.is_alive() and time.monotonic() < self._ends:
+            stopper.join(_TICK_S)
+        if stopper.is_alive() and self._ends == self._limit_at:
+            with suppress(HustingsError, OSError):
+                slurm_cutoffs.note(self._folder.path, self._job, node._node.running_tasks())
         while stopper.is_alive():
-            if time.monotonic() >= self._ends:
-                node.hurry()
+            node.hurry()
             stopper.join(_TICK_S)
         is_over.set()
         watcher.join(CANCELLED_GRACE_S)
+        if self._votes:
+            self._folder.note_term(self._name, None)
+
+    def _wait(self, node: Node, is_over: Callable[[float], bool]) -> None:
+        while node.failure is None and not self._is_leaving and not is_over(time.monotonic()):
+            time.sleep(_TICK_S)
+        if node.failure is not None:
+            raise node.failure
 
     def _watch(self, node: Node, is_over: threading.Event) -> None:
-        orders = Orders(self._folder, node, self._job) if self._votes else None
-        is_noted, last_problem = False, ""
+        folder, is_noted, last_problem = self._folder, False, ""
+        orders = Orders(folder, node, self._job, self._warn) if self._votes else None
+        ends = time.time() + self._limit_at - time.monotonic()
+        term = Term(ends, self._length, time.time() - folder.away_since(self._name))
         while True:
             try:
-                if (grace := self._folder.stop_grace()) is not None:
+                if (grace := folder.stop_grace()) is not None:
                     return self._end_in(grace)
-                if addresses := self._folder.addresses():
+                if addresses := folder.addresses():
                     node._node.set_contacts(addresses)
                 if not is_noted and node.founded:
-                    self._folder.note_founded()
+                    folder.note_founded()
                     is_noted = True
                 if orders is not None:
-                    orders.step()
+                    orders.step(self._ends - time.monotonic())
+                    self._plan_end(node, term, has_successor=orders.has_successor)
             except (HustingsError, OSError) as error:
                 if str(error) != last_problem and node.state == "running":
                     _say(last_problem := str(error))
             if is_over.wait(_STEP_S):
                 return None
+
+    def _plan_end(self, node: Node, term: Term, *, has_successor: bool) -> None:
+        members = node._node.status()["members"]
+        takes_part = any(x["name"] == self._name and x["voter"] for x in members)
+        self._folder.note_term(self._name, term if takes_part and not self._is_leaving else None)
+        end = early_end(self._name, self._folder.terms(), len(self._folder.voters))
+        self._early_at = end - time.time() + time.monotonic() if has_successor else math.inf
 
 
 if __name__ == "__main__":

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from ..node import Node
-from . import scaling
+from . import scaling, slurm_cutoffs, slurm_terms
+from .backoff import Backoff
 from .slurm_folder import SharedFolder
 from .slurm_queue import Job, QueueError
 
@@ -16,7 +18,6 @@ LOOK_S = (5.0, 60.0)
 """Time between two calls of ``squeue``: while something changes, and otherwise."""
 SUCCESSOR_AFTER_S = 30
 """A successor starts no earlier, so that a voter that always fails does not flood the queue."""
-_MAX_BACKOFF_S = 600.0
 _COMMIT_S = 5.0
 _POLL_S = 0.02
 
@@ -24,56 +25,102 @@ _POLL_S = 0.02
 class Orders:
     """Compares the queue with what the cluster needs. :meth:`step` is called each second."""
 
-    def __init__(self, folder: SharedFolder, node: Node, job: str) -> None:
-        self._folder, self._node, self._job = folder, node, job
+    def __init__(
+        self, folder: SharedFolder, node: Node, job: str, warn: Callable[..., None]
+    ) -> None:
+        self._folder, self._node, self._job, self._warn = folder, node, job, warn
         self._jobs: list[Job] = []
         self._looked_at = -math.inf
-        self._has_successor = False
-        self._last_backlog = 0
+        self.has_successor = False
+        self._last_needed = 0
+        self._replaced = ""
+        """The job of the voter that was last asked to end."""
         self._needed_at = time.monotonic()
         """When all queued jobs were last needed, as far as this node knows."""
         self._busy: dict[str, tuple[int, float]] = {}
         """For each worker, the number of its assignments and when it last had work."""
         self._unproven: set[str] = set()
         """Requests of this leader whose nodes have not joined yet."""
-        self._backoff_s = 0.0
-        self._order_at = 0.0
+        self._looks, self._voters, self._workers = Backoff(), Backoff(), Backoff()
 
-    def step(self) -> None:
-        """Raises ``QueueError``, and the errors of a node that has stopped."""
+    def step(self, left_s: float) -> None:
+        """``left_s``: until this job ends. Raises the errors of a node that has stopped."""
+        try:
+            self._step(left_s)
+        except QueueError as error:
+            self._looks.fail(left_s / 2)
+            self._warn(f"a command of Slurm failed in a job, and is repeated: {error}")
+
+    def _step(self, left_s: float) -> None:
         view = self._node._node.node_requests()
-        is_changing = not self._has_successor
+        is_changing = not self.has_successor and self._voters.is_due()
         if view is None:
             self._busy.clear()
             self._needed_at = time.monotonic()
-        else:
-            members = [x for x in self._node._node.status()["members"] if x["alive"]]
-            idle = self._idle_workers(members)
-            # Tasks that are gone within a second need no job.
-            backlog, self._last_backlog = min(view[2], self._last_backlog), view[2]
-            slots = max((member["slots"] for member in members), default=1)
-            least, most = self._folder.setup["workers"]
-            bounds = scaling.Bounds(least, most, max(slots, 1))
-            decide = partial(self._decide, view[1], idle, backlog, bounds)
-            running = {job.node for job in self._jobs if not job.is_pending}
-            is_changing |= decide() != (view[1], 0) or running != {x["name"] for x in members}
-            is_changing |= bool(scaling.unwanted(view[0], view[1], self._jobs))
-        if time.monotonic() < self._looked_at + LOOK_S[0 if is_changing else 1]:
+            if self._look(is_changing):
+                self._order_voters(left_s)
             return
-        self._looked_at = time.monotonic()
-        self._jobs = self._folder.queue.jobs()
-        try:
-            self._order_voters(is_leader=view is not None)
-        finally:
-            if view is not None:
-                self._scale(view[0], view[1], decide())
+        for warning in slurm_cutoffs.review(self._folder.path, self._node._node.recorded_calls):
+            self._warn(*warning)
+        (revision, requests), demand, short_of_time = view
+        members = {x["name"]: x for x in self._node._node.status()["members"] if x["alive"]}
+        idle = self._idle_workers(list(members.values()))
+        # If a fresh job has too little time, the next one may have no more.
+        used = {name for name, member in members.items() if member["assignments"]}
+        spent = (idle | used).intersection(short_of_time)
+        # Tasks that are gone within a second need no job.
+        before, self._last_needed = self._last_needed, math.ceil(round(demand, 6))
+        needed = min(before, self._last_needed)
+        decide = partial(self._decide, requests, idle | spent, needed, set(members))
+        (kept, added), running = decide(), {x.node for x in self._jobs if not x.is_pending}
+        is_changing |= running != members.keys() or bool(self._replaceable(spent))
+        is_changing |= (
+            kept != requests or bool(added and self._may_add())
+        ) and self._workers.is_due()
+        is_changing |= bool(scaling.unwanted(revision, requests, self._jobs))
+        if self._look(is_changing):
+            self._order_voters(left_s)
+            self._scale(revision, requests, decide())
+            if (job := self._replaceable(spent)) is not None:
+                self._folder.queue.release(job)
+                self._replaced = job.id
+
+    def _look(self, is_changing: bool) -> bool:
+        """Read the queue if that is due. Returns True if this job may order others now."""
+        is_due = time.monotonic() >= self._looked_at + LOOK_S[0 if is_changing else 1]
+        if not (is_due and self._looks.is_due()):
+            return False
+        self._jobs, self._looked_at = self._folder.queue.jobs(), time.monotonic()
+        self._looks.reset()
+        # A job that was cancelled orders none, so that cancelling all jobs ends the cluster.
+        return any(job.id == self._job and not job.is_ending for job in self._jobs)
+
+    def _queued(self) -> set[str]:
+        return {job.node for job in self._jobs if job.is_pending}
+
+    def _may_add(self) -> bool:
+        """Sites limit the jobs of a user, and workers must not take the places of successors."""
+        return self._queued().issuperset(self._folder.voters)
+
+    def _replaceable(self, spent: set[str]) -> Job | None:
+        """Return the job of a voter that should make way for its successor."""
+        queued, voters = self._queued(), len(self._folder.voters)
+        is_coming = any(map(scaling.is_worker, queued)) or self._unproven
+        if not spent or is_coming or any(x.id == self._replaced != "" for x in self._jobs):
+            return None
+        terms, now = self._folder.terms(), time.time()
+        jobs = (x for x in self._jobs if x.node in spent & queued and not x.is_pending)
+        return next((x for x in jobs if slurm_terms.can_replace(x.node, terms, voters, now)), None)
 
     def _decide(
-        self, requests: list[str], idle: set[str], backlog: int, bounds: scaling.Bounds
+        self, requests: list[str], idle: set[str], needed: int, members: set[str]
     ) -> scaling.Decision:
-        """A job keeps its place in the queue until it was not needed for the idle timeout: the
-        backlog is briefly empty between two batches, and for a new leader."""
-        decide = partial(scaling.decide, requests, self._jobs, idle, backlog, bounds)
+        """A job keeps its place in the queue until it was not needed for the idle timeout: no task
+        waits for a moment between two batches, and for a new leader."""
+        started = {x.node for x in self._jobs if x.state in ("RUNNING", "CONFIGURING")}
+        needed = max(needed - len(started - members), 0)
+        bounds = scaling.Bounds(*self._folder.setup["workers"])
+        decide = partial(scaling.decide, requests, self._jobs, idle, needed, bounds)
         keeping, cancelling = decide(may_cancel=False), decide()
         if keeping == cancelling:
             self._needed_at = time.monotonic()
@@ -89,7 +136,7 @@ class Orders:
             self._busy[name] = count, now if is_busy else since
         if self._unproven & self._busy.keys():
             self._unproven -= self._busy.keys()
-            self._backoff_s = self._order_at = 0.0
+            self._workers.reset()
         limit_s = self._folder.setup["idle_s"]
         return {name for name, (_, since) in self._busy.items() if now - since > limit_s}
 
@@ -98,30 +145,39 @@ class Orders:
             self._folder.queue.submit(name, begin_s)
             self._jobs.append(Job("", name, "PENDING", ""))
 
-    def _order_voters(self, *, is_leader: bool) -> None:
-        """A voter orders its own successor, because the cluster may have no leader until then."""
-        open_jobs = [job for job in self._jobs if not job.is_ending]
-        self._has_successor = any(x.node == self._node.name and x.is_pending for x in open_jobs)
-        # A job that was cancelled orders none, so that cancelling all jobs ends the cluster.
-        if not any(job.id == self._job for job in open_jobs):
-            raise QueueError("this job was cancelled, and orders no others")
-        if not self._has_successor:
-            self._submit(self._node.name, SUCCESSOR_AFTER_S)
-            self._has_successor = True
-        for voter in self._folder.voters if is_leader else ():
-            if not any(job.node == voter for job in open_jobs):
+    def _order_voters(self, left_s: float) -> None:
+        """A voter orders its own successor, and the first that runs orders the voters without a
+        job: the cluster may have no leader until then."""
+        own, present = self._node.name, {job.node for job in self._jobs if not job.is_ending}
+        missing = [] if own in self._queued() else [own]
+        if own == min((x.node for x in self._jobs if x.state == "RUNNING"), default=own):
+            missing += [voter for voter in self._folder.voters if voter not in present]
+        for voter in missing if self._voters.is_due() else ():
+            try:
                 self._submit(voter, SUCCESSOR_AFTER_S)
+            except QueueError as error:
+                self._voters.fail(left_s / 2)
+                self._warn(
+                    f"voter {voter} has no successor, since Slurm takes no job for it; it is asked "
+                    f"again, at last by a connected script: {error}"
+                )
+                break
+            self._voters.reset()
+            if voter != own and (self._folder.path / voter / "address").exists():
+                logs = self._folder.path / "logs"
+                self._warn(f"voter {voter} had no job left, so one is ordered; see {logs}")
+        self.has_successor = own in self._queued()
 
     def _scale(self, revision: int, requests: list[str], decision: scaling.Decision) -> None:
-        if not any(job.id == self._job and not job.is_ending for job in self._jobs):
-            return
         failed = self._unproven - {job.node for job in self._jobs}
         self._unproven &= set(decision.kept)
         if failed:
-            # Slurm refuses the jobs, or their nodes end before they join.
-            self._backoff_s = min(max(2 * self._backoff_s, LOOK_S[0]), _MAX_BACKOFF_S)
-            self._order_at = time.monotonic() + self._backoff_s
-        count = decision.added if time.monotonic() >= self._order_at else 0
+            self._workers.fail()
+            logs = self._folder.path / "logs"
+            self._warn(
+                f"the job of worker {min(failed)} ended before it joined; see {logs}", "joins"
+            )
+        count = decision.added if self._workers.is_due() and self._may_add() else 0
         added = scaling.new_names(revision + 1, count)
         if decision.kept + added != requests:
             revision, requests = revision + 1, decision.kept + added
@@ -129,16 +185,20 @@ class Orders:
                 return
         for job in scaling.unwanted(revision, requests, self._jobs):
             self._folder.queue.release(job)
-        self._unproven.update(added)
-        for name in added:
-            self._submit(name)
+        try:
+            for name in added:
+                self._submit(name)
+                self._unproven.add(name)
+        except QueueError as error:
+            self._workers.fail()
+            self._warn(f"Slurm takes no job for a worker; it is asked again: {error}")
 
     def _commit(self, revision: int, names: list[str]) -> bool:
         """Return True once the log has these requests."""
         self._node._node.request_nodes(revision, names)
         end = time.monotonic() + _COMMIT_S
         while (view := self._node._node.node_requests()) is not None and time.monotonic() < end:
-            if view[0] >= revision:
-                return view[:2] == (revision, names)
+            if view[0][0] >= revision:
+                return view[0] == (revision, names)
             time.sleep(_POLL_S)
         return False

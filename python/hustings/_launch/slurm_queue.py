@@ -12,14 +12,25 @@ from typing import Any, NamedTuple
 
 from .._serialization.names import in_one_line
 from ..errors import HustingsError
+from .environment import after_setup
 
 JOB_MODULE = "hustings._launch.slurm_job"
 _COMMAND_S = 120.0
+_TEMPORARY = re.compile(
+    r"(?i)timed out|no answer within|unable to contact|temporar|try again|zero bytes|standby mode"
+    r"|connection (refused|reset|failure)|transport endpoint|(send|receive) failure|rate limit"
+    r"|unexpected (message|missing socket)|i/o error|communication"
+)
 _TIME = re.compile(r"(?:(?:(\d+)-)?(\d+):)?(\d+):(\d+)")
 
 
 class QueueError(HustingsError):
     """A command of Slurm failed. It may work later."""
+
+    @property
+    def is_temporary(self) -> bool:
+        """True if the controller was busy or away. A job may have been submitted all the same."""
+        return bool(_TEMPORARY.search(str(self)))
 
 
 class Job(NamedTuple):
@@ -74,9 +85,10 @@ class Queue:
         self._prefix = f"hustings-{setup['id']}-"
 
     def _run(self, command: Sequence[str], script: str = "") -> str:
+        chosen = [f"--clusters={self._setup['cluster']}"] if self._setup.get("cluster") else []
         try:
             done = subprocess.run(
-                command,
+                [command[0], *chosen, *command[1:]],
                 input=script,
                 capture_output=True,
                 encoding="utf-8",
@@ -91,7 +103,7 @@ class Queue:
         if done.returncode != 0:
             said = in_one_line(" ".join(done.stderr.split()))
             raise QueueError(said or f"{command[0]} ended with exit code {done.returncode}")
-        return done.stdout
+        return re.sub(r"(?m)^CLUSTER: .*\n", "", done.stdout)
 
     def jobs(self) -> list[Job]:
         """Return the cluster's jobs, oldest first."""
@@ -133,6 +145,8 @@ class Queue:
             *([f"--begin=now+{begin_s}"] if begin_s else []),
         ]
         start = shlex.join([*setup["python"], JOB_MODULE, str(self._shared), node])
+        if setup.get("setup"):
+            start = shlex.join(after_setup(setup["setup"], f"exec {start}"))
         self._run(command, f"#!/bin/sh\nexec {start}\n")
 
     def cancel(self, jobs: Iterable[Job]) -> None:

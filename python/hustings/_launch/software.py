@@ -7,8 +7,9 @@ import io
 import os
 import tarfile
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from .. import _core
 from .._serialization.names import is_one_line
@@ -67,21 +68,26 @@ def _own_files() -> dict[str, Path]:
 class Software:
     """The software for the nodes of one cluster. Hosts keep each installation under its hash."""
 
-    def __init__(self, packages: list[str], wheel: str | None, timeout: float) -> None:
-        self._packages, self._wheel, self._timeout = packages, wheel, timeout
+    def __init__(self, lists: dict[str, list[str]], timeout: float) -> None:
+        """``lists``: the lines of ``requirements`` and ``constraints``."""
+        self._lists, self._timeout = lists if "requirements" in lists else {}, timeout
         self._lock = threading.Lock()
 
-    def provide(self, session: Session, platform: str) -> list[str]:
+    def provide(self, session: Session, platform: str, options: Mapping[str, Any]) -> list[str]:
         """Install what the host lacks, and return its entries for ``PYTHONPATH``."""
-        path = self._provide_hustings(session, platform)
-        if self._packages:
+        env = options["env"] or {}
+        path = self._provide_hustings(session, platform, options["wheel"], env)
+        if options["packages"] or self._lists:
             try:
-                path.append(self._install(session, self._packages))
+                path.append(self._install(session, options["packages"], self._lists, env))
             except HostError as error:
-                raise HostError(f"packages= cannot be installed: {error}") from None
+                what = "requirements" if self._lists else "packages"
+                raise HostError(f"{what}= cannot be installed: {error}") from None
         return path
 
-    def _provide_hustings(self, session: Session, platform: str) -> list[str]:
+    def _provide_hustings(
+        self, session: Session, platform: str, wheel: str | None, env: dict[str, str]
+    ) -> list[str]:
         problem = f"it is {platform}, and this machine is {this_platform()}"
         if platform == this_platform():
             try:
@@ -89,7 +95,7 @@ class Software:
             except HostError as error:
                 problem = f"the copy from this machine does not work: {error}"
         try:
-            path = [] if self._wheel is None else [self._install(session, [self._wheel])]
+            path = [] if wheel is None else [self._install(session, [wheel], {}, env)]
             session.ask("check", self._timeout, path=path)
         except HostError as error:
             remedy = "install this release of hustings there, or give a wheel= for it"
@@ -118,14 +124,19 @@ class Software:
                 archive.add(path, name)
         return file.getvalue()
 
-    def _install(self, session: Session, packages: list[str]) -> str:
+    def _install(
+        self,
+        session: Session,
+        packages: list[str],
+        lists: dict[str, list[str]],
+        env: dict[str, str],
+    ) -> str:
         wheels = {Path(x).name: Path(x).read_bytes() for x in packages if _is_wheel(x)}
         named = [x for x in packages if not _is_wheel(x)]
-        key = ["install", *named, *wheel_contents(packages)]
+        key = ["install", *named, *wheel_contents(packages), repr(lists)]
         if found := session.ask("find", self._timeout, key=key):
             return str(found)
         sizes = [(name, len(content)) for name, content in wheels.items()]
         content = b"".join(wheels.values())
-        return str(
-            session.ask("install", INSTALL_S, content, key=key, packages=named, wheels=sizes)
-        )
+        wanted = {"packages": named, "wheels": sizes, "lists": lists, "env": env}
+        return str(session.ask("install", INSTALL_S, content, key=key, **wanted))

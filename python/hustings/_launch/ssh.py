@@ -3,124 +3,95 @@
 from __future__ import annotations
 
 import os
-import re
-import socket
 import tempfile
 import threading
 import time
-import warnings
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from .. import _core, certs
-from .._local.arguments import MAX_VOTERS, check_voters
-from ..errors import ConfigError, HustingsError, HustingsWarning, LaunchError
+from .._base.warning import warn
+from ..errors import HustingsError, LaunchError
+from . import ssh_plan
+from .backoff import Backoff
+from .fetching import Output, some
 from .host_agent import HostError
 from .launcher import GONE, STOPPED, Launcher
-from .node_options import check_words
+from .multiplex import dial
 from .records import Record
-from .software import Software, check_packages, wheel_contents
-from .ssh_session import Session, Tunnel, check_host
+from .reports import say
+from .software import Software
+from .ssh_login import AT_ONCE, Login, Tunnel
 
 T = TypeVar("T")
 
-MAX_HOSTS = 256
-"""Hosts of one cluster. This process has three descriptors open for each during the start."""
-_AT_ONCE = 8
-"""By default, sshd drops connections while ten others have not logged in."""
 _ANSWER_S = 60.0
+_FILES_S = 900.0
+"""For a list of files, or for a piece of one on a slow link."""
 _PROBE_S = 0.5
 _ABORT_S = 0.01
 _REOPEN_S = 5.0
 """Least time between two attempts to reach a voter."""
-_MAX_PORT = 65_535
-
-
-def make_plan(
-    hosts: Sequence[str],
-    *,
-    voters: int | None,
-    packages: Sequence[str],
-    python: str | None,
-    wheel: str | os.PathLike[str] | None,
-    ssh_options: Sequence[str],
-    port: int | None,
-    nodes: dict[str, Any],
-) -> dict[str, Any]:
-    """Check the arguments of ``Cluster.ssh``, and return them as plain data."""
-    listed = [host.strip() for host in hosts.split(",")] if isinstance(hosts, str) else hosts
-    if not isinstance(listed, Sequence) or not 1 <= len(listed) <= MAX_HOSTS:
-        raise ConfigError(f"hosts: give a list of 1 to {MAX_HOSTS} names, such as ['a', 'b', 'c']")
-    most = min(len(listed), 5)
-    if port is not None and (type(port) is not int or not 1 <= port <= _MAX_PORT):
-        raise ConfigError(f"port={port!r}: give a number from 1 to {_MAX_PORT}")
-    if python is not None and not (isinstance(python, (str, os.PathLike)) and python):
-        raise ConfigError(f"python={python!r}: give the path of the interpreter on the hosts")
-    if wheel is not None and not str(wheel).endswith(".whl"):
-        raise ConfigError(f"wheel={wheel!r}: give the path of a wheel of hustings")
-    packages, wheels = check_packages("packages", packages), check_packages("wheel", wheel or ())
-    return {
-        "hosts": [check_host(host) for host in listed],
-        "voters": most - 1 + most % 2
-        if voters is None
-        else check_voters(voters, min(len(listed), MAX_VOTERS)),
-        "packages": packages,
-        # Otherwise a node that starts again would have other code than those that run.
-        "contents of wheels": wheel_contents([*packages, *wheels]),
-        "python": python and os.fspath(python),
-        "wheel": wheels[0] if wheels else None,
-        "ssh_options": check_words("ssh_options", ssh_options),
-        "port": port,
-        "nodes": nodes,
-    }
-
-
-def _name_nodes(hosts: Sequence[str]) -> dict[str, str]:
-    """Return the hosts by the names of their nodes, which a certificate can hold."""
-    named: dict[str, str] = {}
-    for host in hosts:
-        base = re.sub(r"[^A-Za-z0-9._-]", "-", host.rpartition("@")[2])[:56].lstrip(".-") or "host"
-        names = (base if count == 1 else f"{base}-{count}" for count in range(1, len(hosts) + 2))
-        named[next(name for name in names if name not in named)] = host
-    return named
 
 
 class SshLauncher(Launcher):
     """The first hosts vote. The authority stays in this machine's record."""
 
     kind = "ssh"
-    has_queue = False
+    has_queue = has_shared_files = False
 
     def __init__(self, record: Record, known: dict[str, Any]) -> None:
         super().__init__(record, known)
-        self._hosts = _name_nodes(self.plan["hosts"])
+        self._hosts = ssh_plan.name_nodes(self.plan["hosts"])
         self._voters = list(self._hosts)[: self.plan["voters"]]
         self._addresses: dict[str, str] = known.setdefault("addresses", {})
         """Of each node that was ever started, and not stopped since."""
-        self._awaited = set(self._hosts)
+        self._awaited = set(self._addresses)
         self._missing = sorted(self._hosts)
-        self._sessions: dict[str, Session] = {}
+        self._logins: dict[str, Login] = {}
+        self._followed: set[str] = set()
+        self._restarting = threading.Lock()
+        self._restarts: dict[str, Backoff] = {}
+        """For the nodes that this process starts again: those of a cluster that it owns."""
         self._tunnels: dict[str, Tunnel] = {}
         self._direct: set[str] = set()
         self._probed_at: float | None = None
+
+    @classmethod
+    def comparable(
+        cls, known: dict[str, Any], plan: dict[str, Any]
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
+        """More hosts become workers."""
+        return ssh_plan.extend(known["plan"], plan, known["addresses"])
 
     @property
     def authority(self) -> Path:
         """The folder of the cluster's certificate authority."""
         return self.record.folder / "ca"
 
-    def _session(self, name: str) -> Session:
-        if name not in self._sessions:
-            plan = self.plan
-            self._sessions[name] = Session(self._hosts[name], plan["ssh_options"], plan["python"])
-        return self._sessions[name]
+    def _options(self, name: str) -> dict[str, Any]:
+        return ssh_plan.options_of(self.plan, self._hosts[name])
+
+    def _login(self, name: str) -> Login:
+        host = self._hosts[name]
+        return self._logins.get(host) or self._logins.setdefault(
+            host, Login(host, self._options(name))
+        )
 
     def _ask(self, name: str, request: str, timeout: float, **arguments: Any) -> Any:
-        node = f"{self.known['id']}-{name}"
-        return self._session(name).ask(request, timeout, node=node, **arguments)
+        node = os.path.join(self._options(name)["folder"] or "", f"{self.known['id']}-{name}")
+        session = self._login(name).session(timeout)
+        try:
+            return session.ask(request, timeout, node=node, **arguments)
+        except HostError:
+            if session.is_open or request == "start":
+                raise
+        # A session shows only at its next use that the host has restarted, or this machine slept.
+        return self._login(name).session(timeout).ask(request, timeout, node=node, **arguments)
 
     def _on_each(
         self, names: Iterable[str], work: Callable[[str], T]
@@ -149,7 +120,7 @@ class SshLauncher(Launcher):
         threads = []
         try:
             with suppress(RuntimeError):  # there, some versions of Python start no threads either
-                for _ in range(min(len(order), _AT_ONCE)):
+                for _ in range(min(len(order), AT_ONCE)):
                     thread = threading.Thread(target=serve, name="hustings-ssh", daemon=True)
                     thread.start()
                     threads.append(thread)
@@ -160,67 +131,89 @@ class SshLauncher(Launcher):
         except BaseException:
             waiting.clear()
             while any(thread.is_alive() for thread in threads):
-                for session in list(self._sessions.values()):
-                    session.abort()
+                self._close_logins()
                 time.sleep(_ABORT_S)
+            self._allow_logins()
             raise
         if errors:
             raise errors[0]
         return results, {name: failures[name] for name in order if name in failures}
 
-    def _close_sessions(self) -> None:
-        self._on_each(list(self._sessions), lambda name: self._sessions.pop(name).close())
+    def _allow_logins(self) -> None:
+        for login in list(self._logins.values()):
+            login.allow()
+
+    def _close_logins(self) -> None:
+        for login in list(self._logins.values()):
+            login.close()
 
     def _describe(self, reasons: dict[str, str]) -> str:
         return "; ".join(f"{self._hosts[name]}: {reason}" for name, reason in reasons.items())
 
     def start(self, timeout: float) -> None:
-        """Start the nodes that do not run. A new cluster needs all hosts."""
+        """Start the nodes that do not run. A new cluster needs the hosts of all voters."""
         is_new = not self._addresses
+        failures = self._start_nodes(list(self._hosts), timeout, is_new=is_new)
+        self._awaited = self._hosts.keys() - failures.keys()
+        self._restarts = {} if self.known["keep"] else {x: Backoff() for x in self._awaited}
+        has_majority = 2 * len(self._awaited.intersection(self._voters)) > len(self._voters)
+        if failures:
+            share = f"{len(failures)} of {len(self._hosts)}"
+            text = f"{share} hosts cannot be used. {self._describe(failures)}"
+            if not has_majority or (is_new and not self._awaited.issuperset(self._voters)):
+                raise LaunchError(text)
+            warn(f"{text}. The cluster runs without them")
+
+    def _start_nodes(self, names: list[str], timeout: float, *, is_new: bool) -> dict[str, str]:
+        """Returns the reasons of failures."""
+        folders = [path.name for path in self._folder_here.glob("*") if os.path.isdir(path)]
         if is_new and not self.authority.exists():
             certs.create_authority(self.authority)
-        software = Software(self.plan["packages"], self.plan["wheel"], timeout)
+        software = Software(self.plan.get("requirements", {}), timeout)
 
         def prepare(name: str) -> tuple[str | None, list[str]]:
-            last = self._addresses.get(name)
-            ports = {"port": self.plan["port"], "last_port": last and int(last.rpartition(":")[2])}
+            last, own = self._addresses.get(name), self._options(name)
+            ports = {"port": own["port"], "last_port": last and int(last.rpartition(":")[2])}
             host = self._ask(name, "describe", timeout, **ports)
             if host["address"] is None:
                 return None, []
-            return host["address"], software.provide(self._session(name), host["platform"])
+            session = self._login(name).session(timeout)
+            return host["address"], software.provide(session, host["platform"], own)
 
         def begin(name: str) -> None:
             address, path = prepared[name]
             self._ask(name, "renew", timeout, certificate=self._certificate(name))
             if address is not None:
-                votes = name in self._voters
+                votes, own = name in self._voters, self._options(name)
                 options = {
                     "name": name,
                     "address": address,
                     "join": list(dict.fromkeys(self._addresses[voter] for voter in self._voters)),
                     "founds": is_new and votes,
                     "votes": votes,
-                    "options": self.plan["nodes"],
+                    "options": {key: own.get(key, x) for key, x in self.plan["nodes"].items()},
+                    "script_folder": (str(self._folder_here), folders),
                 }
-                self._ask(name, "start", timeout, options=options, path=path)
+                self._ask(name, "start", timeout, options=options, path=path, env=own["env"] or {})
 
-        try:
-            prepared, failures = self._on_each(self._hosts, prepare)
-            if not (is_new and failures):
-                self._addresses |= {name: found for name, (found, _) in prepared.items() if found}
-                # Before any node runs, so that `hustings down` finds it whatever happens here.
-                self.record.write(self.known)
-                failures |= self._on_each(prepared, begin)[1]
-        finally:
-            self._close_sessions()
-        self._awaited -= failures.keys()
-        has_majority = 2 * len(self._awaited.intersection(self._voters)) > len(self._voters)
-        if failures:
-            share = f"{len(failures)} of {len(self._hosts)}"
-            text = f"{share} hosts cannot be used. {self._describe(failures)}"
-            if is_new or not has_majority:
-                raise LaunchError(text)
-            warnings.warn(text, HustingsWarning, stacklevel=4)
+        prepared, failures = self._on_each(names, prepare)
+        if not is_new or failures.keys().isdisjoint(self._voters):
+            self._addresses |= {name: found for name, (found, _) in prepared.items() if found}
+            # Before any node runs, so that `hustings down` finds it whatever happens here.
+            self.record.write(self.known)
+            failures |= self._on_each(prepared, begin)[1]
+        return failures
+
+    def _on_node_gone(self, name: str) -> None:
+        """No other process can start the nodes of a cluster that this script owns."""
+        with self._restarting:
+            if (backoff := self._restarts.get(name)) is None:
+                if self.known["keep"]:
+                    self.reports.notify(f"node {name} does not run; the same `up` starts it", name)
+            elif backoff.is_due():
+                backoff.fail()
+                failures = self._start_nodes([name], _ANSWER_S, is_new=False)
+                say(f"node {name} had ended; {failures.get(name, 'it was started again')}")
 
     def _certificate(self, name: str) -> dict[str, str]:
         with tempfile.TemporaryDirectory(dir=self.record.folder) as folder:
@@ -229,29 +222,32 @@ class SshLauncher(Launcher):
 
     def addresses(self, *, is_lost: bool) -> list[str]:
         """Return each voter's address, or that of a tunnel if this machine cannot reach it."""
-        for name in [name for name, tunnel in self._tunnels.items() if not tunnel.is_open()]:
-            self._tunnels.pop(name).close()
         if self._probed_at is None or time.monotonic() > self._probed_at + _REOPEN_S:
             self._take_over_restarts()
-            doubtful = [
-                x
-                for x in self._voters
-                if x not in self._tunnels and (is_lost or x not in self._direct)
-            ]
+            known = () if is_lost else {*self._tunnels, *self._direct}
+            doubtful = [x for x in self._voters if x not in known]
             for name, is_direct in self._on_each(doubtful, self._is_direct)[0].items():
                 if is_direct:
                     self._direct.add(name)
-                else:
-                    self._direct.discard(name)
-                    host, options = self._hosts[name], self.plan["ssh_options"]
-                    self._tunnels[name] = Tunnel(host, options, self._addresses[name])
+                    continue
+                self._direct.discard(name)
+                if name not in self._tunnels:
+                    self._tunnels[name] = Tunnel(self._login(name), self._addresses[name])
             self._probed_at = time.monotonic()
+        for name in self._addresses.keys() - self._followed if self.reports.is_script else ():
+            self._followed.add(name)
+            self.reports.follow(partial(self._show_reports, name))
         tunnels = [tunnel.address for tunnel in self._tunnels.values()]
         return [self._addresses[name] for name in sorted(self._direct)] + tunnels
 
     def _take_over_restarts(self) -> None:
-        """Another process may have started nodes again, at other addresses."""
-        for name, address in (self.record.read() or {}).get("addresses", {}).items():
+        """Another process may have started nodes again, or added some."""
+        known = self.record.read()
+        if known is None or known["id"] != self.known["id"]:
+            return
+        self.plan = self.known["plan"] = known["plan"]
+        self._hosts |= ssh_plan.name_nodes(self.plan["hosts"])
+        for name, address in known["addresses"].items():
             if address != self._addresses.get(name):
                 self._addresses[name] = address
                 self._direct.discard(name)
@@ -259,13 +255,18 @@ class SshLauncher(Launcher):
                     self._tunnels.pop(name).close()
 
     def _is_direct(self, name: str) -> bool:
-        host, _, port = self._addresses[name].rpartition(":")
-        with suppress(OSError), socket.create_connection((host.strip("[]"), int(port)), _PROBE_S):
+        with suppress(OSError), dial(self._addresses[name], _PROBE_S):
             return True
         return False
 
     def waits_for(self, client: _core.Client | None) -> str:
         """Return the nodes that are no members yet."""
+        if (
+            client is None
+            and not self._direct
+            and all(self._login(x).is_refused for x in self._voters)
+        ):
+            raise LaunchError(self._describe({x: self._login(x).problem for x in self._voters}))
         alive: set[str] = set()
         with suppress(HustingsError):
             if client is not None:
@@ -284,26 +285,74 @@ class SshLauncher(Launcher):
             silent = "its node said nothing; the voters must reach each other"
             return str(said or f"{silent}, this one at {self._addresses[name]}")
 
-        try:
-            said, failures = self._on_each(self._missing, examine)
-        finally:
-            self._close_sessions()
+        said, failures = self._on_each(self._missing, examine)
         return self._describe(said | failures)
+
+    def _show_reports(self, name: str) -> None:
+        def read(offsets: dict[str, int], age_s: float) -> Any:
+            page, is_gone = self._ask(name, "reports", _ANSWER_S, offsets=offsets, age_s=age_s)
+            if is_gone:
+                self._on_node_gone(name)
+            return page
+
+        try:
+            self.reports.show(name, read, self._options(name)["env"] or ())
+        except HostError as error:
+            if self._login(name).is_refused:
+                self.reports.warn(
+                    f"{self._hosts[name]} has refused a login, which is not repeated ({error}). "
+                    "This script gets neither output nor a tunnel from it; its node goes on"
+                )
+            elif problem := self._login(name).problem:
+                host = self._hosts[name]
+                self.reports.notify(
+                    f"{host} is away, and is tried again: {problem}", f"{host} away"
+                )
+
+    def catch_up(self) -> None:
+        """Hosts that are known to be away are not waited for."""
+        there = [x for x in list(self._followed) if not self._login(x).problem]
+        self._on_each(there, self._show_reports)
+
+    def outputs(self) -> tuple[list[Output], dict[str, str]]:
+        """Ask the hosts of all nodes that were ever started."""
+        names = [*self._addresses, *self.known.get("stopped", ())]
+        away = {x: problem for x in names if (problem := self._login(x).problem)}
+        asked = (x for x in names if x not in away)
+        found, failures = self._on_each(asked, lambda x: self._ask(x, "outputs", _FILES_S))
+        return [Output(x, *file) for x in names for file in found.get(x, ())], away | failures
+
+    def read_piece(self, node: str, path: str, offset: int) -> bytes:
+        """Read it through the host's login."""
+        session = self._login(node).session()
+        return bytes(session.ask("read_piece", _FILES_S, path=path, offset=offset))
+
+    def fetch(self, into: str | os.PathLike[str] | None) -> list[Path]:
+        """Also tries the hosts that were away."""
+        self._allow_logins()
+        return super().fetch(into)
 
     def stop(self, grace: float) -> dict[str, str]:
         """End the nodes, and all processes that they have started."""
-        timeout = grace + _ANSWER_S
-        try:
-            ran, failures = self._on_each(
-                list(self._addresses), lambda x: self._ask(x, "stop", timeout, grace=grace)
-            )
-        finally:
-            self._close_sessions()
+        with self._restarting:
+            self._restarts = {}
+        self._take_over_restarts()
+        self._allow_logins()
+        ran, failures = self._on_each(
+            list(self._addresses), lambda x: self._ask(x, "stop", grace + _ANSWER_S, grace=grace)
+        )
+        self.catch_up()
         for name in ran:
             del self._addresses[name]
+            self.known.setdefault("stopped", []).append(name)
+        kept = self._on_each(ran, lambda x: self._ask(x, "clean_up", _FILES_S))[0]
+        if any(kept.values()) and not self.reports.is_script:
+            say(f"logs stay in {some(f'{self._hosts[k]}:{x}' for k, x in kept.items() if x)}")
         return {name: STOPPED if did else GONE for name, did in ran.items()} | failures
 
     def detach(self) -> None:
-        """Close the tunnels."""
+        """Close the tunnels and log out."""
+        self.reports.stop()
         while self._tunnels:
             self._tunnels.popitem()[1].close()
+        self._close_logins()

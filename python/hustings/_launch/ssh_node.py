@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from contextlib import suppress
 from pathlib import Path
 
+from .._base import relay, written_files
 from .._platform.signals import SignalWaiter
+from .claims import Claim
 from .host_agent import READY
-from .host_node import make_node
+from .host_node import make_node, prepare_process
 
 GRACE_S = 30.0
 """For running tasks, if the signal to stop does not come from ``hustings down``."""
@@ -19,6 +22,9 @@ def main(folder: Path) -> None:
     """Run the node until a signal comes."""
     waiter = SignalWaiter()
     given = json.loads((folder / "node.json").read_text("utf-8"))
+    claim, run = Claim(folder / "claims"), Path(os.environ[relay.RUN_FOLDER])
+    prepare_process(run)
+    written_files.note_start(run, *given["script_folder"])
     node = make_node(
         given["options"],
         given["name"],
@@ -45,6 +51,7 @@ def main(folder: Path) -> None:
         node.abort()
     else:
         node.stop(grace)
+    claim.release()
     waiter.finish()
 
 

@@ -21,12 +21,28 @@ PerNode: TypeAlias = Sequence[T] | Mapping[str, T]
 
 MAX_SLOTS = 4_096
 """Callbacks one node may run at once."""
+DROPPED_BYTES = 128 << 20
+"""The default of ``limits.dropped_bytes`` on a local cluster."""
 
 
 def cores() -> int:
     """Callbacks that this process has cores for: a part of a core, as a container may have it,
     counts as one."""
     return min(max(1, math.ceil(_core.usable_cores())), MAX_SLOTS)
+
+
+def share_cores(count: int) -> list[int]:
+    """Return the slots of ``count`` nodes that together use all cores; at least one for each."""
+    each, rest = divmod(cores(), count)
+    return [max(1, each + (at < rest)) for at in range(count)]
+
+
+def local_limits(
+    settings: Mapping[str, float | str], *, shares_cores: bool
+) -> dict[str, float | str]:
+    """Return the settings with the defaults of ``Cluster.local``."""
+    own = {"limits.dropped_bytes": DROPPED_BYTES, "limits.shared_cores": cores() * shares_cores}
+    return {**settings, **{name: float(x) for name, x in own.items() if not settings[name]}}
 
 
 def check_position(value: object) -> tuple[float, float]:

@@ -129,6 +129,9 @@ def _watch_stdin(node: Any) -> None:
 def _end_with_runners(node: Any) -> None:
     try:
         node.close_runners()
+        # This process is the runner of its thread tasks, and ends without `atexit`.
+        if (per_runner := sys.modules.get("hustings._runner.per_runner")) is not None:
+            per_runner.of_process.close()
     finally:
         _end_at_once(node)
 

@@ -12,7 +12,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from typing import Any
 
 from .. import _core, errors
@@ -113,7 +113,7 @@ def wait_admitted(client: _core.Client, nodes: Sequence[LocalNode]) -> None:
     try:
         client.wait_leader(FIRST_LOOK_S)
     except errors.NoQuorumError:
-        refuse_incomplete(client, names)
+        refuse_incomplete(client, names, names - voters)
     look_at, several = time.monotonic() + FIRST_LOOK_S, ""
     while True:
         for node in nodes:
@@ -137,10 +137,13 @@ def wait_admitted(client: _core.Client, nodes: Sequence[LocalNode]) -> None:
         time.sleep(POLL_S)
 
 
-def refuse_incomplete(client: _core.Client, names: set[str]) -> None:
+def refuse_incomplete(client: _core.Client, names: set[str], workers: Container[str] = ()) -> None:
     """Raise ``ConfigError`` if the data directories of these nodes can never elect a leader."""
     survey = client.survey()
     absent = sorted(name for name, _ in survey["silent"] if name not in names)
+    # A node that is started as a worker does not open its log.
+    absent += sorted(x["name"] for x in survey["nodes"] if x["has_seat"] and x["name"] in workers)
+    names = names.difference(absent)
     logs = [(node["last_log"], node["name"]) for node in survey["nodes"] if node["last_log"]]
     if absent or survey["diagnosis"] == "force":
         why = f"also has the voters {', '.join(absent)}" if absent else "has lost most of its logs"

@@ -18,6 +18,7 @@ from .._platform import require_processes
 from .._platform.files import TemporaryPath
 from .._serialization import initializers, parts
 from .._serialization.names import reference_of, unwrap
+from .._serialization.state.ledger import ledger
 from ..errors import ConfigError, NotSerializableError
 
 _THREADS = (
@@ -77,6 +78,7 @@ def runner_env(
     if names := [name for name in _THREADS if name not in os.environ]:
         given.update(dict.fromkeys(names, str(max(1, int(cores)))))
         given["HUSTINGS_THREADS"] = f"{cores}:{','.join(names)}"
+    ledger.note_start([*given, "CUDA_VISIBLE_DEVICES"])
     return given
 
 
@@ -113,6 +115,7 @@ def pack_initializer(
     from .._serialization.unpickling import call_carried
 
     fn = unwrap(initializer)
+    ledger.note_initializer(fn, initargs)
     try:
         arguments, taken = CallPacker(fn, "initializer").pack(tuple(initargs), {}, set())
     except NotSerializableError as error:

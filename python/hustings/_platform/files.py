@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import mmap
 import os
 import stat
@@ -25,11 +26,21 @@ def lock(descriptor: int, *, shared: bool = False, wait: bool = True) -> None:
     fcntl.flock(descriptor, kind if wait else kind | fcntl.LOCK_NB)
 
 
+@functools.cache
+def _folder_with_locks() -> str:
+    """Sites point ``TMPDIR`` to shared file systems, some of which have no locks."""
+    for folder in (tempfile.gettempdir(), "/tmp", "/var/tmp", "/dev/shm"):
+        with contextlib.suppress(OSError), tempfile.TemporaryFile(dir=folder) as probe:
+            lock(probe.fileno())
+            return folder
+    return tempfile.gettempdir()
+
+
 def private_folder(prefix: str) -> Path:
     """Return this user's temporary folder of that name. Raises ``PermissionError`` if others can
     use it."""
     # Machines may share their temporary folder, but not its locks.
-    path = Path(tempfile.gettempdir(), f"{prefix}-{os.getuid()}-{os.uname().nodename}")
+    path = Path(_folder_with_locks(), f"{prefix}-{os.getuid()}-{os.uname().nodename}")
     path.mkdir(mode=0o700, exist_ok=True)
     status = path.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:

@@ -66,3 +66,20 @@ def die_with_stdin() -> None:
             fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
             fcntl.fcntl(0, _F_SETSIG, signal.SIGKILL)
             fcntl.fcntl(0, fcntl.F_SETFL, fcntl.fcntl(0, fcntl.F_GETFL) | os.O_ASYNC)
+
+
+def has_children() -> bool:
+    """Return True if this process has children that it has not waited for. Only Linux tells."""
+    if IS_LINUX:
+        try:
+            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:
+            return False
+    return True
+
+
+def usage_of_ended_children() -> object:
+    """Return a value that changes with each child that this process has waited for."""
+    import resource
+
+    return resource.getrusage(resource.RUSAGE_CHILDREN)

@@ -106,3 +106,23 @@ class SignalWaiter:
             return
         if before:
             os._exit(CUT_SHORT)
+
+
+def on_step_timeout(handler: Callable[..., None]) -> Callable[[], object]:
+    """Handle the signal of ``send_step_timeout``; return what restores the earlier handler.
+
+    SIGALRM belongs to the timeout of the task. SIGURG is ignored by default, so it may come late.
+    """
+    before = set_handler(signal.SIGURG, handler)
+    return lambda: set_handler(signal.SIGURG, signal.SIG_DFL if before is None else before)
+
+
+def send_step_timeout(thread: int) -> None:
+    """Interrupt the main thread, also in a system call."""
+    signal.pthread_kill(thread, signal.SIGURG)
+
+
+def stop_until_killed() -> None:
+    """Stop all threads of this process, and again whenever it is continued."""
+    while True:
+        os.kill(os.getpid(), signal.SIGSTOP)

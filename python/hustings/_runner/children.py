@@ -11,9 +11,13 @@ import threading
 import uuid
 from typing import Any
 
+from .._base.imports import asyncio
+from .._core import Client
 from . import branches, running
 
 _lock = threading.Lock()
+_upgraded: Client | None = None
+"""The last client whose cluster had the feature level of children by value."""
 
 
 def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) -> dict[str, Any]:
@@ -21,21 +25,55 @@ def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) 
     info = _running_attempt()
     if info is None:
         return {}
-    journal = uuid.UUID(info.get("journal_id") or info["task_id"]).bytes
+    survives = info["journal"].before_child() if "journal" in info else False
+    key = _derive(info, _journal_id(info), digest)
+    # The reader of a stream needs its items, which no journal has.
+    return describe_parent(
+        info,
+        None if is_stream else key,
+        has_own_id=has_own_id,
+        survives=survives,
+        is_by_value=info.get("children_by_value", False),
+    )
+
+
+def describe_parent(
+    info: dict[str, Any], key: bytes | None, *, has_own_id: bool, **fields: bool
+) -> dict[str, Any]:
+    """Like ``describe_child``, given the key of the call in the journal."""
     parent = {
         "task_id": list(uuid.UUID(info["task_id"]).bytes),
         "depth": info["depth"] + 1,
-        "journal": list(journal),
-        "survives": info["journal"].before_child() if "journal" in info else False,
+        "journal": list(_journal_id(info)),
+        "key": list(key or b""),
+        **fields,
     }
-    key = list(_derive(info, journal, digest))
-    # The reader of a stream needs its items, which no journal has.
-    if is_stream:
+    if key is None or has_own_id:
         return {"parent": parent}
-    if has_own_id:
-        return {"parent": parent | {"key": key}}
     # A failed or cancelled child runs again when its parent does.
-    return {"parent": parent | {"key": key}, "task_id": key, "renew": True}
+    return {"parent": parent, "task_id": list(key), "renew": True}
+
+
+def are_by_value(client: Client) -> bool:
+    """Return False if the running task identifies its children as earlier releases did: because it
+    has such children, or because the cluster has such nodes."""
+    global _upgraded
+    info = _running_attempt()
+    if info is None or "workflow" in info:
+        return info is not None
+    if "children_by_value" not in info:
+        is_known = _upgraded is client and info["attempt"] == 1 and not info.get("is_replay")
+        attempt = uuid.UUID(info["task_id"]).bytes, info["fencing_token"]
+        standing, _, found = ("live", [], True) if is_known else client.journal(*attempt)
+        if standing == "replaced":  # it would not find the children of the attempt that counts
+            raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
+        info["children_by_value"] = found
+        _upgraded = client if found else _upgraded
+    return bool(info["children_by_value"])
+
+
+def _journal_id(info: dict[str, Any]) -> bytes:
+    return uuid.UUID(info.get("journal_id") or info["task_id"]).bytes
 
 
 def signal_id() -> bytes:
@@ -65,7 +103,11 @@ def _derive(info: dict[str, Any], parent: bytes, digest: bytes) -> bytes:
         counts: dict[bytes, int] = info.setdefault("children", {})
         count = counts[digest] = counts.get(digest, 0) + 1
     named = hashlib.blake2b(parent + digest + count.to_bytes(8, "big"), digest_size=16).digest()
-    # A UUID of version 8, which has no timestamp.
+    return as_task_id(named)
+
+
+def as_task_id(named: bytes) -> bytes:
+    """Return 16 bytes as a UUID of version 8, which has no timestamp."""
     whole = bytearray(named)
     whole[6], whole[8] = whole[6] & 0x0F | 0x80, whole[8] & 0x3F | 0x80
     return bytes(whole)

@@ -43,8 +43,12 @@ _running: dict[int, tuple[int, asyncio.AbstractEventLoop, asyncio.Task[Any]]] = 
 """What runs, by thread: the number of its attempt, or 0 in a process that runs one at a time."""
 
 
-def run(coroutine: Coroutine[Any, Any, R], seq: int = 0) -> R:
-    """Runs it to its end, and cancels what it left running."""
+def run(coroutine: Coroutine[Any, Any, R], seq: int = 0, *, is_standard: bool = False) -> R:
+    """Runs it to its end, and cancels what it left running. ``is_standard``: it needs a loop of
+    asyncio itself, which then replaces one such as uvloop's."""
+    if is_standard and not isinstance(_open_loop(), asyncio.BaseEventLoop):
+        close()
+        _here.loop = asyncio.SelectorEventLoop(_Selector())
     loop, thread = _open_loop(), threading.get_ident()
     task = loop.create_task(coroutine)
     branches.begin(task)

@@ -9,13 +9,16 @@ import operator
 import os
 import sys
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from importlib.machinery import ModuleSpec
 from pathlib import Path
+from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
+from .._serialization import edits, names
+from .._serialization.repeated import Call
 from .._serialization.shipping.packages import package_of
 from ..errors import HustingsWarning
 from .limits import here
@@ -107,26 +110,43 @@ def _has_source(module: str, bundle: Bundle) -> bool:
     return False
 
 
-class _Call:
-    """Pickles as a call."""
+def other_state() -> list[str]:
+    """Return the warnings about the state that this thread's attempt has found, and forget them."""
+    thread = names.here
+    texts, verification = thread.warnings, thread.verification
+    thread.warnings, thread.verification = (), None
+    return [*texts, *(() if verification is None else verification.end())]
 
-    def __init__(self, function: Callable[..., Any], *arguments: Any) -> None:
-        self._call = function, arguments
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return self._call
+def explain_state(error: BaseException) -> None:
+    """Add the warnings about state to an exception, which they may well explain."""
+    for text in other_state():
+        _log(text)
+        _note(error, text)
+
+
+def _log(text: str) -> None:
+    if text not in _logged:
+        _logged.add(text)
+        logging.getLogger("hustings").warning("%s", text)
 
 
 def with_warnings(value: Any, texts: Sequence[str], codec: str) -> Any:
     """Return a result that warns when it is unpickled, even if the rest then fails to load."""
     for text in texts:
-        if text not in _logged:
-            _logged.add(text)
-            logging.getLogger("hustings").warning("%s", text)
-    if not texts or codec != "pickle":
+        _log(text)
+    # A generator is no result, and the caller must still recognize it.
+    if not texts or codec != "pickle" or isinstance(value, (GeneratorType, AsyncGeneratorType)):
         return value
-    calls = [_Call(warnings.warn, text, HustingsWarning) for text in texts]
-    return _Call(operator.getitem, (*calls, value), -1)
+    calls = [Call(warnings.warn, text, HustingsWarning) for text in texts]
+    return Call(operator.getitem, (*calls, value), -1)
+
+
+def with_edits(value: Any, edited: edits.Versions) -> Any:
+    """Return a result that warns a reader who has earlier versions of these modules."""
+    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+        return value
+    return Call(operator.getitem, (Call(edits.warn_if_newer, edited), value), -1)
 
 
 def explain(error: BaseException, packages: Packages, shipped: Finder | None) -> None:

@@ -34,13 +34,14 @@ from .. import _core
 from .._base import tracing
 from .._base.imports import asyncio
 from .._base.seeds import ignoring_seeds
-from .._serialization import attempts, future_arguments
-from .._serialization.names import class_names, find, unwrap
+from .._serialization import attempts, edits, future_arguments, names
+from .._serialization.names import WORKFLOW_MARK, class_names, find, unwrap
 from .._serialization.portable import PortableFunction, load
 from .._serialization.unpickling import check_version
 from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
-from . import alarm, coroutine, messages, process
+from . import alarm, coroutine, garbage, gpus, messages, preemption, process
 from .limits import here, payload_limit, pickle_allowed, require_pickle
+from .marks import marks_of
 
 if TYPE_CHECKING:
     from .shipped import Finder
@@ -155,6 +156,11 @@ def _load_function(name: str, reference: str | None, pickled: bytes | None) -> C
 
 def explain(error: BaseException, packages: Mapping[str, tuple[str, str]] | None) -> None:
     """Add to an exception how this node differs from a script that has these packages."""
+    if names.here.warnings or names.here.verification is not None:
+        from . import differences
+
+        with contextlib.suppress(Exception):  # its class may refuse attributes
+            differences.explain_state(error)
     if packages is not None:
         from . import differences
 
@@ -198,7 +204,7 @@ def call(
 ) -> Answer:
     """Runs one attempt; never raises. What it yields goes through ``outlet``.
 
-    Returns ``(True, codec, body, "", "", "", (), None)``, or ``(False, codec, pickled exception,
+    Returns ``(True, codec, body, "", "", "", (), marks)``, or ``(False, codec, pickled exception,
     type name, message, traceback, its classes, milliseconds until the retry that it asks for)``. A
     ``Retry`` has no classes: no rule is about it. The last one is ``NO_RETRY`` if none can help.
     """
@@ -217,19 +223,32 @@ def call(
             traceparent = attempt.get("traceparent")
             alarm.begin(attempt)
             messages.begin_attempt()
+            if _shipped is not None:
+                _shipped.copy.begin_attempt()
+            if preemption.MARK:
+                preemption.attempt = preemption.Attempt()
+            if "is_workflow" in attempt or hasattr(fn, WORKFLOW_MARK):
+                fn = as_workflow(fn, attempt)
             run = functools.partial(_run, fn, args, kwargs, codec, outlet, token)
             if timeout or traceparent:
                 run = functools.partial(_run_within, timeout, tracing.within(traceparent, run))
             return conclude(attempt, codec, run)
         finally:
             alarm.begin({})
+            if preemption.MARK:
+                preemption.check()
+                preemption.attempt = None
             info = None
             _flush()
             process.restore()
     # SystemExit and KeyboardInterrupt end the attempt, not the runner.
     except BaseException as exc:
         explain(exc, attempt.get("packages"))
-        return describe_failure(exc, codec)
+        return describe_failure(exc, codec, is_child=bool(attempt.get("depth")))
+    finally:
+        if _shipped is not None:
+            _shipped.copy.end_attempt()
+        garbage.collect_if_grown()
 
 
 @functools.cache
@@ -237,6 +256,14 @@ def _reuse_large_blocks() -> None:
     """glibc keeps twice as much free memory as the largest block that was freed; see mallopt(3).
     Arguments and result together are more, so each task would pay for fresh pages."""
     bytes(REUSED_BYTES)
+
+
+def as_workflow(fn: Any, attempt: dict[str, Any]) -> Any:
+    """Return what calls a function under the rules of workflows."""
+    if "is_workflow" not in attempt and type(getattr(fn, WORKFLOW_MARK)) is not str:
+        return fn  # a proxy has every attribute
+    # That package imports this module, and most runners never need it.
+    return functools.partial(importlib.import_module(f"{__package__}.workflow.attempt").call, fn)
 
 
 def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Answer:
@@ -261,9 +288,25 @@ def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Ans
     finish_children(attempt)
     # The cancelled task has its outcome already.
     value = None if attempt.get("cleanup_of") else value
-    return answer_of(
-        codec, _with_warnings(attempt, codec, value) if "packages" in attempt else value
-    )
+    if "packages" in attempt:
+        value = _with_warnings(attempt, codec, value)
+    if gpus.is_watching and (texts := gpus.warnings_after(attempt)):
+        from . import differences
+
+        value = differences.with_warnings(value, texts, codec)
+    if edits.since and codec == "pickle" and (edited := edits.newly_imported()):
+        from . import differences
+
+        value = differences.with_edits(value, edited)
+    verification = names.here.verification
+    if names.here.warnings or verification is not None:
+        from . import differences
+
+        value = differences.with_warnings(value, differences.other_state(), codec)
+    if attempt.get("timeout_s") or "keyed_modules" in attempt or "marks" in attempt:
+        differs = verification is not None and verification.differs
+        return answer_of(codec, value, marks_of(attempt, has_other_state=differs) or None)
+    return answer_of(codec, value)
 
 
 def _with_warnings(attempt: dict[str, Any], codec: str, value: Any) -> Any:
@@ -282,7 +325,7 @@ def is_cancellation(error: BaseException) -> bool:
     return isinstance(error, (CancelledError, asyncio.CancelledError))
 
 
-def answer_of(codec: str, value: Any) -> Answer:
+def answer_of(codec: str, value: Any, marks: int | None = None) -> Answer:
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
     try:
@@ -296,7 +339,7 @@ def answer_of(codec: str, value: Any) -> Answer:
             body = attempts.pickle_result(value, payload_limit())
         else:
             body = attempts.encode_result(codec, value, payload_limit(), "result")
-        return True, codec, body, "", "", "", (), None
+        return True, codec, body, "", "", "", (), marks
     except TaskTimeoutError:
         raise
     except Exception as exc:
@@ -378,6 +421,7 @@ def decode_value(codec: str, body: Any) -> Any:
 
 def encode_result(codec: str, value: Any, what: str = "result") -> bytes:
     """Encode a value, if this node allows its codec and its size."""
+    preemption.check()
     if codec not in ("safe", "json"):
         require_pickle(what)
     return attempts.encode_result(codec, value, payload_limit(), what)
@@ -386,7 +430,9 @@ def encode_result(codec: str, value: Any, what: str = "result") -> bytes:
 # --- failures -------------------------------------------------------------------------------------
 
 
-def describe_failure(exc: BaseException, codec: str, is_final: bool = False) -> Answer:
+def describe_failure(
+    exc: BaseException, codec: str, is_final: bool = False, *, is_child: bool = False
+) -> Answer:
     """An exception as it travels; whatever its own methods do, this returns. ``is_final``: no other
     attempt can help."""
     cls = type(exc)
@@ -400,10 +446,15 @@ def describe_failure(exc: BaseException, codec: str, is_final: bool = False) -> 
         text = "".join(traceback.format_exception(cls, exc, _users_part(exc.__traceback__)))
     except BaseException:
         text = f"{type_name}: {message}"
+    body = attempts.encode_exception(exc, payload_limit(), allow_pickle=pickle_allowed())
+    if is_child and not pickle_allowed():
+        from .._serialization.plain_errors import add_fields
+
+        body = add_fields(body, exc)
     return (
         False,
         codec,
-        attempts.encode_exception(exc, payload_limit(), allow_pickle=pickle_allowed()),
+        body,
         _clean(type_name),
         _cut(message, MAX_MESSAGE_BYTES),
         _cut(text, MAX_TRACEBACK_BYTES),
@@ -420,6 +471,9 @@ def _users_part(tb: TracebackType | None) -> TracebackType | None:
         importlib.__file__,
         os.path.join(folder, "generators.py"),
         os.path.join(folder, "threads.py"),
+        os.path.join(folder, "workflow", "attempt.py"),
+        os.path.join(folder, "workflow", "loop.py"),
+        os.path.join(folder, "workflow", "steps.py"),
         attempts.__file__,
         tracing.__file__,
         alarm.__file__,
@@ -474,6 +528,7 @@ def main() -> None:
     global _initializer
     signal.signal(signal.SIGUSR1, alarm.on_cancel)
     process.begin()
+    gpus.begin()
     _initializer = os.environ.pop("HUSTINGS_INITIALIZER", "")
     atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
     extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))
@@ -486,3 +541,6 @@ def main() -> None:
     gc.enable()
 
     run_runner(load_function, call, set_up)
+    # Before the interpreter waits for threads, which a cleanup may have to stop.
+    if (per_runner := sys.modules.get("hustings._runner.per_runner")) is not None:
+        per_runner.of_process.close()

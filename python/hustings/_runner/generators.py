@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import itertools
 import time
-from collections.abc import AsyncGenerator, Callable, Generator
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from typing import Any, Protocol
 
-from ..errors import PayloadTooLargeError, StreamDivergedError, StreamUnreadError, TaskTimeoutError
+from ..errors import StreamDivergedError, StreamUnreadError, TaskTimeoutError
 from . import alarm, coroutine
 
 LOOK_S = 0.2
@@ -22,6 +23,9 @@ LAST_S = 0.5
 RETURNED_S = 5.0
 """How long a generator waits for its reader if the task's function returned it, but does not yield.
 Most such tasks were submitted for a result."""
+
+_PIECE, _LAST_PIECE = b"\xc1+", b"\xc1."
+"""As in ``node/client/reader.rs``."""
 
 Encode = Callable[[Any, str], bytes]
 """The bytes of an item, which errors call by that name."""
@@ -97,15 +101,15 @@ def drain(generator: Generator[Any, None, Any], encode: Encode, outlet: Outlet, 
     wait = _Waiting(outlet, token)
     try:
         wait.until(lambda: outlet.has_reader)
-        while True:
+        for count in itertools.count():
             try:
                 item = next(generator)
             except StopIteration as end:
                 result = end.value
                 break
-            body = _encoded(item, encode, outlet)
-            wait.until(functools.partial(outlet.has_room, len(body)))
-            _put(outlet, body)
+            for body in _pieces(encode(item, f"item {count}"), outlet):
+                wait.until(functools.partial(outlet.has_room, len(body)))
+                _put(outlet, body)
         _check_count(outlet)
         wait.until(lambda: outlet.is_drained)
         return result
@@ -123,10 +127,11 @@ async def drain_async(
     wait = _AsyncWaiting(outlet, token)
     try:
         await wait.until(lambda: outlet.has_reader)
+        counts = itertools.count()
         async for item in generator:
-            body = _encoded(item, encode, outlet)
-            await wait.until(functools.partial(outlet.has_room, len(body)))
-            _put(outlet, body)
+            for body in _pieces(encode(item, f"item {next(counts)}"), outlet):
+                await wait.until(functools.partial(outlet.has_room, len(body)))
+                _put(outlet, body)
         _check_count(outlet)
         await wait.until(lambda: outlet.is_drained)
     except BaseException as error:
@@ -199,15 +204,15 @@ def _patience(error: BaseException, outlet: Outlet) -> float:
     return LAST_S if isinstance(error, TaskTimeoutError) else outlet.idle_s
 
 
-def _encoded(item: Any, encode: Encode, outlet: Outlet) -> bytes:
-    what, limit = f"item {outlet.count}", outlet.item_limit
-    body = encode(item, what)
-    if len(body) > limit:
-        raise PayloadTooLargeError(
-            f"{what} is {len(body)} bytes, the limit is {limit} (limits.stream_bytes, and half of "
-            "limits.message_bytes); yield it in parts, or write it to storage and yield where it is"
-        )
-    return body
+def _pieces(body: bytes, outlet: Outlet) -> Iterator[bytes]:
+    """Yields an item whole, or in pieces that fit the node's buffer; the reader joins them."""
+    if len(body) <= outlet.item_limit:
+        yield body
+        return
+    # Two fit at once, so that one is on its way while the other is read.
+    size, view = outlet.item_limit // 2 - len(_PIECE), memoryview(body)
+    for at in range(0, len(body), size):
+        yield (_PIECE if at + size < len(body) else _LAST_PIECE) + view[at : at + size]
 
 
 def _put(outlet: Outlet, body: bytes) -> None:

@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 from .._client import parent
 from .._serialization import codec
-from . import limits
+from . import limits, preemption
 
 if TYPE_CHECKING:
+    from .._core import Client
     from ..cluster import Cluster
+    from .workflow.api import Workflow
 
 
 def install() -> None:
@@ -49,9 +51,25 @@ class _RunningTask(parent.ParentTask):
 
         return find_module_cluster()
 
+    def recorded_calls(self) -> parent.RecordedCalls | None:
+        workflow = self._workflow()
+        return workflow if workflow is not None and workflow.current_step() is None else None
+
+    def _workflow(self) -> Workflow | None:
+        attempt = self.attempt()
+        return None if attempt is None else attempt.get("workflow")
+
+    def has_children_by_value(self, client: Client) -> bool:
+        from .children import are_by_value
+
+        return are_by_value(client)
+
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
         from .children import describe_child
 
+        preemption.check()
+        if (workflow := self._workflow()) is not None:
+            return workflow.describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
         if sys.exc_info()[1] is not None:
             from .journal import api
 
@@ -59,10 +77,12 @@ class _RunningTask(parent.ParentTask):
         return describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
 
     def send_signal(
-        self, name: str, receiver: tuple[str, bytes], send: Callable[[bytes], bool]
+        self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]
     ) -> bool:
         from .journal import api
 
+        if (workflow := self._workflow()) is not None:
+            return workflow.send_signal(name, receiver[0], value, send)
         return api.send_signal(name, receiver, send)
 
 

@@ -16,7 +16,8 @@ import time
 
 MARK, FIELD, BREAK = "\x1e", "\x1f", "\x1d"
 MAX_LINE = 4000
-"""Bytes of a line; so many are written at once or not at all, whoever else writes to the pipe."""
+"""Bytes of a line. Linux writes so many to a pipe at once. macOS promises that only for 512, so
+there the output of other threads can get into a longer line while the pipe is full."""
 
 PROGRESS_EVERY_S = 0.1
 """How often a task's progress is passed on."""
@@ -76,12 +77,12 @@ def begin_attempt() -> None:
         _set_up_logging()
 
 
-def report_progress(done: float, total: float, note: str) -> None:
+def report_progress(done: float, total: float, note: str, *, at_once: bool = False) -> None:
     """Tells the node, unless that was done just before or it does not listen."""
     global _progress_at
     now = time.monotonic()
     whole = total > 0 and done >= total
-    if (whole or now - _progress_at >= PROGRESS_EVERY_S) and has_room():
+    if (at_once or whole or now - _progress_at >= PROGRESS_EVERY_S) and has_room():
         _progress_at = now
         say("P", repr(done), repr(total), note.replace(FIELD, " "))
 

@@ -20,6 +20,7 @@ from types import FrameType
 from typing import Any
 
 from .._platform import signals
+from . import preemption
 
 _putenv, _unsetenv, _set_handler = os.putenv, os.unsetenv, signals.set_handler
 _set_timer, _set_alarm, _set_mask = signals.set_timer, signals.set_alarm, signals.set_mask
@@ -43,20 +44,22 @@ def begin() -> None:
             print(f"hustings: tasks cannot run in {folder}: {error}", file=sys.stderr)
     # Ignored signals stay ignored in programs that are started here, handled ones do not.
     for number in signals.CAUGHT:
-        signal.signal(number, _pass)
+        signal.signal(number, preemption.on_signal)
         signal.siginterrupt(number, False)
-    signals.leave_to_children(_pass)
+    signals.leave_to_children(preemption.on_signal)
     os.putenv = _note_variable(_putenv)
     os.unsetenv = _note_variable(_unsetenv)
     signal.signal = _note_handler
     signal.setitimer = _note_timer
     signal.alarm = _note_alarm
     signal.pthread_sigmask = _note_mask
+    if run := os.environ.get("HUSTINGS_RUN_FOLDER"):
+        from pathlib import Path
 
+        from . import host_files, variables
 
-def _pass(_signal: int, _frame: FrameType | None) -> None:
-    """The node decides when a runner ends: a Ctrl-C does not reach a task by accident, and where a
-    service manager signals each process of a service, the node gives running tasks their grace."""
+        variables.watch(Path(run))
+        host_files.watch(Path(run))
 
 
 # --- what a task changes --------------------------------------------------------------------------
@@ -90,6 +93,8 @@ def _set_variable(key: bytes, value: bytes | None) -> None:
 @functools.wraps(_set_handler)
 def _note_handler(signalnum: Any, handler: Any) -> Any:
     before = _set_handler(signalnum, handler)
+    if preemption.attempt is not None and signalnum == signal.SIGTERM:
+        preemption.attempt.has_handler = True
     if before is not None:  # one that was not set by Python cannot be set again
         _note(_HANDLER, int(signalnum), _set_handler, int(signalnum), before)
     return before

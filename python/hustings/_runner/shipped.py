@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import filecmp
 import importlib
 import importlib.util
 import math
@@ -13,7 +14,8 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from typing import Any
 
-from .._serialization.shipping.bundle import Bundle, Manifest
+from .._serialization.shipping.bundle import Bundle
+from . import host_files, preemption, process
 from .unpacked import UnpackedCopy
 
 
@@ -33,16 +35,24 @@ class Finder:
     """Finds the shipped modules before those of the node.
 
     Without data files, a module that the node has too keeps the node's ``__file__``, so that it
-    finds its templates and the submodules that did not travel.
+    finds its templates and the submodules that did not travel. On a launched node that is the
+    script's own file if they share it, and no copy that has other package data.
     """
 
-    def __init__(self, copy: UnpackedCopy, manifest: Manifest) -> None:
-        self._copy, self.root, self.manifest = copy, copy.root, manifest
+    def __init__(self, copy: UnpackedCopy, bundle: Bundle) -> None:
+        self.copy, self.root, self.manifest = copy, copy.root, bundle.manifest
+        self._data = [x for x in bundle.sizes() if not x.endswith(".py")]
+        self.shared_root: Path | None = None
+        """The root of the script's own files, if tasks use those."""
+        if (origin := bundle.origin) is not None:
+            host_files.script_folder = origin.folder
+            if self.manifest.folder is None and (preemption.MARK or origin.is_here()):
+                self.shared_root = Path(origin.root)
         self._own_path = list(sys.path)
 
     def enter(self, client: int | None) -> None:
         """Give a client the files as it has shipped them, and go to the working folder."""
-        self._copy.prepare(client)
+        self.copy.prepare(client)
         if self.manifest.folder is not None:
             os.chdir(self.root / self.manifest.folder)
 
@@ -51,15 +61,17 @@ class Finder:
         if name in self.manifest.namespaces:
             spec, own = ModuleSpec(name, None, is_package=True), self._find_own(name, path)
             others = () if own is None or own.has_location else own.submodule_search_locations
-            folder = str(self.root / self.manifest.namespaces[name])
-            spec.submodule_search_locations = list(dict.fromkeys([folder, *(others or ())]))
+            roots = [x / self.manifest.namespaces[name] for x in (self.shared_root, self.root) if x]
+            folders = [str(x) for x in roots if x.is_dir()]
+            spec.submodule_search_locations = list(dict.fromkeys([*folders, *(others or ())]))
             return spec
         if name not in self.manifest.modules:
             return None
         place = file = str(self.root / self.manifest.modules[name])
-        own = None if self.manifest.folder is not None else self._find_own(name, path)
-        if own is not None and os.path.basename(own.origin or "") == os.path.basename(file):
-            place = str(own.origin)
+        if self.shared_root and (real := self.shared_root / self.manifest.modules[name]).is_file():
+            place = str(real)
+        elif self.manifest.folder is None and (own := self._find_own(name, path)) is not None:
+            place = str(own.origin) if self._can_stand_for(name, Path(own.origin or "")) else file
         is_package = os.path.basename(file) == "__init__.py"
         return importlib.util.spec_from_file_location(
             name,
@@ -67,6 +79,13 @@ class Finder:
             loader=_Loader(name, file, place),
             submodule_search_locations=[os.path.dirname(place)] if is_package else None,
         )
+
+    def _can_stand_for(self, name: str, own: Path) -> bool:
+        folder, slash, file = self.manifest.modules[name].rpartition("/")
+        data = self._data if file == "__init__.py" else ()
+        inside = [x.removeprefix(folder + slash) for x in data if x.startswith(folder + slash)]
+        same = filecmp.cmpfiles(self.root / folder, own.parent, inside, shallow=False)[0]
+        return own.name == file and same == inside
 
     def _find_own(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
         for finder in sys.meta_path:
@@ -100,9 +119,16 @@ def install(name: str, content: Any, client: int | None, imported_at: float) -> 
     is_dropped = manifest.folder is not None or any(stale_modules(bundle, imported_at))
     for module in loaded if is_dropped else ():
         _forget(module)
-    finder = Finder(copy, manifest)
+    finder = Finder(copy, bundle)
     sys.meta_path.insert(0, finder)
-    sys.path[:0] = [os.path.normpath(copy.root / entry) for entry in manifest.search_path]
+    roots = filter(None, [finder.shared_root, copy.root])
+    entries = [os.path.normpath(root / x) for root in roots for x in manifest.search_path]
+    sys.path[:0] = entries
+    if bundle.origin is not None and finder.shared_root is None and entries:
+        # For `python -m` of the project's modules.
+        inherited = filter(None, [os.environ.get("PYTHONPATH")])
+        os.environ["PYTHONPATH"] = os.pathsep.join([*entries, *inherited])
+        process.keep()
     importlib.invalidate_caches()
     return finder, is_dropped and bool(loaded)
 

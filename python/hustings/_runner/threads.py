@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import logging
 import threading
 import time
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from typing import Any, Protocol
 from .._base import tracing
 from .._base.imports import asyncio
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
+from .._serialization.names import WORKFLOW_MARK
 from .._serialization.portable import PortableFunction, entered
 from ..errors import HustingsError, PlatformError, TaskTimeoutError
 from . import alarm, coroutine, execution, hooks
@@ -75,6 +77,20 @@ def interrupt(thread: int, seq: int, is_cancelled: bool) -> bool:
     return is_coroutine or is_cancelled
 
 
+def others_run() -> bool:
+    """Whether an attempt runs in another thread than the calling one."""
+    return any(thread != threading.get_ident() for thread, _ in list(_attempts))
+
+
+def _release_logging() -> None:
+    """Releases the locks of ``logging`` that this thread holds. An interrupt between ``acquire()``
+    and its ``try`` leaves one locked for the whole process."""
+    handlers = [held() for held in list(getattr(logging, "_handlerList", ()))]
+    for lock in [getattr(logging, "_lock", None), *(getattr(x, "lock", None) for x in handlers)]:
+        while lock is not None and getattr(lock, "_is_owned", bool)():
+            lock.release()
+
+
 def _cancel(seat: Seat, seq: int, attempt: dict[str, Any]) -> None:
     if alarm.take_cancellation(attempt):
         seat.raise_in_attempt(seq, asyncio.CancelledError)
@@ -87,9 +103,12 @@ def _serve(seat: Seat) -> None:
         while (work := seat.next()) is not None:
             running = threading.get_ident(), seat.seq
             _attempts[running] = seat, work[2]
-            seat.end(_call(seat, *work))
+            answer = _call(seat, *work)
+            if seat.is_timed_out or not answer[0]:
+                _release_logging()
             del _attempts[running]
-            del work  # an idle thread holds on to nothing
+            seat.end(answer)
+            del work, answer  # an idle thread holds on to nothing
     finally:
         if here.cluster is not None:
             with contextlib.suppress(HustingsError):  # its node has stopped
@@ -128,7 +147,9 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
         if not HAS_PROCESSES and isinstance(error, PlatformError) and not seat.told(LOCAL_ONLY):
             seat.decline()
         execution.explain(error, attempt.get("packages"))
-        return execution.describe_failure(_told(seat, attempt, error), codec)
+        return execution.describe_failure(
+            _told(seat, attempt, error), codec, is_child=bool(attempt.get("depth"))
+        )
 
 
 def _answer(
@@ -136,6 +157,8 @@ def _answer(
 ) -> execution.Answer:
     args, kwargs = execution.arguments_of(attempt, codec, payload)
     here.begin(attempt)
+    if "is_workflow" in attempt or hasattr(fn, WORKFLOW_MARK):
+        fn = execution.as_workflow(fn, attempt)
     run: Callable[[], Any] = functools.partial(_run, fn, args, kwargs, seat)
     if traceparent := attempt.get("traceparent"):
         run = tracing.within(traceparent, run)

@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 from .._core import Client, Future
 from ..errors import PayloadTooLargeError
-from . import future_arguments, parts
+from . import future_arguments, input_classes, parts
 from .capture import digest
+from .capture.layout import call_by_value
 from .capture.watch import begin_loop
-from .codec import encode_call, encode_pickle
+from .codec import encode_call
 from .parts import bring, forget
+from .repeated import ArgumentPickler, Pickled, pickle_whole
 
 if TYPE_CHECKING:
     from .capture.script import CallPacker, Checked, FunctionSnapshot
@@ -31,6 +33,9 @@ class Series:
         is_fixed = buffersize is None and all(map(_is_passive, iterables))
         self.checked: Checked | None = set() if is_fixed else None
         self.seen: set[tuple[int, int]] | None = set() if is_fixed else None
+        self.identity = object() if is_fixed else None
+        self.pickler: ArgumentPickler | None = None
+        self.digests: dict[Any, tuple[Any, bytes]] | None = {} if is_fixed else None
         begin_loop()
 
 
@@ -44,7 +49,16 @@ def _is_passive(iterable: Iterable[Any]) -> bool:
 class CallEncoder:
     """Encodes the calls of one function for one client."""
 
-    __slots__ = ("_client", "_codec", "_function", "_has_id", "_packer", "_pickles")
+    __slots__ = (
+        "_client",
+        "_codec",
+        "_function",
+        "_has_id",
+        "_is_cached",
+        "_packer",
+        "_pickle",
+        "_pickles",
+    )
 
     def __init__(
         self,
@@ -54,42 +68,66 @@ class CallEncoder:
         packer: CallPacker | None,
         *,
         has_id: bool,
+        is_cached: bool = False,
     ) -> None:
         """``function`` is ``None`` if only its name is known, and ``packer`` if the function is not
         sent. ``has_id``: the user has chosen the task's id."""
         self._client, self._codec, self._pickles = client, codec, codec == "pickle"
         self._function, self._packer, self._has_id = function, packer, has_id
+        self._is_cached = is_cached
+        self._pickle: Callable[..., Pickled] = pickle_whole
+        # The executor searches the payloads of dask, which therefore stay in one piece.
+        if getattr(function, "__module__", None) != "dask.local":
+            self._pickle = ArgumentPickler(client, is_fixed=False).pickle
 
     def encode(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], series: Series | None, is_child: bool
+        self,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        series: Series | None,
+        is_child: bool,
+        by_value: bool = False,
     ) -> EncodedCall:
         """Encode a call. Only a child task and a task with a chosen id get a digest, by which the
-        cluster recognizes a repeated call."""
+        cluster recognizes a repeated call. ``by_value``: globals and layouts do not count."""
         checked = futures = inputs = None
+        pickle_call = self._pickle
         if series is not None:
             checked, parts.here.seen = series.checked, series.seen
+            if checked is not None:
+                series.pickler = series.pickler or ArgumentPickler(self._client, is_fixed=True)
+                pickle_call = series.pickler.pickle
         try:
             try:
-                payload, snapshot = self.encode_payload(args, kwargs, checked)
+                payload, snapshot = self.encode_payload(args, kwargs, checked, pickle_call)
             except TypeError:
                 # No codec takes a future, so other calls need not be searched for one.
                 futures = future_arguments.find_futures((args, kwargs))
                 if not futures:
                     raise
             if futures:
-                payload, snapshot, inputs = self._encode_without(futures, (args, kwargs), checked)
+                # Stored digests of children and of calls with an id lack these classes.
+                with_classes = self._is_cached or not (self._has_id or (is_child and not by_value))
+                payload, snapshot, inputs = self._encode_without(
+                    futures, (args, kwargs), checked, pickle_call, with_classes=with_classes
+                )
         finally:
             if series is not None:
                 parts.here.seen = None
         if not (is_child or self._has_id):
             return payload, snapshot, inputs, b""
         if futures:
-            names = [(path, _name_of(x, as_asked=is_child)) for path, x in futures.items()]
-            args, kwargs = future_arguments.replace((args, kwargs), names)
+            args, kwargs = _with_names((args, kwargs), as_asked=is_child)
+        if by_value and not self._has_id:
+            return payload, snapshot, inputs, _digest_of_child(self._function, args, kwargs)
         return payload, snapshot, inputs, digest_of(self._function, snapshot, args, kwargs)
 
     def encode_payload(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], checked: Checked | None
+        self,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        checked: Checked | None,
+        pickle_call: Callable[..., Pickled] = pickle_whole,
     ) -> tuple[bytes, FunctionSnapshot | None]:
         """Return the payload of a call without futures, and the function to send. Large buffers
         and globals are uploaded separately."""
@@ -99,9 +137,9 @@ class CallEncoder:
             return payload, None if packer is None else _function_alone(packer, checked)
         try:
             if packer is None:
-                payload = encode_pickle(args, kwargs, share=parts.set_aside, reset=forget)[0]
+                payload = pickle_call(args, kwargs, None)[0]
                 return bring(client, payload), None
-            payload, snapshot = packer.pack(args, kwargs, checked)
+            payload, snapshot = packer.pack(args, kwargs, checked, pickle_call)
             if snapshot is None or not snapshot.pieces:
                 return bring(client, payload), snapshot
             try:
@@ -110,7 +148,7 @@ class CallEncoder:
                 if not packer.rely_on_import():
                     raise
                 forget()
-                return self.encode_payload(args, kwargs, checked)
+                return self.encode_payload(args, kwargs, checked, pickle_call)
             return bring(client, payload, more), snapshot
         except BaseException:
             forget()
@@ -121,9 +159,15 @@ class CallEncoder:
         futures: Mapping[future_arguments.Path, Future[Any]],
         call: future_arguments.Call,
         checked: Checked | None,
+        pickle_call: Callable[..., Pickled],
+        *,
+        with_classes: bool,
     ) -> tuple[bytes, FunctionSnapshot | None, Inputs]:
-        args, kwargs = future_arguments.replace(call, [(path, None) for path in futures])
-        payload, snapshot = self.encode_payload(args, kwargs, checked)
+        placeholders = dict.fromkeys(futures)
+        if with_classes and self._pickles and self._packer is not None:
+            placeholders = {at: input_classes.placeholder_of(x) for at, x in futures.items()}
+        args, kwargs = future_arguments.replace(call, placeholders.items())
+        payload, snapshot = self.encode_payload(args, kwargs, checked, pickle_call)
         shift = self._pickles and self._packer is not None and self._packer.is_carried
         inputs = [(x, *future_arguments.place_of(at, kwargs, shift)) for at, x in futures.items()]
         return payload, snapshot, inputs
@@ -148,9 +192,36 @@ def digest_of(
     return digest.call(function, {} if snapshot is None else snapshot.used, args, kwargs)
 
 
+def _digest_of_child(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+    from .capture.by_value import ValueDigester
+
+    return ValueDigester().of((function, args, kwargs))
+
+
+def digest_by_value(
+    function: Callable[..., Any] | None,
+    snapshot: FunctionSnapshot | None,
+    call: future_arguments.Call,
+    *,
+    has_inputs: bool,
+) -> bytes:
+    """Like :func:`digest_of`, but the layout of arrays does not count; empty if there are none."""
+    call = _with_names(call, as_asked=False) if has_inputs else call
+    used = ({}, {}) if snapshot is None else (snapshot.used, snapshot.used_by_value)
+    return call_by_value((function, *call), *used)
+
+
+def _with_names(call: future_arguments.Call, *, as_asked: bool) -> future_arguments.Call:
+    futures = future_arguments.find_futures(call).items()
+    made: future_arguments.Call = future_arguments.replace(
+        call, [(path, _name_of(x, as_asked=as_asked)) for path, x in futures]
+    )
+    return made
+
+
 def _name_of(future: Future[Any], *, as_asked: bool) -> str:
     """Return the text that stands for a future in the digest of a call.
 
     ``as_asked``: with the id that was submitted, which for a child is the same in every attempt.
     """
-    return f"the value of task {future._asked_id if as_asked else future.task_id}"
+    return f"the value of task {future._asked_id if as_asked else future._id}"

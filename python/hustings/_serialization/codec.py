@@ -47,6 +47,10 @@ MAX_SAFE = (1 << 32) - 1
 _MAX_DEPTH = 64
 """Nesting that JSON payloads may have; the same bound as on the wire."""
 
+_GENERATORS = (b"\x06Random", b"__randomstate_ctor")
+"""In the pickle of a random generator, which may be that of the process."""
+_GENERATOR_BYTES = 2_000
+"""The state of such a generator is larger."""
 _SENTINEL = b"\x8c\x06object\x94\x93"
 """What a pickle has for something like ``MISSING = object()``."""
 _NO_NAMES: Mapping[str, None] = {}
@@ -97,8 +101,7 @@ def encode_pickle(
     except Exception:
         pass
     else:
-        is_plain = not (_core.mentions(body, b"__main__") or _core.mentions(body, _SENTINEL))
-        if is_plain and (HAS_PROCESSES or not mentions_os(body)):
+        if is_plain_pickle(body):
             return body, _NO_NAMES
     from .pickling import dumps
 
@@ -113,6 +116,15 @@ def encode_pickle(
         parts += [(f"argument {k!r}", v) for k, v in kwargs.items()]
         text = explain("arguments", (args, kwargs), error, _PICKLE_REMEDY, parts)
         raise NotSerializableError(text) from error
+
+
+def is_plain_pickle(body: bytes) -> bool:
+    """Return True if a pickle by the standard pickler means the same in other processes."""
+    if _core.mentions(body, b"__main__") or _core.mentions(body, _SENTINEL):
+        return False
+    if len(body) > _GENERATOR_BYTES and any(_core.mentions(body, x) for x in _GENERATORS):
+        return False
+    return HAS_PROCESSES or not mentions_os(body)
 
 
 def explain(

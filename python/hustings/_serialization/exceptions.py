@@ -79,7 +79,7 @@ def make(cls: type[BaseException], args: tuple[Any, ...]) -> BaseException:
 def fill(error: BaseException, state: Mapping[str, Any]) -> None:
     """Sets the attributes and the cause."""
     for name, value in state["attributes"].items():
-        if name.startswith("__") and name != "__notes__":
+        if name.startswith("__") and name not in ("__notes__", FIELDS):
             continue
         if isinstance(getattr(type(error), name, None), _SLOTS):
             with contextlib.suppress(AttributeError, TypeError):  # some cannot be set
@@ -94,6 +94,8 @@ DATA = b"\0"
 _LINKED = "__linked__"
 """Name, among the attributes, of the table of members and causes. ``fill`` skips such names, so
 releases that do not know the table can read the rest."""
+FIELDS = "__fields__"
+"""The same for what only a parent workflow reads; see ``plain_errors``."""
 _TABLE_BYTES, _NUMBER_BYTES = 100, 5
 """Most bytes that an empty table takes, and each number in it."""
 
@@ -119,7 +121,7 @@ def from_data(type_name: str, body: bytes) -> Exception | None:
     """
     from .. import _core
 
-    if _known_class(type_name) is None or not body.startswith(DATA):
+    if known_class(type_name) is None or not body.startswith(DATA):
         return None
     args, attributes = _core.safe_loads(body[len(DATA) :])
     rows = attributes.pop(_LINKED, None) or [["", "", [], {}, None, []]]
@@ -200,7 +202,7 @@ def _row(error: BaseException) -> list[Any]:
 
 def _from_row(row: list[Any], members: list[Exception]) -> Exception:
     type_name, _, args, attributes = row[:4]
-    cls = _known_class(type_name)
+    cls = known_class(type_name)
     if cls is None:
         return _in_words(row)
     made = make(cls, (*args, members) if members else tuple(args))
@@ -229,7 +231,7 @@ def _is_data(value: Any) -> bool:
     return _size([[[[[value]]]]]) <= MAX_DATA
 
 
-def _known_class(type_name: str) -> type[Exception] | None:
+def known_class(type_name: str) -> type[Exception] | None:
     """Looks up an exception class among the modules that are imported already."""
     module, _, name = type_name.rpartition(".")
     found: Any = builtins if module == "builtins" else sys.modules.get(module)

@@ -30,7 +30,7 @@ def find_futures(call: Call) -> dict[Path, Future[Any]]:
         before = len(found)
         around.add(id(value))
         for at, item in enumerate(value.values() if isinstance(value, dict) else value):
-            if type(item) is Future:
+            if issubclass(type(item), Future):
                 found[(*path, at)] = item
             elif isinstance(item, _CONTAINERS) and len(path) < _MAX_DEPTH:  # noqa: SIM102
                 if id(item) not in around and id(item) not in without:
@@ -40,7 +40,10 @@ def find_futures(call: Call) -> dict[Path, Future[Any]]:
             without.add(id(value))
 
     visit(call, ())
-    return found
+    # `visit` refers to itself, so `found` would keep the results until a garbage collection.
+    futures = found.copy()
+    found.clear()
+    return futures
 
 
 def replace(

@@ -37,6 +37,9 @@ def for_calls(
     check(initializer, initargs)
     if initializer is None:
         return {}
+    from .state.ledger import ledger
+
+    ledger.note_initializer(initializer, initargs)
     # The children of a task are identified by their arguments, which must be the same in a replay.
     executor = "" if cluster._is_nested else os.urandom(16).hex()
     if cluster._allow_pickle:

@@ -25,9 +25,16 @@ class _Here(threading.local):
     """Set while a task of a script runs. ``None``: the main module is that of this process."""
     reduce: Callable[[Any], Any] | None = None
     """Set by an integration while it submits: reduces an object, or returns ``NotImplemented``."""
+    warnings: tuple[str, ...] = ()
+    """For the script, with the outcome of this thread's attempt."""
+    verification: Any = None
+    """The ``state.verification.Verification`` of this thread's attempt, if it has one."""
 
 
 here = _Here()
+
+WORKFLOW_MARK = "_hustings_workflow"
+"""Attribute of a workflow's function, with its options as JSON, for calls by name."""
 
 _TRICKS = "\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
 """Characters that move the cursor, end a line, turn the writing direction, or are none."""

@@ -146,7 +146,7 @@ def _share(client: _core.Client, buffer: pickle.PickleBuffer) -> _core.SharedPar
     owner = memoryview(buffer).obj
     while (base := getattr(owner, "base", None)) is not None:
         owner = base
-    if (of_ref := _of_refs.get(id(owner))) is not None and of_ref[0] is client:
+    if (of_ref := _of_refs.get(id(owner))) is not None and of_ref[0]() is client:
         return of_ref[1]
     known = _parts_of(owner)
     before = set(known.values())
@@ -185,13 +185,26 @@ def _parts_of(owner: Any) -> _Parts:
 # --- by name --------------------------------------------------------------------------------------
 
 
-_of_refs: dict[int, tuple[_core.Client, _core.SharedPart]] = {}
-"""The parts of living ``Ref``s, by the id of their views. These are never changed."""
+_of_refs: dict[int, tuple[weakref.ref[_core.Client], _core.SharedPart]] = {}
+"""The parts of each ``Ref`` and ``Uploaded``, by the id of their views. These never change."""
 
 
 def _forget_views(views: list[Any]) -> None:
     for view in views:
         del _of_refs[id(view)]
+
+
+class Uploaded:
+    """A part that pickles can have as a buffer, which is neither compared nor uploaded again."""
+
+    def __init__(self, client: _core.Client, part: _core.SharedPart) -> None:
+        self.size, self._view = part.size, part.view()
+        _of_refs[id(self._view)] = weakref.ref(client), part
+        weakref.finalize(self, _forget_views, [self._view])
+
+    def buffer(self) -> pickle.PickleBuffer:
+        """Return its content."""
+        return pickle.PickleBuffer(self._view)
 
 
 class Ref(Generic[T]):
@@ -213,6 +226,8 @@ class Ref(Generic[T]):
         except BaseException:
             forget()
             raise
+        self._kind = type(value)
+        """Its methods may read state that runners compare."""
         buffers = take()
         is_large = len(body) >= LEAST_BYTES
         parts = _share_all(
@@ -224,7 +239,7 @@ class Ref(Generic[T]):
         self._size = len(self._body) + sum(part.size for part in parts)
         self._views = [part.view() for part in parts]
         for view, part in zip(self._views, parts, strict=True):
-            _of_refs[id(view)] = cluster._client, part
+            _of_refs[id(view)] = weakref.ref(cluster._client), part
         weakref.finalize(self, _forget_views, self._views)
 
     def __reduce__(self) -> tuple[Any, ...]:

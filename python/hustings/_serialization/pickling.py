@@ -17,6 +17,7 @@ from typing import Any, ClassVar
 import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
 from .._base.pinning import pin_module
+from .._base.seeds import process_generator_name
 from .._platform import HAS_PROCESSES
 from .._platform.references import name_in_os
 from . import exceptions, typing_objects, unpickling
@@ -26,6 +27,9 @@ DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""
 ATTRIBUTE_BYTES = 16 << 10
 """Larger attributes of an exception travel as text."""
+IN_TEXT = "@"
+"""Precedes a name in ``Pickler.needs`` that only a string has, and that may be no global at all."""
+_PLAIN = (bool, int, float, str)
 
 
 def _reduce_code(code: CodeType) -> tuple[Any, ...]:
@@ -96,6 +100,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         self._globals: dict[int, Any] = {}
         self._special = here.reduce
 
+    def continue_after(self, other: Pickler) -> None:
+        """Takes over what another pickler knows besides its memo."""
+        self.needs, self._globals = other.needs.copy(), other._globals.copy()
+
     def reducer_override(self, obj: Any) -> Any:
         """Pickle calls it for each object that is not plain data."""
         kind = type(obj)
@@ -115,6 +123,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
                 return typing_objects.reduce(obj)
             elif kind.__module__ == "dataclasses":
                 return _reduce_marker(obj)
+            elif generator := process_generator_name(obj):
+                # A copy would miss the task's seed, and repeat in each runner.
+                return unpickling.global_value, generator
             elif kind.__module__ == "hustings.parts":
                 self.needs.update(getattr(obj, "needs", {}))
             elif kind.__module__ == "__main__" and _says_how(kind):
@@ -206,7 +217,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
             if kind.name is None:
                 # Also those that are missing: the script may define them later.
                 self.needs.update(dict.fromkeys(used))
+                self.needs.update(dict.fromkeys(IN_TEXT + x for x in _named_in_text(fn)))
             return kind, {}
+        used += tuple(x for x in _named_in_text(fn) if type(fn.__globals__.get(x, fn)) in _PLAIN)
         return kind, {name: fn.__globals__[name] for name in used if name in fn.__globals__}
 
     def _kind_of(self, names: dict[str, Any]) -> Any:
@@ -218,6 +231,12 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         # Nodes may lack the user's module, so the function brings the globals that it uses.
         own = ("__name__", "__package__", "__path__", "__file__")
         return {name: names[name] for name in own if name in names}
+
+
+def _named_in_text(fn: FunctionType) -> list[str]:
+    from .state.bytecode import globals_in_texts
+
+    return globals_in_texts(fn.__code__, fn.__globals__)
 
 
 def _own_attributes(member: enum.Enum) -> dict[str, Any]:

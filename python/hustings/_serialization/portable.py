@@ -24,7 +24,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from enum import EnumMeta
 from types import FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import TYPE_CHECKING, Any, Protocol
 
 from .._base.pinning import pin_module
 from .._base.seeds import ignoring_seeds
@@ -34,11 +34,15 @@ from .unpickling import PROCESS, call_carried, call_closure, keeping
 if TYPE_CHECKING:
     from mmap import mmap
 
+    from .state.verification import Expected, Verification
+
 Shared = Sequence[Any] | None
 """The shared parts of a call. The last ones may be large globals of its function."""
 
 MAX_SCRIPTS = 8
 """Main modules that a process keeps. The least recently used one is dropped first."""
+_ERASING = ("open", "File", "mode", "rmtree", "unlink", "remove")
+"""A script without these words erases no file, so its runners start without that analysis."""
 
 
 _lock = threading.RLock()
@@ -122,6 +126,8 @@ class MainModule:
         """Threads that run tasks of the script now."""
         self._definitions: dict[str, bytes] = {}
         """Digests of the globals that functions have asked for."""
+        self._loads: dict[str, object] = {}
+        """Globals that were loaded together have the same object here; imported ones have none."""
         self._current: PortableFunction | None = None
 
     def import_script(self) -> None:
@@ -146,6 +152,10 @@ class MainModule:
             assert imported is not None, "the submitter has checked it"
             exec(compile(imported.tree, script.file, "exec", dont_inherit=True), vars(self.module))
             self.is_imported = True
+            if any(word in text for word in _ERASING):
+                from .state.main_module import warn_of_erased_files
+
+                warn_of_erased_files(imported.tree, script.file)
         except BaseException as error:
             self.problem = f"importing {script.file} raised {type(error).__name__}: {error}"
             vars(self.module).clear()
@@ -185,10 +195,25 @@ class MainModule:
         missing = changed.intersection(function.missing)
         for name in missing:
             self._check_missing(name, function)
+        for group in function.aliases:
+            if not changed.isdisjoint(group) or len(set(map(self._loads.get, group))) > 1:
+                changed.update(group)
+        for name, value in function.first_values.items():
+            vars(self.module).setdefault(name, value)
         if changed - missing:
+            self._warn_of_losses(function, changed - missing)
+            self._loads.update(dict.fromkeys(changed, object()))
             self._load(function, shared, changed - missing, self._patched(function, changed))
         self._definitions.update(function.definitions)
         self._current = function
+
+    def _warn_of_losses(self, function: PortableFunction, changed: set[str]) -> None:
+        initialized = () if function.expected is None else function.expected["initialized"]
+        for name in changed.intersection(initialized, self._definitions, vars(self.module)):
+            from .state.main_module import warn_if_initialized
+
+            versions = self._definitions[name], function.definitions[name]
+            warn_if_initialized(name, vars(self.module)[name], versions)
 
     def _remove_attributes(self, function: PortableFunction) -> None:
         """Removes the data that the script has deleted from its classes."""
@@ -206,7 +231,7 @@ class MainModule:
     def copy_for(self, function: PortableFunction, shared: Shared) -> MainModule:
         """Makes a copy with the globals of a function, for use while other threads use this one."""
         copy = MainModule(self.script)
-        vars(copy.module).update(vars(self.module))
+        vars(copy.module).update({**function.first_values, **vars(self.module)})
         copy.is_imported, copy.problem = self.is_imported, self.problem
         # Both modules share their classes, so attributes of classes are left alone.
         names = {name for name in function.definitions if "." not in name}
@@ -328,6 +353,12 @@ _reloaded: dict[str, tuple[str, str]] = {}
 """Source of each module that was reloaded here, and which reload of the script it was."""
 
 
+def reloaded_sources() -> dict[str, str]:
+    """Returns the source of each module that this process has reloaded, or a task's script has."""
+    own = submitter.reloaded_sources
+    return dict(own() if own else {}) | {name: source for name, (source, _) in _reloaded.items()}
+
+
 def _reload(function: PortableFunction) -> None:
     """Reloads modules as the script did, unless that was done before."""
     for name, source in function.modules.items():
@@ -336,11 +367,10 @@ def _reload(function: PortableFunction) -> None:
             continue
         is_old = name in sys.modules
         module = importlib.import_module(name)
-        if not is_old:
-            get_source = getattr(module.__loader__, "get_source", lambda _: None)
-            is_old = get_source(name) != source
-        if is_old:
-            exec(compile(source, module.__file__ or name, "exec", dont_inherit=True), vars(module))
+        code = compile(source, module.__file__ or name, "exec", dont_inherit=True)
+        # Its file may have this source and yet the bytecode of another, written in the same second.
+        if is_old or getattr(module.__loader__, "get_code", lambda _: None)(name) != code:
+            exec(code, vars(module))
         _reloaded[name] = reload
 
 
@@ -373,6 +403,13 @@ class PortableFunction:
     target: tuple[str, Any] = ("call", None)
     """How to get the function: ``name`` of a global, ``import`` of a reference, ``closure`` without
     its variables, ``pickled``; or ``call``, if it comes with the arguments."""
+    aliases: Sequence[Sequence[str]] = ()
+    """Groups of globals that share objects."""
+    first_values: Mapping[str, Any] = {}
+    """Values of globals that are not sent, for runners that lack them."""
+    expected: Expected | None = None
+    """State that does not travel, and that runners compare with their own."""
+    _verification: Verification | None = None
     _bare: tuple[MainModule | None, FunctionType] | None = None
     _main: MainModule | None = None
     _snapshot: Snapshot | None = None
@@ -396,7 +433,19 @@ class PortableFunction:
                 sys.modules["__main__"] = sys.modules["__mp_main__"] = main.module
                 sys.argv = list(main.script.arguments)
             main.install(self, shared)
-        return cast("Callable[..., Any]", self.get())
+        return self.begin_attempt()
+
+    def begin_attempt(self) -> Callable[..., Any]:
+        """Like ``get``, and begins to compare the state of this process with the script's."""
+        fn: Callable[..., Any] = self.get()
+        if self.expected is not None and self.expected["process"] != PROCESS:
+            if self._verification is None:
+                from .state.verification import Verification
+
+                self._verification = Verification(self.expected)
+            self._verification.begin()
+            here.verification = self._verification
+        return fn
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Calls the function in this process."""
@@ -504,7 +553,12 @@ def entered(fn: Callable[..., Any], shared: Shared = None) -> Iterator[Callable[
     main = fn.main_for_thread(shared)
     before, here.main = here.main, main
     try:
-        yield fn.get()
+        called = fn.begin_attempt()
+        if main is not None and main is fn._main:
+            from .state.main_module import warn_of_shared_classes
+
+            warn_of_shared_classes(called, vars(main.module), fn.definitions)
+        yield called
     finally:
         here.main = before
         if main is not None:

@@ -38,7 +38,7 @@ from .arguments import (
 OK, FAILED, USAGE, CUT_SHORT = 0, 1, 2, 3
 MAX_UP = 64
 """Nodes that one ``hustings up`` starts."""
-_WITH_PROCESSES = ("node", "up", "down", "demo", "bench")
+_WITH_PROCESSES = ("node", "up", "down", "fetch", "demo", "bench")
 """Commands whose nodes are processes of their own."""
 
 
@@ -110,6 +110,7 @@ def _parser() -> Parser:
     _add_demo(commands)
     _add_up(commands)
     _add_down(commands)
+    _add_fetch(commands)
     _add_class(commands)
     _add_node(commands)
     _add_status(commands)
@@ -265,6 +266,25 @@ def _down(arguments: argparse.Namespace) -> int:
     return FAILED if "still running" in here.values() or left_of(launched) else OK
 
 
+def _add_fetch(commands: Any) -> None:
+    p = _command(commands, "fetch", _fetch, "copy the files that tasks have written on SSH hosts")
+    p.add_argument(
+        "name", nargs="?", metavar="NAME", help="or id (default: the last one started here)"
+    )
+    p.add_argument("--into", metavar="DIR", help="the folder for the copies (default: this one)")
+
+
+def _fetch(arguments: argparse.Namespace) -> int:
+    from . import launch
+
+    paths = launch.fetch(arguments.name, arguments.into)
+    if arguments.json:
+        print(json.dumps(paths))
+    else:
+        terminal.show("\n".join(paths) or "tasks have written no files")
+    return OK
+
+
 def _add_class(commands: Any) -> None:
     summary = "nodes for a class to kill, freeze, cut off and heal, on a page with buttons"
     p = _command(commands, "class", _class, summary)
@@ -361,13 +381,13 @@ def _connect(arguments: argparse.Namespace, allow_pickle: bool = False) -> Any:
     from . import launch, up
 
     if arguments.cluster is not None:
-        return Cluster.attach(arguments.cluster, ship_code=False, timeout=arguments.timeout)
+        return launch.attach(arguments.timeout, arguments.cluster)
     addresses = [a for given in arguments.connect for a in given.split(",") if a]
     # Without addresses, Cluster.connect reads the variable.
     if not addresses and not os.environ.get("HUSTINGS_CONNECT", "").strip(", "):
         addresses = up.addresses()
         if not addresses and launch.has_default():
-            return Cluster.attach(ship_code=False, timeout=arguments.timeout)
+            return launch.attach(arguments.timeout)
         if not addresses and (names := launch.names()):
             raise Usage(f"no default cluster: give --cluster with one of {', '.join(names)}")
         if not addresses:

@@ -354,7 +354,10 @@ def cancel(cluster: Cluster, arguments: Namespace) -> int:
     if arguments.task_ids:
         ids = {task: task_id_bytes(task) for task in arguments.task_ids}
         cancelled = selection.cancel_ids(client, list(set(ids.values())), kill, timeout)
-        done = {task: identity in cancelled for task, identity in ids.items()}
+        done = {
+            task: identity in cancelled or cluster._cancel_later_round(task, kill=kill)
+            for task, identity in ids.items()
+        }
     else:
         only = selection.check_filter(arguments.name, arguments.key)
         done = selection.cancel_selected(client, only, kill, timeout)
@@ -451,6 +454,21 @@ def schedules(cluster: Cluster, arguments: Namespace) -> int:
     return 0
 
 
+def cache(cluster: Cluster, arguments: Namespace) -> int:
+    """Lists the cache by function, or clears it."""
+    if arguments.what == "clear":
+        count = cluster.clear_cache(arguments.name, timeout=arguments.timeout)
+        print(json.dumps({"cleared": count}) if arguments.json else f"cleared {count} results")
+        return 0
+    sizes: dict[str, list[int]] = {}
+    for entry in cluster.cached(arguments.name, timeout=arguments.timeout):
+        sizes.setdefault(entry.function, []).append(entry.size)
+    rows = [{"function": x, "results": len(y), "bytes": sum(y)} for x, y in sorted(sizes.items())]
+    lines = [escape("{function}: {results} results, {bytes} bytes".format(**row)) for row in rows]
+    print(json.dumps(rows) if arguments.json else "\n".join(lines) or "no cached results")
+    return 0
+
+
 def remove(cluster: Cluster, arguments: Namespace) -> int:
     """Removes a member, dead or alive."""
     cluster.remove_node(arguments.node, grace=arguments.grace, timeout=arguments.timeout)
@@ -525,6 +543,9 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         )
     for name, count in status["paused_functions"].items():
         print(_wrap("paused", f"{name}: {count} waiting"))
+    for name, runs in status["paused_workflows"].items():
+        example = f"such as {runs['task_id']}: {in_one_line(runs['difference'])}"
+        print(_wrap("paused", f"{name}: {runs['tasks']} whose replay differs, {example}"))
     if dated := [m for m in now.members if m.certificate_expires_at]:
         print(_wrap("certs", _first_expiry(dated)))
     has_schedules = status["feature_level"] >= _core.FEATURE_LEVELS["Schedules"]

@@ -191,10 +191,17 @@ def add_launchers(parser: argparse.ArgumentParser) -> None:
     both.add_argument("--name", help="for `down`, --cluster and attach() (default: default)")
     both.add_argument("--slots", type=int, help="tasks at once on each node (default: its cores)")
     both.add_argument("--voters", type=int, metavar="N", help="how many nodes vote")
+    many: dict[str, Any] = {"action": "append", "default": []}
+    both.add_argument("--env", **many, metavar="NAME[=VALUE]", help="a variable for the nodes")
+    both.add_argument("--setup", **many, metavar="COMMAND", help="run first: 'module load gcc'")
+    both.add_argument("--folder", metavar="DIR", help="for data and logs (default: below home)")
     ssh = parser.add_argument_group("by SSH")
     ssh.add_argument("--ssh", metavar="A,B,C", help="start a node on each of these hosts")
-    many: dict[str, Any] = {"action": "append", "default": []}
     ssh.add_argument("--package", **many, metavar="NAME", help="install it there by uv or pip")
+    ssh.add_argument("--requirements", metavar="FILE", help="install these there too")
+    ssh.add_argument(
+        "--host-option", **many, metavar="HOST:NAME=VALUE", help="for one host: b:slots=4"
+    )
     ssh.add_argument("--python", metavar="PATH", help="the interpreter there (default: search)")
     ssh.add_argument("--wheel", metavar="FILE", help="hustings for hosts of another platform")
     ssh.add_argument("--ssh-option", **many, metavar="WORDS", help="for ssh: --ssh-option='-p 22'")
@@ -203,12 +210,11 @@ def add_launchers(parser: argparse.ArgumentParser) -> None:
     slurm.add_argument(
         "--max-nodes", type=int, metavar="N", help="grow to so many while tasks wait"
     )
-    slurm.add_argument("--time", type=seconds, metavar="TIME", help="of each job (default 1h)")
+    slurm.add_argument("--time", metavar="TIME", help="of each job: 4h or 4:00:00 (default 1h)")
     slurm.add_argument("--sbatch", **many, metavar="WORDS", help="for sbatch: --sbatch=--mem=8G")
     slurm.add_argument(
         "--idle-timeout", type=seconds, metavar="TIME", help="until a spare node ends (default 5m)"
     )
-    slurm.add_argument("--folder", metavar="DIR", help="shared by all nodes (default: below home)")
 
 
 def add_threads(parser: argparse.ArgumentParser) -> None:
@@ -502,6 +508,7 @@ def add_operator(new_command: NewCommand, connect: Connect) -> None:
         (_add_resume, "resume", "start the tasks of a paused function again"),
         (_add_signal, "signal", "send a value to a task that waits for it"),
         (_add_schedules, "schedules", "what runs again and again: list, pause, run now, remove"),
+        (_add_cache, "cache", "the stored results of cached calls: list, clear"),
         (_add_remove, "remove", "remove a member for good; its work goes elsewhere"),
         (_add_drain, "drain", "have a node hand back its work and take no more"),
         (_add_undrain, "undrain", "have a drained node take work again"),
@@ -637,6 +644,18 @@ def _add_schedules(parser: argparse.ArgumentParser) -> str:
     )
     parser.add_argument("name", nargs="?", help="the schedule's name")
     return "schedules"
+
+
+def _add_cache(parser: argparse.ArgumentParser) -> str:
+    parser.add_argument(
+        "what",
+        nargs="?",
+        choices=("list", "clear"),
+        default="list",
+        help="what to do (default: list)",
+    )
+    parser.add_argument("name", nargs="?", help="only those of this function")
+    return "cache"
 
 
 def _add_remove(parser: argparse.ArgumentParser) -> str:

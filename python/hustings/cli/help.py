@@ -20,6 +20,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
             "up 3 --slurm --max-nodes 20 --time 4h --sbatch=--mem=8G",
         ],
         "down": ["down", "down --grace 2m", "down lab"],
+        "fetch": ["fetch", "fetch lab --into results-2"],
         "node": [
             "node --tasks app --data-dir state",
             "node --tasks app --listen 127.0.0.1:7401 --join 127.0.0.1:7400",
@@ -38,6 +39,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         "pause": ["pause app.square"],
         "resume": ["resume app.square"],
         "signal": [f"signal {_ID} approved true"],
+        "cache": ["cache", "cache clear app.fit"],
         "schedules": ["schedules", "schedules pause app.report"],
     },
     "Watch a cluster": {

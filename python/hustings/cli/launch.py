@@ -1,22 +1,25 @@
-"""``hustings up --ssh``, ``up --slurm``, and ``down`` for the clusters that they start."""
+"""``hustings up --ssh``, ``up --slurm``, and the commands for the clusters that they start."""
 
 from __future__ import annotations
 
 import argparse
 import json
+import os
+import re
 from typing import Any
 
 from .._launch import attachment
 from .._launch.node_options import check_words
 from .._launch.records import DEFAULT_NAME, STOPPING, Record
+from .._launch.reports import as_command
 from ..cluster import Cluster
 from ..config import Config
 from ..errors import ConfigError, WaitTimeoutError
 
 _LOCAL = ("allow_threads", "data_dir", "metrics", "http")
-_SSH = ("package", "python", "wheel", "ssh_option", "port")
-_SLURM = ("max_nodes", "time", "sbatch", "idle_timeout", "folder")
-_BOTH = ("name", "slots", "voters")
+_SSH = ("package", "requirements", "host_option", "python", "wheel", "ssh_option", "port")
+_SLURM = ("max_nodes", "time", "sbatch", "idle_timeout")
+_BOTH = ("name", "slots", "voters", "env", "setup", "folder")
 
 
 def check_options(arguments: argparse.Namespace) -> None:
@@ -34,6 +37,7 @@ def check_options(arguments: argparse.Namespace) -> None:
             raise ConfigError(f"{option} is no option for {how}")
 
 
+@as_command()
 def up(arguments: argparse.Namespace) -> int:
     """Start a cluster that outlives this command."""
     name = DEFAULT_NAME if arguments.name is None else arguments.name
@@ -43,6 +47,9 @@ def up(arguments: argparse.Namespace) -> int:
         "voters": arguments.voters,
         "slots": arguments.slots,
         "tasks": arguments.tasks,
+        "env": arguments.env,
+        "setup": arguments.setup,
+        "folder": arguments.folder,
         "config": Config(profile=arguments.profile),
         "timeout": arguments.timeout,
     }
@@ -79,6 +86,8 @@ def _ssh(arguments: argparse.Namespace, common: dict[str, Any]) -> Cluster:
     return Cluster.ssh(
         arguments.ssh,
         packages=arguments.package,
+        requirements=arguments.requirements,
+        host_options=_host_options(arguments.host_option),
         python=arguments.python,
         wheel=arguments.wheel,
         ssh_options=_words("--ssh-option", arguments.ssh_option),
@@ -87,16 +96,57 @@ def _ssh(arguments: argparse.Namespace, common: dict[str, Any]) -> Cluster:
     )
 
 
+def _host_options(texts: list[str]) -> dict[str, dict[str, Any]]:
+    hosts: dict[str, dict[str, Any]] = {}
+    for text in texts:
+        if not (found := re.fullmatch(r"([^=]+):(\w+)(?:\.([^=]+))?=(.*)", text, re.DOTALL)):
+            raise ConfigError("--host-option: give one such as b:slots=4 or b:resources.gpu=2")
+        host, name, key, value = found.groups()
+        own = hosts.setdefault(host, {})
+        if name in ("slots", "port", "resources") and re.fullmatch(r"\d+(\.\d+)?", value):
+            value = float(value) if "." in value else int(value)
+        if (name in ("env", "labels", "resources")) != bool(key):
+            raise ConfigError("--host-option: env, labels and resources take a key: b:env.SCALE=2")
+        if key:
+            own.setdefault(name, {})[key] = value
+        elif name in ("setup", "packages", "ssh_options"):
+            own.setdefault(name, []).extend(
+                _words(name, [value]) if name == "ssh_options" else [value]
+            )
+        else:
+            own[name] = value
+    return hosts
+
+
 def _slurm(arguments: argparse.Namespace, common: dict[str, Any]) -> Cluster:
     given = {name: getattr(arguments, name) for name in _SLURM} | {"min_nodes": arguments.n}
     given["sbatch"] = _words("--sbatch", arguments.sbatch)
-    return Cluster.slurm(**{name: x for name, x in given.items() if x is not None}, **common)
+    try:
+        return Cluster.slurm(**{name: x for name, x in given.items() if x is not None}, **common)
+    except TypeError as error:  # --time is no time
+        raise ConfigError(str(error)) from None
 
 
 def _words(option: str, texts: list[str]) -> list[str]:
     return [word for text in texts for word in check_words(option, text)]
 
 
+@as_command()
+def attach(timeout: float, name: str = DEFAULT_NAME) -> Cluster:
+    """Connect for a command."""
+    return Cluster.attach(name, ship_code=False, timeout=timeout)
+
+
+def fetch(name: str | None, into: str | None) -> list[str]:
+    """Copy the files of a cluster that runs or has ended, and return their paths."""
+    launcher = attachment.find_run(name)
+    try:
+        return [os.path.relpath(path) for path in launcher.fetch(into)]
+    finally:
+        launcher.detach()
+
+
+@as_command()
 def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str]]:
     """Stop the cluster of this name; without one, the default cluster and all abandoned ones.
 

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from .. import _core
 from ..cluster import Cluster
 from ..cluster.deployment import LaunchedDeployment
+from ..config import Config
 from ..errors import ConfigError, HustingsError
 from ..history.missing import describe_clusters, lack_of_voters
 from ..history.ordering import natural_order
@@ -163,7 +164,9 @@ def force_directory(arguments: Namespace) -> int:
         raise ConfigError("force-new-cluster: give DIR for a stopped voter, or else --connect")
     if not Path(arguments.data_dir).is_dir():
         raise ConfigError(f"{arguments.data_dir}: there is no such folder")
-    cluster, node, term, last, voters = _core.force_new_cluster(arguments.data_dir, given)
+    cluster, node, term, last, voters = _core.force_new_cluster(
+        arguments.data_dir, given, _is_shared()
+    )
     if arguments.json:
         names = [{"name": name, "address": address} for name, address in voters]
         told = {"cluster": cluster, "node": node, "term": term, "last_entry": last}
@@ -204,9 +207,13 @@ def backup(cluster: Cluster, arguments: Namespace) -> int:
     return 0
 
 
+def _is_shared() -> bool:
+    return bool(Config().limits.shared_data_dir)
+
+
 def restore(arguments: Namespace) -> int:
     """Make a data directory from a backup."""
-    summary = _core.restore(arguments.file, arguments.data_dir)
+    summary = _core.restore(arguments.file, arguments.data_dir, _is_shared())
     if arguments.json:
         print(json.dumps({"data_dir": arguments.data_dir, **summary}))
         return 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import math
 import os
@@ -19,13 +20,22 @@ from .. import _core
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._client import current, parent, selection
+from .._client.cache import initializer_key
 from .._client.current import current_cluster
 from .._client.current import has_opened_cluster as has_opened_cluster
 from .._client.option_types import CallOptions, Unpack
-from .._client.registry import check_modules, warn_of_undeclared
+from .._client.registry import check_modules, reporting_wait, warn_of_undeclared
 from .._client.stream import Stream
 from .._client.submission import BaseCluster, Submission
-from .._local.arguments import Position, check_data_dir, check_position, check_slots, cores
+from .._local.arguments import (
+    Position,
+    check_data_dir,
+    check_position,
+    check_slots,
+    cores,
+    local_limits,
+    share_cores,
+)
 from .._local.controller import FaultController, FaultMethods
 from .._local.nodes import (
     InProcessNode,
@@ -42,6 +52,7 @@ from .._local.resolver import AnyNode, resolve_member
 from .._local.runners import pack_initializer, runner_env, runner_settings
 from .._local.scoring import ScoreFn, check_score_fn
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
+from .._serialization import edits
 from .._serialization.portable import refuse_import
 from ..certs import check_folder
 from ..config import Config
@@ -70,6 +81,8 @@ from .shutdown import MAX_PRINTED as MAX_PRINTED
 from .shutdown import Shutdown, close_with_process
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from .._dashboard.server import LivePage
     from .._launch.attachment import Attachment
     from .._serialization.shipping.shipment import Shipment
@@ -122,6 +135,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._faults = self._deployment.faults
         self._shutdown = Shutdown(self, self._deployment, on_exit, close_timeout)
         self._local, self._fault_rows = local, self._events.fault_rows  # for dashboards
+        self._is_local = local is not None
         self._open = True
         self._entries = 0
         self._thread = threading.get_ident()
@@ -168,7 +182,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         ``name`` is given, clusters stay that are inside their ``with`` or belong to other threads.
 
         Voters: the largest odd number up to min(n, 5), the others are workers. The cores are shared
-        out: ``slots = max(1, cores // n)``. ``tasks``: modules that set an application up and hold
+        out, at least one slot for each node. ``tasks``: modules that set an application up and hold
         its tasks, or import them; nodes and runners import them first. ``positions``, ``labels``,
         ``resources`` and ``idle`` (also called ``loads``) are given per node, in a list or by name.
         ``idle`` and ``score_fn`` are as for :class:`Node`. ``config.faults`` makes the nodes fail
@@ -196,12 +210,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             config._warn_unused(has_score_fn=True)
         modules = check_modules(tasks)
         settings = runner_settings((config or Config()).resolved(), max_tasks_per_runner, memory)
-        each = max(1, cores() // count) if slots is None else check_slots(slots)
+        settings = local_limits(settings, shares_cores=slots is None)
+        shares = share_cores(count) if slots is None else [check_slots(slots)] * count
         prepared = runner_env(
             modules,
-            cores=cores() / (each * count),
+            cores=cores() / sum(shares),
             initializer=pack_initializer(initializer, initargs, with_script=True),
         )
+        prepared[edits.SINCE] = str(edits.accept())
         if not HAS_PROCESSES:
             prepared[LOCAL_ONLY] = "1"
         nodes: list[LocalNode] = []
@@ -209,7 +225,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             options: dict[str, Any] = {
                 "name": names[i],
                 "listen": "127.0.0.1:0",
-                "slots": each,
+                "slots": shares[i],
                 **places[i],
                 "tasks": modules,
                 "allow_pickle": True,
@@ -235,6 +251,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             on_exit=on_exit,
             data_dir=check_data_dir(data_dir),
         )
+        if data_dir is not None:
+            made._earlier_work = made._shutdown.report_earlier_work()
+        made._initializer_key = initializer_key(initializer, initargs)
         warn_of_undeclared(modules)
         if config is not None and config.faults is not None:
             made.fail_randomly(config.faults)
@@ -280,9 +299,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             raise ConfigError("files: nodes take them only with pickle; give allow_pickle=True")
         shipment = _shipment(files, ship_code, has_script=False) if allow_pickle else None
         try:
-            client = _core.Client(
-                addresses, allow_pickle=allow_pickle, timeout=timeout, tls=check_folder(tls)
-            )
+            with reporting_wait(addresses):
+                client = _core.Client(
+                    addresses, allow_pickle=allow_pickle, timeout=timeout, tls=check_folder(tls)
+                )
         except NoQuorumError as error:
             raise NoQuorumError(
                 f"{error}; does a node run there? Any will do, and several may be named"
@@ -299,6 +319,11 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         *,
         files: Sequence[str | os.PathLike[str]] = (),
         packages: Sequence[str] = (),
+        requirements: str | os.PathLike[str] | None = None,
+        env: Mapping[str, str] | Sequence[str] = (),
+        setup: Sequence[str] = (),
+        folder: str | os.PathLike[str] | None = None,
+        host_options: Mapping[str, Mapping[str, Any]] | None = None,
         name: str | None = None,
         keep: bool = False,
         python: str | None = None,
@@ -317,13 +342,18 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """Start a node on each host through the system's ``ssh``, and connect to them.
 
         The cluster ends as a :meth:`local` one does, unless it is kept. If one of this name runs
-        already, its missing nodes are started again. ``slots``, ``tasks``, ``labels``,
-        ``resources`` and ``config`` are as for :class:`Node`, and hold for all nodes.
+        already, its missing nodes are started again, and further hosts become workers. ``slots``,
+        ``tasks``, ``labels``, ``resources`` and ``config`` are as for :class:`Node`.
 
         Args:
             hosts: Names as ``ssh`` takes them. Each host needs this version of Python.
             files: Data files and folders that travel with the tasks, as for :meth:`connect`.
             packages: Requirements or local wheels that uv or pip installs on each host.
+            requirements: A requirements file, which is installed with them.
+            env: Variables for the nodes, or the names of this script's that they get.
+            setup: Shell commands that run on each host first, such as ``["module load gcc"]``.
+            folder: Where each host keeps data, logs and the copies of ``files``.
+            host_options: Other options for some hosts, such as ``{"b": {"slots": 4}}``.
             name: For :meth:`attach` and ``hustings down``; ``"default"`` for a kept cluster.
             keep: The cluster outlives this script, until :meth:`shutdown` or ``hustings down``.
             python: The interpreter on the hosts; by default it is searched for.
@@ -340,16 +370,21 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             timeout: For each answer of a host, and until all nodes have joined.
 
         Raises:
-            LaunchError: Hosts cannot be used; it names each with its reason.
+            LaunchError: Hosts of voters cannot be used; it names each with its reason.
             WaitTimeoutError: Nodes did not join in time.
         """
         require_processes("Cluster.ssh", _CONNECT_INSTEAD)
-        from .._launch import node_options, ssh
+        from .._launch import node_options, ssh_plan
 
-        plan = ssh.make_plan(
+        plan = ssh_plan.make_plan(
             hosts,
             voters=voters,
             packages=packages,
+            requirements_file=requirements,
+            env=env,
+            setup=setup,
+            folder=folder,
+            host_options=host_options,
             python=python,
             wheel=wheel,
             ssh_options=ssh_options,
@@ -366,6 +401,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         *,
         time: Duration = "1h",
         sbatch: Sequence[str] = (),
+        env: Mapping[str, str] | Sequence[str] = (),
+        setup: Sequence[str] = (),
         idle_timeout: Duration = "5m",
         folder: str | os.PathLike[str] | None = None,
         name: str | None = None,
@@ -387,8 +424,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         Args:
             min_nodes: Jobs that always run or are queued.
             max_nodes: Jobs that may run while tasks wait; by default ``min_nodes``.
-            time: The time limit of each job.
+            time: The time limit of each job, such as ``"4h"`` or ``"1-12:00:00"``.
             sbatch: More words for the command line of ``sbatch``, such as ``["--mem=8G"]``.
+            env: Variables that jobs get besides this script's.
+            setup: Shell commands that each job runs first, such as ``["module load gcc"]``.
             idle_timeout: A node beyond ``min_nodes`` ends after so long without a task.
             folder: Where voters keep their data, on a file system that all nodes share; by default
                 below the home folder.
@@ -408,15 +447,17 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             WaitTimeoutError: No job ran in time.
         """
         require_processes("Cluster.slurm", _CONNECT_INSTEAD)
-        from .._launch import node_options, slurm
+        from .._launch import node_options, slurm_plan
 
-        plan = slurm.make_plan(
+        plan = slurm_plan.make_plan(
             min_nodes=min_nodes,
             max_nodes=max_nodes,
             voters=voters,
             time_limit=time,
             idle_timeout=idle_timeout,
             sbatch=sbatch,
+            env=env,
+            setup=setup,
             folder=folder,
             nodes=node_options.pack(slots, tasks, labels, resources, config),
         )
@@ -449,6 +490,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             launched.client, f"{name}-{uuid.uuid4().hex[:8]}", allow_pickle=True, launched=launched
         )
         made._shipping = shipment
+        shipment.has_shared_files = launched.launcher.has_shared_files
         return made
 
     @classmethod
@@ -471,7 +513,24 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         launched = attachment.launch(kind, plan, name, keep=bool(keep), timeout=timeout)
         made = cls(launched.client, own_name, allow_pickle=True, launched=launched)
         made._shipping = shipment
+        shipment.has_shared_files = launched.launcher.has_shared_files
         return made
+
+    def fetch(self, into: str | os.PathLike[str] | None = None) -> list[Path]:
+        """Copy the files that tasks have written on SSH hosts, also after the cluster has ended.
+
+        They get the same paths below this script's folder, or below ``into``. A file of yours is
+        never replaced: the copy is put beside it, with a warning. Returns the paths of the copies;
+        none where tasks write to this machine's files anyway.
+
+        Raises:
+            LaunchError: Some files could not be copied. All others were.
+        """
+        if isinstance(self._deployment, LaunchedDeployment):
+            return self._deployment.attachment.fetch(into)
+        if not self._is_local:
+            raise ConfigError("fetch: only for clusters of Cluster.local, ssh, slurm and attach")
+        return []
 
     def shutdown(self, grace: Duration = 10.0) -> None:
         """End a cluster of :meth:`ssh` or :meth:`slurm`, also a kept one, and close it.
@@ -594,8 +653,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         key: str | None = None,
     ) -> list[dict[str, Any]]:
         """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
-        ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error``, ``waits_for`` and
-        ``is_cleanup``. ``state="quarantined"`` lists those whose nodes or runners died too often.
+        ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error``, ``waits_for``,
+        ``is_cleanup`` and ``cached_code`` (a hash, for cached calls that an edit would cancel).
+        ``state="quarantined"`` lists those whose nodes or runners died too often.
         ``name`` selects those of a function (``app.mail`` or ``mail``), ``key`` those with that
         key; of finished tasks, only failed ones keep their key.
 
@@ -637,6 +697,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         only, timeout = selection.check_filter(name, key), _seconds(timeout)
         if not any(only):
             raise ConfigError("cancel_all: give name= or key=")
+        if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
+            cancel = functools.partial(self.cancel_all, name=name, key=key, kill=kill)
+            return list(workflow.once("cancel_all", "cancel_all", cancel, only=only, kill=kill))
         # Tasks of this client that are still on their way count too.
         self._client.await_answers(timeout)
         done = selection.cancel_selected(self._client, only, kill, timeout)
@@ -863,6 +926,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._check_open()
         if self._shipping is not None:
             self._shipping.read_again()
+        edits.accept()
+        if "_project_code" in vars(self):
+            self._project_code.sources.read_again()
         living = [member for member in self.members() if member.alive]
         return sum(self._client.restart_runners(member.address) for member in living)
 
@@ -955,7 +1021,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def close(self, timeout: Duration | None = None) -> None:
         """Disconnects, once everything submitted is accepted; the tasks go on. A local cluster
-        ends at once, with what it had not finished. Safe to call twice, and from any thread.
+        ends at once, and says how many tasks were unfinished. Safe to call twice, and from any
+        thread.
 
         Args:
             timeout: Seconds to wait for acceptance; ``None``: the ``close_timeout`` of
@@ -965,7 +1032,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             UnacceptedError: Tasks were not accepted in time, or were refused and the script has not
                 read their futures; see its ``task_ids``. The connection is closed all the same.
         """
-        self._shutdown.close(None if timeout is None else _seconds(timeout))
+        self._shutdown.close(None if timeout is None else _seconds(timeout), reports=True)
 
     def __enter__(self) -> Cluster:
         self._check_open()

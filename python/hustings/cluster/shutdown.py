@@ -6,15 +6,19 @@ import atexit
 import contextlib
 import math
 import os
+import re
 import sys
 import threading
 import time
 import uuid
 import weakref
 from collections import Counter
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .._client import current
+from .._client.callbacks import after_callbacks
+from .._client.earlier_work import EarlierWork
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._client.stream import Stream
 from ..errors import HustingsError, UnacceptedError
@@ -28,6 +32,8 @@ MAX_PRINTED = 10_000
 _POLL_S = 0.02
 _BATCH = 1_000
 _MAX_LISTED = 100_000
+_STEP_RETRY = re.compile(r"it waits another \S+ s for retry ")
+"""See ``core/scheduler/suspension.rs``."""
 _LAST_LOOK_S = 1.0
 """Timeout of each request for the last state."""
 _PATIENCE_S = 3.0
@@ -50,6 +56,8 @@ class Shutdown:
         self._on_exit, self._close_timeout = on_exit, close_timeout
         self._closing = threading.RLock()
         self._is_script_over = False
+        self.cleanups: list[Callable[[], None]] = []
+        """Called when the nodes have ended."""
         self.last_status: dict[str, Any] | None = None
         self.kept_tasks: KeptTasks | None = None
         """This and ``last_status`` are read just before the cluster's own nodes end."""
@@ -63,8 +71,11 @@ class Shutdown:
     def _notify(self, text: str) -> None:
         _say(f"cluster {self._cluster.name!r} {text}")
 
-    def close(self, timeout: float | None = None, *, cancel: bool = False) -> None:
-        """Close the client and the deployment, once. ``cancel``: cancel the open futures."""
+    def close(
+        self, timeout: float | None = None, *, cancel: bool = False, reports: bool = False
+    ) -> None:
+        """Close the client and the deployment, once. ``cancel``: cancel the open futures.
+        ``reports``: say if unfinished tasks end with the nodes."""
         if self._cluster._pid != os.getpid():
             return
         with self._closing:
@@ -78,6 +89,8 @@ class Shutdown:
             try:
                 if self._deployment.owns_nodes:
                     self.keep_last_state()
+                    if reports and self._on_exit != "cancel":
+                        self._report("by close()", self._count_last(), "dropped")
                 else:
                     self._flush_last(self._close_timeout if timeout is None else timeout)
             finally:
@@ -85,6 +98,15 @@ class Shutdown:
                     self._client.close(cancel)
                 finally:
                     self._deployment.close()
+                    while self.cleanups:
+                        self.cleanups.pop()()
+
+    def _count_last(self) -> int:
+        """Count the unfinished tasks in the last status."""
+        status = self.last_status
+        if status is None or not status["leader_ready"]:
+            return 0
+        return int(status["counters"]["pending"] + status["counters"]["assigned"])
 
     def keep_last_state(self) -> None:
         """Read what a script may want to see after the nodes have ended."""
@@ -112,9 +134,26 @@ class Shutdown:
 
     def leave(self, error: BaseException | None) -> None:
         """Handle the end of a ``with`` block, which raised ``error`` if that is given."""
+        waits = self._on_exit != "cancel" and not isinstance(error, KeyboardInterrupt)
+        self._leave(error, waits)
+        if waits:
+            # Closing has settled the futures that were left.
+            self._wait_callbacks(self._close_timeout)
+
+    def _wait_callbacks(self, limit_s: float) -> None:
+        """Wait until the callbacks of the futures that are done by now have returned."""
+        passed, began, patience = after_callbacks(), time.monotonic(), _PATIENCE_S
+        while not passed.wait(_POLL_S) and (waited := time.monotonic() - began) < limit_s:
+            if waited > patience:
+                self._notify("waits for done callbacks. Ctrl-C ends the wait")
+                patience *= 2
+
+    def _leave(self, error: BaseException | None, waits: bool) -> None:
         if not self._deployment.owns_nodes:
             try:
-                self._cluster.close()
+                with contextlib.closing(self._cluster):
+                    if waits:
+                        self._wait_callbacks(self._close_timeout)  # they may submit
             except UnacceptedError as rest:
                 if error is None:
                     raise
@@ -139,22 +178,52 @@ class Shutdown:
     def end(self, why: str) -> None:
         """Close at once. If ``why`` is not empty, print it with the number of unfinished tasks."""
         if why and self._cluster._open and self._cluster._pid == os.getpid():
-            # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
-            streamed = sum(not future.done() for future in self._cluster._streamed)
-            left = max(self._unfinished(delayed=True) or 0, self._client.pending()) - streamed
-            # A disk keeps only what the cluster has accepted.
-            unsent = 0 if self._data_dir is None else self._client.unanswered()
-            fate = "cancelled" if self._data_dir is None else f"kept in {self._data_dir}"
-            told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
-            told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
-            if told:
-                self._notify(f"ends ({why}): {'; '.join(told)}")
+            self._report(why, None, "cancelled")
         self.close(cancel=bool(why) and self._data_dir is None)
 
+    def _report(self, why: str, unfinished: int | None, fate: str) -> None:
+        """Print what becomes of the unfinished tasks; ``None``: ask the cluster how many."""
+        # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
+        streamed = sum(not future._is_done() for future in self._cluster._streamed)
+        if unfinished is None:
+            unfinished = self._unfinished(delayed=True) or 0
+        left = max(unfinished, self._client.pending()) - streamed
+        # A disk keeps only what the cluster has accepted.
+        unsent = 0 if self._data_dir is None else self._client.unanswered()
+        fate = fate if self._data_dir is None else f"kept in {self._data_dir}"
+        told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
+        told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
+        if told:
+            self._notify(f"ends ({why}): {'; '.join(told)}")
+
+    def report_earlier_work(self) -> EarlierWork | None:
+        """Print the unfinished tasks that an earlier run has left, if a leader lists them."""
+        try:
+            self._client.wait_leader(_PATIENCE_S)
+            found = EarlierWork(self._client, _say)
+        except HustingsError:
+            return None
+        if text := found.describe(str(self._data_dir)):
+            self._notify(text)
+        return found
+
     def finish(self, limit_s: float = math.inf) -> str:
-        """Wait for all tasks but the delayed ones. Return the reason if the wait ends early."""
+        """Wait for all tasks but the delayed ones, and for their done callbacks. Return the reason
+        if the wait ends early."""
         self._faults.repair()
-        began, patience = time.monotonic(), _PATIENCE_S
+        began, cluster = time.monotonic(), self._cluster
+        while True:
+            cluster._has_submitted = False
+            if reason := self._finish_tasks(began, limit_s):
+                return reason
+            self._wait_callbacks(began + limit_s - time.monotonic())
+            if not (cluster._open and cluster._has_submitted):
+                return ""
+            if time.monotonic() - began >= limit_s:
+                return f"after {limit_s:g} s"
+
+    def _finish_tasks(self, began: float, limit_s: float) -> str:
+        patience = time.monotonic() - began + _PATIENCE_S
         untouched: dict[Stream[Any], tuple[int, float]] = {}
         while self._cluster._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
             now = time.monotonic()
@@ -216,10 +285,12 @@ class Shutdown:
         if there were any: their cleanups may have to run."""
         with contextlib.suppress(HustingsError):
             if self._data_dir is None and (later := self._cluster.metrics()["delayed"]):
-                ids = [
-                    uuid.UUID(x["task_id"]).bytes
-                    for x in self._cluster.tasks("pending", _MAX_LISTED)
-                ]
+                rows = self._cluster.tasks("pending", _MAX_LISTED)
+                # The retry of a step is waited for, like that of a task. It may just have begun.
+                retries = any(_STEP_RETRY.match(x["waits_for"] or "") for x in rows)
+                if retries or self._unfinished():
+                    return True
+                ids = [uuid.UUID(x["task_id"]).bytes for x in rows]
                 for start in range(0, len(ids), _BATCH):
                     self._client.cancel(ids[start : start + _BATCH])
                 self._notify(f"ends: {later} tasks delayed until later are cancelled")

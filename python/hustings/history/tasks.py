@@ -35,8 +35,8 @@ class Explanation:
     ``"out_of_reach"`` (only nodes beyond the leader's reach could take it), ``"infeasible"`` (no
     member offers what it needs), ``"no_node"`` (none can take it), ``"no_quorum"``, ``"sending"``
     (not yet at the cluster), ``"store_full"`` (its result waits for room among the large values),
-    ``"sleeping"``, ``"waiting"`` (for a signal), ``"paused"`` (its function is), ``"rejected"`` or
-    ``"unknown"``."""
+    ``"sleeping"``, ``"waiting"`` (for a signal or a child), ``"paused"`` (its function is, or its
+    replay differs), ``"rejected"`` or ``"unknown"``."""
     sentence: str
     """The answer in words."""
     facts: Mapping[str, float | str] = field(default_factory=dict)
@@ -55,8 +55,10 @@ class TaskEvent:
     kind: str
     """``"accepted"``, ``"assigned"``, ``"stolen"``, ``"copied"`` (beside an attempt that takes too
     long), ``"failed"``, ``"timed_out"``, ``"crashed"``,
-    ``"handed_back"``, ``"node_lost"``, ``"replaced"``; last of all ``"succeeded"``, ``"failed"``,
-    ``"cancelled"``, ``"expired"`` or ``"quarantined"``."""
+    ``"handed_back"``, ``"node_lost"``, ``"replaced"``, ``"cached"`` (it got the outcome of an
+    equal call), ``"suspended"``, ``"paused"``, ``"matched_by_position"``, ``"signals_dropped"``;
+    last of all ``"succeeded"``, ``"failed"``, ``"cancelled"``, ``"expired"``
+    or ``"quarantined"``."""
     node: str | None = None
     """The name of the node, or its id if it is gone; ``None`` for nobody."""
     attempt: int = 0

@@ -20,7 +20,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from .._client.current import current_cluster
 from .._runner import running
-from .._runner.journal.attempt import Suspended
+from .._runner.journal.storage import Suspended
 from .._runner.limits import here
 from .._runner.nested import find_cluster
 from ..context import get_context

@@ -57,7 +57,9 @@ impl Digest {
         if task.call_digest.is_empty() {
             return Digest(payload_digest(task));
         }
-        Digest(xxh3_128_with_seed(&task.call_digest, xxh3_64(task.function_name.as_bytes())))
+        let call =
+            if task.value_digest.is_empty() { &task.call_digest } else { &task.value_digest };
+        Digest(xxh3_128_with_seed(call, xxh3_64(task.function_name.as_bytes())))
     }
 
     pub(super) fn matches(self, task: &TaskSpec) -> bool {

@@ -69,9 +69,14 @@ impl<F> Downloads<F> {
         futures.into_iter().map(|future| Effect::Settle(future, settled.clone())).collect()
     }
 
-    fn release(&mut self, task: TaskId) {
+    /// True while the result of this task is being downloaded.
+    pub(super) fn has(&self, task: TaskId) -> bool {
         let next = self.open.range(DownloadId { task, number: 0 }..).next();
-        if next.is_none_or(|(id, _)| id.task != task) {
+        next.is_some_and(|(id, _)| id.task == task)
+    }
+
+    fn release(&mut self, task: TaskId) {
+        if !self.has(task) {
             self.ended.push(task);
         }
     }

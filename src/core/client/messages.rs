@@ -18,6 +18,8 @@ pub trait Future: Sized {
     fn new(task: TaskId, is_own: bool) -> Self;
     /// True if a callback or a queue waits for it.
     fn is_watched(&self) -> bool;
+    /// True if the program has begun to wait for it in any way, also by polling.
+    fn is_awaited(&self) -> bool;
 }
 
 /// The values and futures that a task refers to. They are kept until the task is accepted.
@@ -43,6 +45,8 @@ pub enum Event {
     },
     /// A node has reported the cluster's `limits.payload_bytes`.
     PayloadLimit(usize),
+    /// A node has reported whether the cluster wants to know which outcomes have arrived.
+    WantsReceipts(bool),
     Answers(SubmitResponse),
     Outcomes(OutcomesResponse),
     TimerFired,
@@ -62,6 +66,8 @@ pub enum Event {
     },
     /// The program has read the outcomes of these tasks.
     Read(Vec<TaskId>),
+    /// The program has used the large results of these tasks, and cannot ask for them again.
+    Dropped(Vec<TaskId>),
     /// The cluster has confirmed that these tasks are cancelled.
     Cancelled(Vec<TaskId>),
     /// No more tasks are taken; queued ones are still sent.
@@ -81,6 +87,8 @@ pub enum Effect<F> {
         joined: Option<TaskId>,
     },
     Progress(Arc<F>, Progress),
+    /// Warn the program: when it reads this future, or else now.
+    Warn(Option<Arc<F>>, String),
     Settle(Arc<F>, Settled),
     /// Settles the future of a task that was never accepted.
     Refuse(Arc<F>, Settled),

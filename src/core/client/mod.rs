@@ -19,6 +19,7 @@
 mod backoff;
 mod checks;
 mod connection;
+mod diagnoses;
 mod downloads;
 mod functions;
 mod inputs;
@@ -46,6 +47,7 @@ use crate::rng::SeededRng;
 use crate::task::id_bytes;
 use bytes::Bytes;
 use connection::Connection;
+use diagnoses::Warnings;
 use downloads::Downloads;
 use monitor::Monitor;
 use outcomes::Acknowledgements;
@@ -61,6 +63,14 @@ pub struct Session<F: Future> {
     connection: Connection,
     downloads: Downloads<F>,
     acknowledgements: Acknowledgements,
+    /// `None` unless the cluster wants to know which outcomes have arrived.
+    receipts: Option<Acknowledgements>,
+    dropped: Vec<TaskId>,
+    /// A task has reserved its outcome, and the end of the session has not been sent.
+    has_reservations: bool,
+    /// The end of the session is never sent, so that its reservations outlast it.
+    keeps_unread: bool,
+    warnings: Warnings,
     /// Maximum size of arguments in bytes that the cluster accepts; 0 if unknown.
     payload_limit: usize,
     is_closing: bool,
@@ -77,6 +87,11 @@ impl<F: Future> Session<F> {
             connection: Connection::default(),
             downloads: Downloads::new(),
             acknowledgements: Acknowledgements::default(),
+            receipts: None,
+            dropped: Vec::new(),
+            has_reservations: false,
+            keeps_unread: false,
+            warnings: Warnings::default(),
             payload_limit: 0,
             is_closing: false,
             reconnects: Backoff::default(),
@@ -85,11 +100,19 @@ impl<F: Future> Session<F> {
         }
     }
 
+    /// Lets the cluster keep unread outcomes after this client has closed.
+    pub fn keep_unread(&mut self) {
+        self.keeps_unread = true;
+    }
+
     pub fn handle(&mut self, now: MonotonicTime, event: Event) {
         match event {
             Event::Connected { is_in_task } => self.on_connected(Monitor::new(now, is_in_task)),
             Event::Disconnected { has_successor } => self.on_disconnected(has_successor),
             Event::PayloadLimit(bytes) => self.payload_limit = bytes,
+            Event::WantsReceipts(wants) => {
+                self.receipts = wants.then(|| self.receipts.take().unwrap_or_default());
+            }
             Event::Answers(answers) => {
                 self.on_message();
                 self.on_answers(answers);
@@ -113,9 +136,11 @@ impl<F: Future> Session<F> {
             }
             Event::Uploaded { task, result } => self.on_uploaded(task, result),
             Event::Downloaded { id, content } => {
+                self.on_received(id.task);
                 self.output.extend(self.downloads.finish(id, content));
             }
             Event::Read(tasks) => self.acknowledgements.add(tasks),
+            Event::Dropped(tasks) => self.dropped.extend(tasks),
             Event::Cancelled(tasks) => self.on_cancelled(tasks),
             Event::Closing => self.is_closing = true,
             Event::Closed { with_cluster } => self.on_closed(with_cluster),
@@ -160,6 +185,7 @@ impl<F: Future> Session<F> {
             return Ok(Submitted::Full(Box::new(task)));
         }
         self.connection.queue.push_back(id);
+        self.has_reservations |= task.reserves_outcome;
         Ok(Submitted::Queued(self.table.insert(id, Some(Box::new(task)), attachments.take())))
     }
 
@@ -255,6 +281,7 @@ impl<F: Future> Session<F> {
         self.connection =
             Connection { queue, follow, has_old_stream, monitor, ..Default::default() };
         self.acknowledgements.repeat();
+        self.receipts.iter_mut().for_each(Acknowledgements::repeat);
     }
 
     fn on_disconnected(&mut self, has_successor: bool) {

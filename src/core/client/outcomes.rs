@@ -49,8 +49,23 @@ impl<F: Future> Session<F> {
 
     /// True if there is a message for the Outcomes stream.
     pub fn has_ids(&self) -> bool {
-        let lists = [&self.connection.follow, &self.acknowledgements.unsent, &self.downloads.ended];
+        let lists = [
+            &self.connection.follow,
+            &self.acknowledgements.unsent,
+            &self.downloads.ended,
+            &self.dropped,
+        ];
         lists.iter().any(|list| !list.is_empty())
+            || self.receipts.as_ref().is_some_and(|receipts| !receipts.unsent.is_empty())
+            || self.may_end()
+    }
+
+    /// A task that is accepted after the end of its session would reserve its outcome again.
+    fn may_end(&self) -> bool {
+        self.is_closing
+            && self.has_reservations
+            && !self.keeps_unread
+            && self.unanswered().len() == 0
     }
 
     /// The next message for the Outcomes stream.
@@ -61,11 +76,17 @@ impl<F: Future> Session<F> {
             acknowledge: wire::ids_bytes(&self.acknowledgements.take()),
             confirms_downloads: false,
             downloaded: wire::ids_bytes(&take_batch(&mut self.downloads.ended)),
+            received: wire::ids_bytes(
+                &self.receipts.as_mut().map(Acknowledgements::take).unwrap_or_default(),
+            ),
+            dropped: wire::ids_bytes(&take_batch(&mut self.dropped)),
+            ends_session: self.may_end() && std::mem::take(&mut self.has_reservations),
         })
     }
 
     pub(super) fn on_outcomes(&mut self, message: OutcomesResponse) {
         self.connection.has_old_stream = false;
+        message.diagnoses.into_iter().for_each(|diagnosis| self.on_diagnosis(diagnosis));
         message.outcomes.into_iter().for_each(|outcome| self.on_outcome(outcome));
         for progress in message.progress {
             let Some(id) = TaskId::from_bytes(&progress.task_id) else { continue };
@@ -90,14 +111,25 @@ impl<F: Future> Session<F> {
         let settled = Settled::Outcome { outcome, attempts, node, output };
         let futures = self.finish(id).into_iter().map(|entry| entry.future);
         let Some(blob) = blob else {
+            self.on_received(id);
             return self
                 .output
                 .extend(futures.map(|future| Effect::Settle(future, settled.clone())));
         };
         // The result of a future that the program has dropped is not downloaded.
         let wanted = futures.filter(|future| Arc::strong_count(future) > 1 || future.is_watched());
-        let download = self.downloads.start(id, settled, wanted.collect());
-        self.output.extend(download.map(|id| Effect::Download(id, blob)));
+        match self.downloads.start(id, settled, wanted.collect()) {
+            Some(download) => self.output.push_back(Effect::Download(download, blob)),
+            None if self.downloads.has(id) => {}
+            None => self.on_received(id),
+        }
+    }
+
+    /// The client has all of this outcome that it wants.
+    pub(super) fn on_received(&mut self, id: TaskId) {
+        if let Some(receipts) = &mut self.receipts {
+            receipts.unsent.push(id);
+        }
     }
 
     fn on_unknown(&mut self, id: TaskId) {
@@ -127,7 +159,7 @@ impl<F: Future> Session<F> {
     }
 
     /// Removes a task that has ended, and those that joined it.
-    fn finish(&mut self, id: TaskId) -> Vec<Entry<F>> {
+    pub(super) fn finish(&mut self, id: TaskId) -> Vec<Entry<F>> {
         let entries = self.table.remove_with_joined(id);
         if entries.iter().any(|entry| entry.stage == Stage::Sent) {
             self.connection.overtaken.insert(id);

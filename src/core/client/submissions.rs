@@ -186,6 +186,7 @@ fn size_of(task: &TaskSpec) -> usize {
         + task.function_name.len()
         + inputs.map(|value| value.map_or(32, |value| value.body.len() + 96)).sum::<usize>()
         + task.plain_function_hash.len()
+        + task.cache.as_ref().map_or(0, |call| call.modules.len() + 24)
         + (task.shared.len() + usize::from(task.bundle.is_some())) * 48
         + 64
 }

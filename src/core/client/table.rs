@@ -125,6 +125,11 @@ impl<F: Future> Table<F> {
         joined.chain([id]).filter_map(|id| self.get(id))
     }
 
+    /// The `count` entries with the lowest ids, and as many with the highest.
+    pub(super) fn ends(&self, count: usize) -> impl Iterator<Item = &Entry<F>> {
+        self.entries.values().take(count).chain(self.entries.values().rev().take(count))
+    }
+
     /// Adds a task to send, or without `task` one to follow.
     pub(super) fn insert(
         &mut self,

@@ -17,6 +17,10 @@ impl Future for Plain {
         Plain
     }
 
+    fn is_awaited(&self) -> bool {
+        true
+    }
+
     fn is_watched(&self) -> bool {
         false
     }
@@ -159,4 +163,28 @@ fn a_silent_node_is_probed_at_growing_intervals_and_left_after_three_misses() {
         }
     }
     assert_eq!(probes, [(100, false), (300, false), (700, true)]);
+}
+
+#[test]
+fn a_session_ends_only_after_its_last_task_is_answered() {
+    let mut session = connected();
+    let task = TaskSpec { function_name: "f".into(), reserves_outcome: true, ..Default::default() };
+    session.submit(task, TaskName::Given(ID), &mut None).unwrap();
+    session.flush_tasks();
+    step(&mut session, START, Event::Closing);
+    assert!(session.flush_ids().is_none());
+    step(&mut session, START, accepted(ID));
+    assert!(session.flush_ids().unwrap().ends_session);
+}
+
+#[test]
+fn a_session_that_keeps_unread_outcomes_never_ends() {
+    let mut session = connected();
+    session.keep_unread();
+    let task = TaskSpec { function_name: "f".into(), reserves_outcome: true, ..Default::default() };
+    session.submit(task, TaskName::Given(ID), &mut None).unwrap();
+    session.flush_tasks();
+    step(&mut session, START, accepted(ID));
+    step(&mut session, START, Event::Closing);
+    assert!(session.flush_ids().is_none_or(|ids| !ids.ends_session));
 }

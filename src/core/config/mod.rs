@@ -141,6 +141,18 @@ pub struct Limits {
     /// Bytes of the kept outcomes, large results included.
     pub outcome_bytes: u64,
     pub outcome_ttl: Duration,
+    /// See [`Limits::expires_by_time`].
+    pub fixed_ttl: bool,
+    /// Something else than a lock ensures that only one process uses the data directory.
+    pub shared_data_dir: bool,
+    /// How long an unread outcome is kept for a client that has not closed.
+    pub unread_ttl: Duration,
+    /// Bytes of large results that their clients cannot use any more; 0: they are kept like others.
+    pub dropped_bytes: u64,
+    /// Bytes of the results of cached calls.
+    pub cache_bytes: u64,
+    /// Cores of the one machine that all nodes share; 0: they do not share one.
+    pub shared_cores: u32,
     /// How old a task's id may be when the task is submitted, and how long the id is remembered.
     pub id_memory: Duration,
     /// Number of remembered ids of finished tasks.
@@ -190,7 +202,7 @@ pub struct Limits {
     pub task_output_bytes: u64,
     /// Items of one generator that a node holds until they are read.
     pub stream_items: u64,
-    /// Bytes of these items, and so also of the largest item. At most half of `message_bytes` is used.
+    /// Bytes of these items; a larger one travels in pieces. At most half of `message_bytes` is used.
     pub stream_bytes: u64,
     /// How long a generator waits for a sign of its reader.
     pub stream_idle: Duration,
@@ -254,6 +266,13 @@ impl Default for Config {
     }
 }
 
+impl Limits {
+    /// True if the user has chosen `outcome_ttl`. Then it holds for each outcome that has reached its client.
+    pub fn expires_by_time(&self) -> bool {
+        self.fixed_ttl || self.outcome_ttl != Limits::default().outcome_ttl
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Limits {
@@ -268,6 +287,12 @@ impl Default for Limits {
             outcomes: 1_000_000,
             outcome_bytes: 4 << 30,
             outcome_ttl: Duration::from_secs(15 * 60),
+            fixed_ttl: false,
+            shared_data_dir: false,
+            unread_ttl: Duration::from_secs(7 * 24 * 3600),
+            dropped_bytes: 0,
+            cache_bytes: 8 << 30,
+            shared_cores: 0,
             id_memory: Duration::from_secs(24 * 3600),
             remembered_ids: 2_000_000,
             failures: 10_000,

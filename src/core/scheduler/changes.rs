@@ -1,6 +1,7 @@
 //! What the leader does after an entry is committed. The log has already decided; this code only follows.
 
 use super::Scheduler;
+use super::diagnoses::other_call;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason, ToClient, ToWorker};
@@ -24,10 +25,13 @@ impl Scheduler {
     ) {
         match change {
             Change::Submitted { spec } => self.on_accepted(now, state, &spec, out),
-            Change::Joined { session, task, asked, existing, bytes } => {
+            Change::Joined { session, task, asked, existing, bytes, difference } => {
                 self.proposals.end_submission(session, bytes);
                 if existing != task {
                     self.withdraw(task);
+                }
+                if let Some(difference) = difference {
+                    out.tell_client(session, other_call(asked, difference));
                 }
                 self.on_joined(state, session, asked, existing, out);
             }
@@ -55,8 +59,11 @@ impl Scheduler {
                     self.enqueue_when_ready(now, task, live);
                 }
             }
+            Change::Progressed { task, progress } => self.on_progress(state, task, progress, out),
+            Change::GraceEnded { task, node } => out.tell_worker(node, ToWorker::Kill(vec![task])),
+            Change::HoldsInput { task } => self.prefer_inputs_of(state, task),
             Change::Finished { finished, session, from, token, loser } => {
-                self.on_finished(&finished, session, from, token, out);
+                self.on_finished(state, &finished, session, from, token, out);
                 out.effects.extend(failure_record(state, &finished).map(Effect::Record));
                 self.end_loser(finished.task, loser, out);
             }
@@ -135,6 +142,9 @@ impl Scheduler {
             if live.holder.is_none() {
                 self.enqueue_when_ready(now, task, live);
             }
+        }
+        if spec.has_large_inputs() {
+            self.prefer_inputs_of(state, task);
         }
         let answer = match spec.asked_as() {
             asked if asked == task => ToClient::Accepted(vec![task]),

@@ -4,13 +4,15 @@ use super::Scheduler;
 use super::limited::Lot;
 use super::pending_tasks::Place;
 use super::survey::{Survey, lacking, unknown};
+use super::suspension::suspension;
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
+use crate::messages::Progress;
 use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
 use crate::state::command::Outcome;
 use crate::state::history::{StepKind, TaskHistory};
-use crate::state::journal::entry::{EntryState, Key, NEVER_MS};
+use crate::state::journal::entry::Key;
 use crate::state::limits::Gate;
 use crate::state::retention::Done;
 use crate::values::table::Use;
@@ -19,16 +21,13 @@ use crate::values::table::Use;
 const MAX_COUNTED: usize = 10_000;
 /// Tasks that are named if another one waits for them.
 const MAX_PARENTS: usize = 5;
-/// Signals that are named if a task waits for them.
-const MAX_SIGNALS: usize = 5;
-
 /// Nodes that are named because they failed to load a function.
 const MAX_FAILURES: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Explanation {
     /// One of `finished`, `running`, `assigned`, `proposed`, `delayed`, `sleeping`, `waiting`, `blocked`, `limited`,
-    /// `infeasible`, `out_of_reach`, `no_node`, `full`, `store_full`, `queued` and `unknown`.
+    /// `infeasible`, `out_of_reach`, `no_node`, `full`, `store_full`, `queued`, `paused` and `unknown`.
     pub kind: &'static str,
     /// The explanation for people.
     pub sentence: String,
@@ -38,6 +37,7 @@ pub struct Explanation {
     pub history: Vec<Told>,
     /// Number of steps left out of `history`.
     pub skipped: u32,
+    pub progress: Option<Progress>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -68,10 +68,11 @@ pub fn explain(
 ) -> Explanation {
     let ask = Question { leader, state, now };
     if let Some(live) = state.live().get(&task) {
-        let mut answer = match live.holder {
-            Some(holder) => ask.held(task, live, holder),
-            None => ask.waiting(task, live),
-        };
+        let mut answer =
+            suspension(state, live, leader.log_ms(now)).unwrap_or_else(|| match live.holder {
+                Some(holder) => ask.held(task, live, holder),
+                None => ask.waiting(task, live),
+            });
         let entries = state.journal_of(&live.spec).map(|journal| journal.entries_from(Key(0)));
         let steps: Vec<_> = entries.into_iter().flatten().filter(|e| e.state.is_step()).collect();
         if let Some(last) = steps.iter().max_by_key(|step| (step.order, step.key)) {
@@ -83,11 +84,12 @@ pub fn explain(
         if let Some(cancelled) = live.spec.lineage().cancelled {
             answer.sentence += &format!("; it is the cleanup of task {cancelled}");
         }
+        answer.progress = leader.progress_of(state, task);
         ask.tell(&live.story, &mut answer);
         return answer;
     }
     let failed = || state.failures().get(task).map(|failed| &*failed.done);
-    match state.done(task).or_else(failed) {
+    let mut answer = match state.done(task).or_else(failed) {
         Some(done) => ask.finished(done),
         None if state.knows(task) => Explanation {
             kind: "unknown",
@@ -100,29 +102,13 @@ pub fn explain(
                 .to_owned(),
             ..Explanation::default()
         },
-    }
-}
-
-/// Says what a suspended task waits for; `None` for other tasks. `log_ms` is the time of the log's clock.
-pub fn suspension(state: &ClusterState, live: &ActiveTask, log_ms: u64) -> Option<Explanation> {
-    let journal = state.journal_of(&live.spec)?;
-    if !live.is_suspended || live.ready_ms <= log_ms {
-        return None;
-    }
-    let waits = journal.open().filter(|open| matches!(open.state, EntryState::Waiting { .. }));
-    let names: Vec<&str> = waits.map(|wait| wait.name.as_str()).take(MAX_SIGNALS + 1).collect();
-    let left = (live.ready_ms != NEVER_MS).then(|| seconds(live.ready_ms - log_ms));
-    let mut facts: Vec<_> = left.map(|left| ("left_s", Fact::Number(left))).into_iter().collect();
-    let Some(first) = names.first() else {
-        let sentence = format!("it sleeps for another {:.1} s", left.unwrap_or_default());
-        return Some(Explanation { kind: "sleeping", sentence, facts, ..Explanation::default() });
     };
-    facts.push(("signal", Fact::Text((*first).to_owned())));
-    let shown: Vec<_> = names.iter().take(MAX_SIGNALS).map(|name| format!("{name:?}")).collect();
-    let more = if names.len() > MAX_SIGNALS { " or others" } else { "" };
-    let until = left.map_or_else(String::new, |left| format!(", at most for another {left:.1} s"));
-    let sentence = format!("it waits for the signal {}{more}{until}", shown.join(" or "));
-    Some(Explanation { kind: "waiting", sentence, facts, ..Explanation::default() })
+    let later = state.receiver_of(task, "");
+    if later != task {
+        answer.sentence += &format!("; its workflow continues as task {later}");
+        answer.facts.push(("continues_as", Fact::Text(later.to_string())));
+    }
+    answer
 }
 
 struct Question<'a> {
@@ -212,9 +198,6 @@ impl Question<'_> {
     fn waiting(&self, task: TaskId, live: &ActiveTask) -> Explanation {
         if live.is_blocked() {
             return self.blocked(live);
-        }
-        if let Some(answer) = suspension(self.state, live, self.leader.log_ms(self.now)) {
-            return answer;
         }
         match self.leader.pending.place(task) {
             Some(Place::Proposed(node, _)) => {
@@ -373,6 +356,19 @@ impl Question<'_> {
             Outcome::Cancelled if last == Some(StepKind::Replaced) => {
                 ": another task took its key".to_owned()
             }
+            Outcome::Value(_) if last == Some(StepKind::Cached) => {
+                ": it has the result of an equal call".to_owned()
+            }
+            Outcome::Value(_) if last == Some(StepKind::TimedOut) => {
+                ": it caught its timeout, and returned".to_owned()
+            }
+            Outcome::Value(_) if last == Some(StepKind::MatchedByPosition) => {
+                ": a step got the result of other arguments; use @hs.workflow or ctx.named_step"
+                    .to_owned()
+            }
+            Outcome::Value(_) if last == Some(StepKind::SignalsDropped) => {
+                ": it left signals that it had not waited for".to_owned()
+            }
             Outcome::Cancelled | Outcome::Value(_) => String::new(),
         };
         let mut answer = Explanation {
@@ -427,7 +423,7 @@ impl Question<'_> {
     }
 }
 
-fn seconds(ms: u64) -> f64 {
+pub(super) fn seconds(ms: u64) -> f64 {
     ms as f64 / 1_000.0
 }
 

@@ -1,6 +1,7 @@
 //! Requests of clients to the leader (submit, follow) and the answers to them.
 
 use super::Scheduler;
+use super::shared_machine::fit_to_nodes;
 use super::time_left::check_timeout;
 use crate::MonotonicTime;
 use crate::config::did_you_mean;
@@ -86,12 +87,16 @@ impl Scheduler {
         if is_old && !may_renew && !state.knows(spec.id) {
             return Err(Refusal::IdExpired);
         }
-        let spec = if spec.own_options { self.with_own_options(&spec) } else { spec };
+        let is_completed = spec.own_options || self.names_workflow(&spec);
+        let spec = if is_completed { self.with_own_options(&spec) } else { spec };
         let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
         };
-        let spec = without_unused_code(state, spec);
+        let mut spec = fit_to_nodes(state, limits, without_unused_code(state, spec));
+        if !state.supports(Feature::Reservations) && spec.has_hints() {
+            Arc::make_mut(&mut spec).clear_hints();
+        }
         check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
@@ -135,6 +140,16 @@ impl Scheduler {
         }
         let function = FunctionRef { name: spec.function.name.clone(), hash };
         Ok(Arc::new(TaskSpec { function, ..(*spec).clone() }))
+    }
+
+    /// True if the task calls a workflow by its name, so that its submitter has not seen the declaration.
+    fn names_workflow(&self, spec: &TaskSpec) -> bool {
+        let FunctionRef { name, hash } = &spec.function;
+        let mut registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
+        *hash == FunctionHash(0)
+            && !spec.workflow
+            && (registries.find(|registry| registry.functions().contains_key(name)))
+                .is_some_and(|registry| registry.is_workflow(name))
     }
 
     fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
@@ -203,9 +218,10 @@ impl Scheduler {
     fn submit(&mut self, now: MonotonicTime, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
         self.proposals.add_submission(spec_bytes(&spec));
         // Queued tasks go first: a new task gets a node at once only if no queued one could use it. A known task has
-        // its place already, and a delayed task needs none yet.
+        // its place already, a delayed task needs none yet, and a cached call may need none.
         let placed = state.knows(spec.id) || self.pending.place(spec.id).is_some();
-        let wanted = !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty();
+        let wanted =
+            !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty() && spec.cache.is_none();
         let to = if wanted { self.place_at_once(now, state, &spec) } else { None };
         Command::Submit { spec, to }
     }
@@ -275,6 +291,9 @@ impl Scheduler {
                 outcomes.push(finished.clone());
             } else if state.live().contains_key(&task) || self.pending.place(task).is_some() {
                 self.followers.add(session, task);
+                if let Some(progress) = self.progress_of(state, task) {
+                    out.tell_client(session, ToClient::Progress { task, progress });
+                }
             } else {
                 unknown.push(task);
             }
@@ -287,6 +306,7 @@ impl Scheduler {
 
     pub(super) fn on_finished(
         &mut self,
+        state: &ClusterState,
         finished: &Arc<Finished>,
         session: SessionId,
         from: Option<NodeId>,
@@ -295,7 +315,7 @@ impl Scheduler {
     ) {
         use crate::state::command::Outcome;
         let task = finished.task;
-        self.pending.remove(task);
+        self.pending.on_finished(task);
         self.deadlines.forget(task);
         self.last_starts.forget(task);
         self.schedules.on_finished(task);
@@ -303,11 +323,11 @@ impl Scheduler {
         self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);
         if let Some(node) = from {
             self.take_from(node, task, Some(token));
-            if finished.outcome.is_cut_short() {
+            if !finished.outcome.is_cut_short() {
+                self.to_workers.settle(node, task);
+            } else if state.finishing(task, token).is_none() {
                 out.tell_worker(node, ToWorker::Revoke(vec![task]));
                 out.tell_worker(node, ToWorker::Kill(vec![task]));
-            } else {
-                self.to_workers.settle(node, task);
             }
         }
         let followers = self.followers.take(task);
@@ -320,24 +340,39 @@ impl Scheduler {
 
     /// Tells clients the progress of the live attempts of their tasks.
     pub(super) fn pass_on_progress(
-        &self,
+        &mut self,
         state: &ClusterState,
         progress: Vec<(TaskId, FencingToken, Progress)>,
         out: &mut Outbox,
     ) {
         for (task, token, progress) in progress {
-            let Some(live) =
-                state.live().get(&task).filter(|live| live.attempt_of(token).is_some())
-            else {
-                continue;
-            };
-            let followers = self.followers.of(task);
-            let others = followers.iter().filter(|session| **session != live.spec.session);
-            for session in others.chain([&live.spec.session]).copied() {
-                let progress = progress.clone();
-                out.tell_client(session, ToClient::Progress { task, progress });
+            if state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some()) {
+                self.on_progress(state, task, progress, out);
             }
         }
+    }
+
+    pub(super) fn on_progress(
+        &mut self,
+        state: &ClusterState,
+        task: TaskId,
+        progress: Progress,
+        out: &mut Outbox,
+    ) {
+        let Some(live) = state.live().get(&task) else { return };
+        let others =
+            self.followers.of(task).iter().filter(|session| **session != live.spec.session);
+        for session in others.chain([&live.spec.session]).copied() {
+            out.tell_client(session, ToClient::Progress { task, progress: progress.clone() });
+        }
+        self.followers.note_progress(task, progress);
+    }
+
+    /// The last progress of an unfinished task. That of a workflow outlasts a change of leader.
+    pub(super) fn progress_of(&self, state: &ClusterState, task: TaskId) -> Option<Progress> {
+        let stored =
+            || state.journal_of(&state.live().get(&task)?.spec)?.workflow()?.progress.as_ref();
+        self.followers.progress(task).or_else(stored).cloned()
     }
 
     pub(super) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {

@@ -72,6 +72,11 @@ struct Group {
 }
 
 impl Limited {
+    /// The first task of each group.
+    pub(super) fn firsts(&self) -> impl Iterator<Item = TaskId> {
+        self.groups.values().filter_map(|group| Some(group.tasks.first_key_value()?.1.task))
+    }
+
     /// Number of tasks by priority, from 0 to 9.
     pub fn depths(&self) -> [usize; PRIORITIES] {
         self.depths

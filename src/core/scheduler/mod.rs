@@ -7,6 +7,9 @@ pub mod calendar;
 mod cancellation;
 mod changes;
 mod deadlines;
+mod deadlocks;
+pub mod demand;
+mod diagnoses;
 pub(crate) mod durations;
 pub mod explanation;
 mod followers;
@@ -32,10 +35,12 @@ mod rules;
 mod schedule_changes;
 pub mod schedules;
 mod sessions;
+mod shared_machine;
 mod sorted_vec_map;
 mod speculation;
 pub(crate) mod stealing;
 mod survey;
+pub mod suspension;
 mod time_left;
 mod values;
 mod voters;
@@ -44,6 +49,7 @@ pub(crate) mod workers;
 
 use crate::MonotonicTime;
 use crate::config::Config;
+use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::messages::{Change, Effect, FromClient, Refusal, ToClient, ToLeader};
 use crate::outbox::Outbox;
@@ -58,6 +64,7 @@ use crate::values::{Lease, Stamp, ValueCommand};
 use calendar::TimeZones;
 use cancellation::Cancellations;
 use deadlines::TimeLimits;
+use diagnoses::Diagnoses;
 use durations::{Durations, Kind};
 use followers::Followers;
 use functions::ClientFunctions;
@@ -122,6 +129,7 @@ pub struct Scheduler {
 
     // The clients.
     followers: Followers,
+    diagnoses: Diagnoses,
     functions: ClientFunctions,
     cancellations: Cancellations,
     values: ValueTracker,
@@ -172,6 +180,7 @@ impl Scheduler {
             last_starts: LastStarts::default(),
             schedules: Schedules::default(),
             followers: Followers::default(),
+            diagnoses: Diagnoses::default(),
             functions: ClientFunctions::new(takes_code),
             cancellations: Cancellations::default(),
             values: ValueTracker::default(),
@@ -255,6 +264,14 @@ impl Scheduler {
             FromClient::Acknowledge(tasks) => {
                 out.propose([Command::Acknowledge { session, tasks }])
             }
+            FromClient::Release(mut released) => {
+                if state.rules().is_none_or(|rules| rules.dropped_bytes == 0) {
+                    released.dropped.clear();
+                }
+                if state.supports(Feature::Reservations) && !released.is_empty() {
+                    out.propose([Command::ReleaseOutcomes { session, released }]);
+                }
+            }
             FromClient::Downloaded(tasks) => self.values.on_downloaded(now, session, &tasks),
             FromClient::Closed => self.on_session_closed(now, session),
         }
@@ -333,6 +350,7 @@ impl Scheduler {
         self.place_waiting(now, state, out);
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
+        self.diagnose(now, state, out);
         self.to_workers.flush(out);
     }
 
@@ -411,6 +429,9 @@ impl Scheduler {
                 None if live.holder.is_some() => self.watch_attempt(now, live),
                 None => {}
             }
+        }
+        for live in state.live().values().filter(|live| live.spec.has_large_inputs()) {
+            self.prefer_inputs_of(state, live.spec.id);
         }
         if let Some(recovery) = state.open_recovery() {
             self.give_up_former_members(now, recovery, out);
@@ -491,7 +512,7 @@ impl Scheduler {
                 // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
                 Command::Value(_) => {}
                 // Its sender repeats it.
-                Command::Journal { .. } => {}
+                Command::Journal { .. } | Command::ClearCache { .. } => {}
                 other => self.proposals.retry(now, other),
             }
         }

@@ -39,6 +39,8 @@ pub(super) struct PendingTasks {
     delayed: BTreeSet<(MonotonicTime, TaskId)>,
     /// For each paused function, its tasks that would be queued otherwise. The log refuses to assign them in any case.
     paused: BTreeMap<String, BTreeSet<TaskId>>,
+    /// Unfinished tasks whose results a task with large inputs waits for, wherever they are.
+    preferred: BTreeSet<TaskId>,
 }
 
 /// The task whose turn it is.
@@ -90,7 +92,9 @@ impl PendingTasks {
     pub(super) fn push(&mut self, live: &ActiveTask, charge: TaskCost, durations: &Durations) {
         let (spec, task) = (&live.spec, live.spec.id);
         // A task with large inputs goes before others of its priority, because its end makes room in the store.
-        let rank = (spec.priority, spec.depth() + u32::from(spec.has_large_inputs()));
+        let lead =
+            if spec.has_large_inputs() { 2 } else { u32::from(self.preferred.contains(&task)) };
+        let rank = (spec.priority, spec.depth().saturating_add(lead));
         let place = match &spec.limit {
             Some(limit) => {
                 Place::Limited(self.limited.push(task, rank, live.ready_ms, charge, &limit.key))
@@ -101,6 +105,23 @@ impl PendingTasks {
             }
         };
         self.places.insert(task, place);
+    }
+
+    /// Lets the task go before others whenever it is queued from now on. Returns false if it did so already.
+    pub(super) fn prefer(&mut self, task: TaskId) -> bool {
+        self.preferred.insert(task)
+    }
+
+    pub(super) fn on_finished(&mut self, task: TaskId) {
+        self.preferred.remove(&task);
+        self.remove(task);
+    }
+
+    /// The first and the last task of each group whose tasks have found no node.
+    pub(super) fn unplaced(&self) -> impl Iterator<Item = TaskId> {
+        let paused =
+            self.paused.values().flat_map(|tasks| tasks.first().into_iter().chain(tasks.last()));
+        self.queue.parked_ends().chain(self.limited.heads.parked_ends()).chain(paused.copied())
     }
 
     pub(super) fn delay(&mut self, task: TaskId, due: MonotonicTime) {

@@ -43,6 +43,22 @@ impl Scheduler {
         }
     }
 
+    /// A task holds large inputs while it waits for others. The tasks that compute those go first, one input after the
+    /// other, so that few results wait in the store.
+    pub(super) fn prefer_inputs_of(&mut self, state: &ClusterState, consumer: TaskId) {
+        let mut stack = vec![consumer];
+        while let Some(task) = stack.pop() {
+            let is_new = |_: &_| self.pending.prefer(task);
+            let Some(live) = state.live().get(&task).filter(is_new) else { continue };
+            let missing = live.spec.inputs.iter().rev().filter(|input| !input.has_come);
+            stack.extend(missing.map(|input| input.task));
+            if let Some(Place::Queued(_) | Place::Limited(_)) = self.pending.place(task) {
+                self.pending.remove(task);
+                self.enqueue(task, live);
+            }
+        }
+    }
+
     /// Takes the function's tasks out of the queue, and asks the nodes for those that have not started.
     pub(super) fn on_paused(&mut self, state: &ClusterState, function: &str) {
         self.pending.pause(function);
@@ -220,6 +236,11 @@ impl Scheduler {
         .but(self.load_failures.of(&spec.function))
         .lasting_until(self.needed_until(now, spec));
         match policy.choose(&candidates, &mut self.chance) {
+            // The policy would choose the same node again, while another may have the code that fits.
+            Some(node) if state.is_paused_workflow(spec) => {
+                let idle: Vec<NodeId> = candidates.idle().map(|worker| worker.member.id).collect();
+                Ok(idle.get(self.chance.below(idle.len().max(1))).copied().unwrap_or(node))
+            }
             Some(node)
                 if spec.has_large_arguments() && self.config.placement != Placement::Random =>
             {

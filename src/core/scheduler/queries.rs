@@ -105,18 +105,6 @@ impl Scheduler {
         backlog
     }
 
-    /// Number of waiting tasks that more nodes like the present ones would start.
-    pub fn runnable_backlog(&self, state: &ClusterState) -> usize {
-        let can_run = |charge: &TaskCost| {
-            self.workers.values().any(|worker| {
-                let needs = charge.needs.as_ref();
-                worker.runs(&charge.code)
-                    && needs.is_none_or(|needs| needs.is_met_by(&worker.member))
-            })
-        };
-        self.lines(state).filter(|(charge, _)| can_run(charge)).map(|(_, tasks)| tasks).sum()
-    }
-
     /// The waiting tasks of the functions that no member can run.
     pub fn missing_functions(&self, state: &ClusterState) -> BTreeMap<String, usize> {
         let mut missing = BTreeMap::new();
@@ -128,7 +116,7 @@ impl Scheduler {
         missing
     }
 
-    fn lines(&self, state: &ClusterState) -> impl Iterator<Item = (&TaskCost, usize)> {
+    pub(super) fn lines(&self, state: &ClusterState) -> impl Iterator<Item = (&TaskCost, usize)> {
         self.pending.queue().lines().chain(self.pending.limited().startable(state))
     }
 }

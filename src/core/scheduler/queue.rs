@@ -149,6 +149,16 @@ impl Queue {
         self.lines.values().map(|line| (&line.charge, line.tasks.len()))
     }
 
+    /// The first and the last task of each parked line.
+    pub(super) fn parked_ends(&self) -> impl Iterator<Item = TaskId> {
+        let lines = self.parked.iter().filter_map(|line| self.lines.get(line));
+        let ends = lines.flat_map(|line| {
+            let mut tasks = line.tasks.values();
+            [tasks.next(), tasks.next_back()]
+        });
+        ends.flatten().map(|waiting| waiting.task)
+    }
+
     /// Arrival of the oldest task, by the clock of the log.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.lines.values().filter_map(|line| oldest_of(&line.tasks)).min()

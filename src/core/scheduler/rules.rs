@@ -74,6 +74,7 @@ impl FittedLimits {
         let lists_uploads = Feature::ListedValues.exists_at(level);
         let with_failures = |bound| if Feature::FailedTasks.exists_at(level) { bound } else { 0 };
         let with_journal = |bound| if Feature::Journal.exists_at(level) { bound } else { 0 };
+        let with_cache = |bound| if Feature::Cache.exists_at(level) { bound } else { 0 };
         Rules {
             crash_budget: limits.crash_budget,
             outcomes: limits.outcomes,
@@ -90,6 +91,13 @@ impl FittedLimits {
             capacity: if lists_uploads { capacity } else { Capacity::default() },
             journal_bytes: with_journal(limits.journal_bytes),
             cleanup_grace_ms: with_journal(limits.cleanup_grace.as_millis() as u64),
+            cache_bytes: with_cache(limits.cache_bytes),
+            dropped_bytes: if limits.expires_by_time() {
+                0
+            } else {
+                with_cache(limits.dropped_bytes)
+            },
+            unread_ttl_ms: with_cache(limits.unread_ttl.as_millis() as u64),
         }
     }
 }

@@ -4,6 +4,7 @@ use super::Scheduler;
 use super::calendar::Plan;
 use super::intake::without_unused_code;
 use super::schedules::ScheduleChange;
+use super::shared_machine::fit_to_nodes;
 use super::time_left::check_timeout;
 use crate::MonotonicTime;
 use crate::feature::Feature;
@@ -66,7 +67,7 @@ impl Scheduler {
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
                 let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
-                let task = without_unused_code(state, task);
+                let task = fit_to_nodes(state, self.limits.get(), without_unused_code(state, task));
                 let schedule = Arc::new(Schedule { task, ..schedule });
                 commands.push(Command::PutSchedule { schedule, due_ms });
                 Ok(commands)

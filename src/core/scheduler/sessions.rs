@@ -13,7 +13,7 @@ use crate::registry::Registry;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Failure, Member, ReleaseCause, Report};
-use crate::task::Retry;
+use crate::task::{Marks, Retry};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -160,7 +160,12 @@ impl Scheduler {
             worker.holds.token(*task) != Some(*token)
                 || worker.holds.get(*task).is_some_and(|held| held.leaving)
         };
-        let stale: Vec<(TaskId, FencingToken)> = held.iter().copied().filter(is_stale).collect();
+        let stale: Vec<(TaskId, FencingToken)> = held
+            .iter()
+            .copied()
+            .filter(is_stale)
+            .filter(|(task, token)| state.finishing(*task, *token).is_none())
+            .collect();
         let again = |(task, token): (TaskId, FencingToken)| {
             let live = state.live().get(&task)?;
             let attempt = live.attempt_of(token)?.attempt;
@@ -245,6 +250,9 @@ impl Scheduler {
                 {
                     // Voters of an older release do not know this field and would wait for a different time.
                     failure.retry = Retry::default();
+                }
+                if !state.supports(Feature::Cache) {
+                    report = report.marked(Marks::NONE);
                 }
                 commands.push(match report {
                     Report::NotLoaded(failure) => {

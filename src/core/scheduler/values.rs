@@ -232,7 +232,8 @@ impl ValueTracker {
         let reason = format!(
             "the store of large values is full: tasks that wait for each other's results hold \
              {bytes} bytes, this one {own} of them, and the limit is {limit} \
-             (limits.blobs_bytes); raise it, or keep fewer results waiting"
+             (limits.blobs_bytes); raise it, keep fewer results waiting, or \
+             give data_dir=, with which its default follows the disk instead of the memory"
         );
         Some(ValueCommand::Abandon { task, reason })
     }

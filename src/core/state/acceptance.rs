@@ -1,13 +1,13 @@
 //! Decides by id and deduplication key whether a submission becomes a new task, joins an existing one or is refused.
 
 use super::ClusterState;
-use super::active::{ActiveTask, fingerprint, fingerprint_as, spec_bytes};
+use super::active::{ActiveTask, fingerprint, fingerprint_as, former_fingerprint, spec_bytes};
 use super::command::{DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
 use super::history::{Step, StepKind, TaskHistory};
 use super::journal::Replay;
 use super::journal::entry::Key;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use crate::messages::{Change, Refusal};
+use crate::messages::{Change, Difference, Refusal};
 use crate::state::command::AssignCause;
 use crate::task::Input;
 use crate::values::table::Use;
@@ -65,7 +65,8 @@ impl ClusterState {
                 self.counters.duplicates += 1;
                 self.record_child(spec, fingerprint, existing);
                 let bytes = spec_bytes(spec);
-                out.push(Change::Joined { session, task, asked, existing, bytes });
+                let difference = self.difference(spec, fingerprint, existing);
+                out.push(Change::Joined { session, task, asked, existing, bytes, difference });
                 // If the submission joined another task, the leader itself frees the reserved slot.
                 return self.give_back(task, to.filter(|_| existing == task), out);
             }
@@ -112,6 +113,25 @@ impl ClusterState {
         }
     }
 
+    /// How a submission differs from the task whose outcome it gets.
+    fn difference(&self, spec: &TaskSpec, print: u64, existing: TaskId) -> Option<Difference> {
+        let live = self.live.get(&existing);
+        if existing != spec.id {
+            // Only some calls have a digest, so equal calls may have different fingerprints.
+            let arguments = |spec| fingerprint_as(spec, FunctionHash(0));
+            let holder =
+                live.filter(|live| spec.dedup_key.is_some() && live.fingerprint != print)?;
+            // A client sends a large argument as a shared part when it comes again.
+            let is_comparable = holder.spec.shared.len() == spec.shared.len();
+            return (is_comparable && arguments(&holder.spec) != arguments(spec))
+                .then_some(Difference::Arguments);
+        }
+        let done = || self.done(existing).map(|done| done.code_version);
+        let (then, now) =
+            (live.map(|live| live.spec.code_version()).or_else(done)?, spec.code_version());
+        (then != now && then != 0 && now != 0).then_some(Difference::Modules)
+    }
+
     fn refuse(&self, spec: &TaskSpec, refusal: Refusal, to: Option<NodeId>, out: &mut Vec<Change>) {
         let (session, task, asked) = (spec.session, spec.id, spec.asked_as());
         out.push(Change::Refused { session, task, asked, bytes: spec_bytes(spec), refusal });
@@ -128,6 +148,7 @@ impl ClusterState {
     ) {
         let task = spec.id;
         self.counters.accepted += 1;
+        self.retention.reserve(spec);
         self.enter_limit(spec, out);
         self.live_bytes += spec_bytes(spec);
         spec.blobs().for_each(|blob| self.blobs.hold(blob, Use::Work));
@@ -156,7 +177,11 @@ impl ClusterState {
         self.live.insert(task, Arc::new(live));
         self.join_family(spec);
         out.push(Change::Submitted { spec: spec.clone() });
-        if !spec.inputs.is_empty() {
+        if spec.cache.is_some() && spec.inputs.iter().all(|input| input.has_come) {
+            if let Some(outcome) = self.consult_cache(task) {
+                self.finish(task, outcome, out);
+            }
+        } else if !spec.inputs.is_empty() {
             self.await_inputs(task, out);
         } else if let Some(to) = to.filter(|node| self.members.contains_key(node)) {
             self.assign(token, task, to, AssignCause::Placed, FencingToken(0), out);
@@ -183,7 +208,10 @@ impl ClusterState {
             // A journal may keep a child for longer than its id is remembered.
             .or_else(|| self.journals.has_child(task).then_some(fingerprint));
         // Older clients send no digest of the call. Their tasks are compared by payload.
-        let was_same = |known: u64| known == fingerprint_as(spec, spec.compared_function());
+        let was_same = |known: u64| {
+            known == former_fingerprint(spec)
+                || known == fingerprint_as(spec, spec.compared_function())
+        };
         let is_same =
             |known: u64| known == fingerprint || was_same(known) || self.was_bound(spec, known);
         let conflicts = known.is_some_and(|known| !is_same(known));

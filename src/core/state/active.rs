@@ -78,17 +78,22 @@ pub struct Counters {
     pub duplicates: u64,
 }
 
+impl Holder {
+    pub(super) fn to_proto(self) -> pb::Holder {
+        pb::Holder { node: self.node.0, token: self.token.0, attempt: self.attempt }
+    }
+
+    pub(super) fn from_proto(pb::Holder { node, token, attempt }: pb::Holder) -> Self {
+        Holder { node: NodeId(node), token: FencingToken(token), attempt }
+    }
+}
+
 impl ActiveTask {
     pub(super) fn to_proto(&self) -> pb::UnfinishedTask {
-        let holder = |holder: Holder| pb::Holder {
-            node: holder.node.0,
-            token: holder.token.0,
-            attempt: holder.attempt,
-        };
         pb::UnfinishedTask {
             task: Some(self.spec.to_proto()),
-            holder: self.holder.map(holder),
-            copy: self.copy.map(holder),
+            holder: self.holder.map(Holder::to_proto),
+            copy: self.copy.map(Holder::to_proto),
             attempts: self.attempt,
             steals: self.steals,
             history: Some(self.story.to_proto()),
@@ -107,18 +112,13 @@ impl ActiveTask {
     }
 
     pub(super) fn from_proto(task: pb::UnfinishedTask, keep: Keep<'_>) -> Result<Self, String> {
-        let holder = |holder: pb::Holder| Holder {
-            node: NodeId(holder.node),
-            token: FencingToken(holder.token),
-            attempt: holder.attempt,
-        };
         let spec = TaskSpec::from_proto(task.task.ok_or("unfinished.task: missing")?);
         let mut spec = spec.map_err(|(_, text)| text)?;
         keep_arguments(&mut spec, keep);
         Ok(ActiveTask {
             spec: Arc::new(spec),
-            holder: task.holder.map(holder),
-            copy: task.copy.map(holder),
+            holder: task.holder.map(Holder::from_proto),
+            copy: task.copy.map(Holder::from_proto),
             attempt: task.attempts,
             steals: task.steals,
             story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
@@ -241,7 +241,19 @@ impl Counters {
 
 /// A hash of the call. A submission with a known id must have the same one.
 pub fn fingerprint(spec: &TaskSpec) -> u64 {
-    match spec.given_id.as_ref().map_or(0, |given| given.call) {
+    match spec.given_id.as_deref() {
+        Some(given) if given.by_value != 0 => fingerprint_by(spec, given.by_value),
+        _ => former_fingerprint(spec),
+    }
+}
+
+/// The fingerprint that the same call had below feature level 9.
+pub(super) fn former_fingerprint(spec: &TaskSpec) -> u64 {
+    fingerprint_by(spec, spec.given_id.as_ref().map_or(0, |given| given.call))
+}
+
+fn fingerprint_by(spec: &TaskSpec, digest: u128) -> u64 {
+    match digest {
         0 => fingerprint_as(spec, spec.compared_function()),
         call => {
             let name = spec.function.name.as_bytes();
@@ -279,6 +291,7 @@ pub fn spec_bytes(spec: &TaskSpec) -> u64 {
     let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();
     let shared = (spec.shared.len() + usize::from(spec.bundle.is_some())) * 64;
     let limit = spec.limit.as_ref().map_or(0, |limit| limit.key.len() + 48);
-    let more = key + needs + trace + given + rules + inputs + shared + limit;
+    let cache = spec.cache.as_ref().map_or(0, |call| call.modules.len() + 48);
+    let more = key + needs + trace + given + rules + inputs + shared + limit + cache;
     (spec.payload.len() + spec.function.name.len() + more + 96) as u64
 }

@@ -1,6 +1,7 @@
 //! The state that every voter agrees on. Only [`ClusterState::apply`] changes it, as a pure function of the log.
 
 use super::active::{ActiveTask, Counters, Holder};
+use super::cache::CacheTable;
 use super::command::{
     AssignCause, Batch, Command, Function, FunctionSource, Member, Outcome, Rules,
 };
@@ -44,6 +45,7 @@ pub struct ClusterState {
     pub(super) adopted: BTreeMap<TaskId, TaskId>,
     pub(super) journals: Journals,
     pub(super) retention: Retention,
+    pub(super) cache: CacheTable,
     pub(super) failures: Failures,
     pub(super) blobs: ValueTable,
     pub(super) functions: BTreeMap<FunctionHash, Arc<Function>>,
@@ -115,9 +117,9 @@ impl ClusterState {
         &self.journals
     }
 
-    /// Bytes of the unfinished tasks and of the outcomes, without large values.
+    /// Bytes of the unfinished tasks, the outcomes and the cache, without large values.
     pub fn payload_bytes(&self) -> u64 {
-        self.live_bytes() + self.retention.bytes()
+        self.live_bytes() + self.retention.bytes() + self.cache.inline_bytes()
     }
 
     /// Number of tasks whose outcomes are not kept any more.
@@ -128,6 +130,10 @@ impl ClusterState {
 
     pub fn retention(&self) -> &Retention {
         &self.retention
+    }
+
+    pub fn cache(&self) -> &CacheTable {
+        &self.cache
     }
 
     /// Failed tasks, kept for days.
@@ -266,6 +272,7 @@ impl ClusterState {
         if let Some(rules) = &self.rules {
             let (now_ms, live_bytes) = (self.clock_ms, self.live_bytes());
             self.retention.expire(now_ms, rules, &mut self.blobs);
+            self.cache.trim(rules, &mut self.blobs);
             for spec in self.failures.expire(now_ms, rules, live_bytes, &mut self.blobs) {
                 self.forget_journal(&spec);
             }
@@ -316,9 +323,13 @@ impl ClusterState {
             Command::Expire { task, cause } => self.expire(*task, *cause, out),
             Command::Acknowledge { session, tasks } => {
                 for task in tasks {
-                    self.retention.acknowledge(*task, *session, &mut self.blobs);
+                    self.retention.acknowledge(*task, *session, self.clock_ms, &mut self.blobs);
                 }
             }
+            Command::ReleaseOutcomes { session, released } => {
+                self.retention.release(*session, released, self.clock_ms, &mut self.blobs);
+            }
+            Command::ClearCache { name } => self.cache.clear(name, &mut self.blobs),
             Command::Register(function) => {
                 self.register(function);
                 out.push(Change::Registered { function: function.clone() });
@@ -336,6 +347,7 @@ impl ClusterState {
                 self.notes.is_recovering = false;
                 self.members.insert(member.id, member.clone());
                 out.push(Change::Admitted { member: member.clone() });
+                self.wake_paused_workflows(out);
             }
             Command::PutSchedule { schedule, due_ms } => self.put_schedule(schedule, *due_ms),
             Command::DropSchedule { name } => self.drop_schedule(name),
@@ -348,7 +360,11 @@ impl ClusterState {
                     if !self.supports(Feature::FailedTasks) { 0 } else { rules.failures };
                 let blobs_bytes =
                     if !self.supports(Feature::ListedValues) { 0 } else { rules.blobs_bytes };
-                self.rules = Some(Rules { failures, blobs_bytes, ..*rules });
+                let mut rules = Rules { failures, blobs_bytes, ..*rules };
+                if !self.supports(Feature::Cache) {
+                    (rules.cache_bytes, rules.dropped_bytes, rules.unread_ttl_ms) = (0, 0, 0);
+                }
+                self.rules = Some(rules);
             }
             Command::PauseFunction { name, paused } => {
                 let is_news = if *paused {
@@ -378,6 +394,7 @@ impl ClusterState {
     fn remove(&mut self, node: NodeId, out: &mut Vec<Change>) {
         if let Some(member) = self.members.remove(&node) {
             out.push(Change::Removed { member });
+            self.end_finishing_on(node, out);
         }
     }
 
@@ -435,7 +452,7 @@ impl ClusterState {
         }
         let spec = live.spec.clone();
         if !is_copy && !self.journals.is_empty() {
-            self.open_journal(&spec);
+            self.open_journal(&spec, out);
         }
         out.push(Change::Assigned { spec, to, from, token, attempt, cause });
     }

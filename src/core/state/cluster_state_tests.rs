@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::feature::{Feature, LATEST_LEVEL};
-use crate::ids::SessionId;
+use crate::ids::{BlobId, BlobRef, SessionId};
 use crate::messages::{Refusal, RequeueReason};
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
 use crate::state::command::{Codec, Failure, FunctionRef, Payload, ReleaseCause, Report, TaskSpec};
+use crate::values::{Lease, Stamp, ValueCommand};
 use bytes::Bytes;
 
 pub(crate) const A: NodeId = NodeId(1);
@@ -59,6 +60,47 @@ impl Log {
             log.say(Command::Admit(Member { id, slots: 1, ..Member::default() }));
         }
         log
+    }
+
+    /// A log at the latest feature level, whose rules `change` has adapted.
+    pub(crate) fn latest(change: impl FnOnce(&mut Rules)) -> Self {
+        let mut log = Log::new();
+        for id in [A, B] {
+            log.say(Command::Admit(Member { id, level: LATEST_LEVEL, ..Member::default() }));
+        }
+        log.say(Command::Raise { level: LATEST_LEVEL });
+        let (blobs_bytes, cache_bytes, unread_ttl_ms) = (1 << 20, 1 << 20, 600_000);
+        let mut rules =
+            Rules { blobs_bytes, cache_bytes, unread_ttl_ms, ..*log.state.rules().unwrap() };
+        change(&mut rules);
+        log.say(Command::Adopt(rules));
+        log
+    }
+
+    /// Assigns a queued task, and ends its attempt.
+    pub(crate) fn compute(&mut self, id: u128, report: Report) {
+        assert!(!self.state.live()[&TaskId(id)].is_blocked());
+        let (cause, replaces) = (AssignCause::Placed, FencingToken(0));
+        self.say(Command::Assign { task: TaskId(id), to: A, cause, replaces });
+        self.complete(id, self.token(id), A, report);
+    }
+
+    /// Like `compute`, with a large result that is then delivered.
+    pub(crate) fn compute_large(&mut self, id: u128, size: u64) {
+        let blob = self.upload(id as u8, size);
+        self.compute(id, Report::Value(Payload::large(Codec::Json, Bytes::new(), blob)));
+        self.say(Command::Value(ValueCommand::Delivered(vec![TaskId(id)])));
+    }
+
+    pub(crate) fn upload(&mut self, name: u8, size: u64) -> BlobRef {
+        let (blob, stamp) = (BlobRef { id: BlobId([name; 32]), size }, Stamp::default());
+        self.say(Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::PATIENT }));
+        blob
+    }
+
+    pub(crate) fn advance(&mut self, ms: u64) {
+        self.now_ms += ms;
+        self.say(Command::Value(ValueCommand::Sweep { floor: 0 }));
     }
 
     /// Also encodes and decodes every batch, and every state as a snapshot.

@@ -93,6 +93,14 @@ pub enum Command {
         session: SessionId,
         tasks: Vec<TaskId>,
     },
+    ReleaseOutcomes {
+        session: SessionId,
+        released: Box<Released>,
+    },
+    /// Removes the cached results of the functions that this name selects; see [`super::cache::CacheTable::of`].
+    ClearCache {
+        name: String,
+    },
     /// Adds a function that a client sent. Tasks refer to it by its hash.
     Register(Arc<Function>),
     /// Adds or updates a member.
@@ -160,6 +168,9 @@ impl Command {
             Command::Complete { report, output, .. } => report.size() + output.len() + 48,
             Command::Journal { change, .. } => change.size() + 48,
             Command::Acknowledge { tasks, .. } => tasks.len() * 16 + 24,
+            Command::ReleaseOutcomes { released, .. } => {
+                (released.received.len() + released.dropped.len()) * 16 + 32
+            }
             Command::Forget(functions) => functions.len() * 16 + 8,
             Command::Offer(names) | Command::RequestNodes(NodeRequests { names, .. }) => {
                 names.iter().map(|name| name.len() + 8).sum::<usize>() + 8
@@ -176,6 +187,7 @@ impl Command {
             Command::Value(command) => command.size(),
             Command::FireSchedule(Fire { name, .. })
             | Command::DropSchedule { name }
+            | Command::ClearCache { name }
             | Command::PauseFunction { name, .. }
             | Command::PauseSchedule { name, .. } => name.len() + 48,
             Command::Assign { .. }
@@ -189,6 +201,23 @@ impl Command {
             | Command::Remove { .. }
             | Command::Expel { .. } => 48,
         }
+    }
+}
+
+/// The outcomes that a client does not need from the cluster any more.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Released {
+    /// It has these, so their reservations end.
+    pub received: Vec<TaskId>,
+    /// It has used these large results, and has no way to ask for them again.
+    pub dropped: Vec<TaskId>,
+    /// It closes, so all its reservations end.
+    pub ends_session: bool,
+}
+
+impl Released {
+    pub fn is_empty(&self) -> bool {
+        self.received.is_empty() && self.dropped.is_empty() && !self.ends_session
     }
 }
 
@@ -259,6 +288,12 @@ pub struct Rules {
     pub journal_bytes: u64,
     /// How long the cleanup of a cancelled task may take.
     pub cleanup_grace_ms: u64,
+    /// Bytes of the cache. This field and those below are 0 below feature level 9.
+    pub cache_bytes: u64,
+    /// Bytes of large results that their clients cannot use any more; 0: they are kept like others.
+    pub dropped_bytes: u64,
+    /// How long a reserved outcome is kept.
+    pub unread_ttl_ms: u64,
 }
 
 /// A function that a node registers or a client sends.

@@ -5,9 +5,10 @@ use super::command::{ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSp
 use super::failures::FailedTask;
 use super::history::{Step, StepKind};
 use super::{ClusterState, output};
+use crate::feature::Feature;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Change, Finished, RequeueReason};
-use crate::task::{Lineage, Retry};
+use crate::task::{Lineage, Marks, Retry};
 use crate::values::table::Use;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -58,6 +59,7 @@ impl ClusterState {
         let (is_listing, counts_polls) = (self.lists_uploads(), self.has_journals());
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
+            self.end_finishing(task, token, out);
             out.push(self.stale(repeated, task, node, token));
             return;
         };
@@ -84,8 +86,18 @@ impl ClusterState {
                 self.requeue(task, token, RequeueReason::Stopped, Retry::default(), out);
             }
             Report::Value(payload) => {
+                let is_workflow = live.spec.workflow;
                 if live.copy.is_some() {
                     self.decide(task, token);
+                }
+                if payload.marks.has(Marks::TIMED_OUT) {
+                    self.note(task, token, RequeueReason::TimedOut);
+                }
+                if payload.marks.has(Marks::BY_POSITION) && self.supports(Feature::Workflows) {
+                    self.note_step(task, token, StepKind::MatchedByPosition);
+                }
+                if is_workflow && self.drops_signals(task) {
+                    self.note_step(task, token, StepKind::SignalsDropped);
                 }
                 self.finish(task, Outcome::Value(payload.clone()), out);
             }
@@ -258,7 +270,8 @@ impl ClusterState {
     }
 
     fn note(&mut self, task: TaskId, token: FencingToken, reason: RequeueReason) {
-        let Some(live) = self.live.get_mut(&task) else { return };
+        let is_paused =
+            || self.live.get(&task).is_some_and(|live| self.is_paused_workflow(&live.spec));
         let kind = match reason {
             RequeueReason::Failed => StepKind::Failed,
             RequeueReason::TimedOut => StepKind::TimedOut,
@@ -266,8 +279,14 @@ impl ClusterState {
             RequeueReason::HandedBack | RequeueReason::Stopped => StepKind::HandedBack,
             RequeueReason::NodeLost => StepKind::NodeLost,
             RequeueReason::NotLoaded => StepKind::NotLoaded,
+            RequeueReason::Suspended if is_paused() => StepKind::Paused,
             RequeueReason::Suspended => StepKind::Suspended,
         };
+        self.note_step(task, token, kind);
+    }
+
+    fn note_step(&mut self, task: TaskId, token: FencingToken, kind: StepKind) {
+        let Some(live) = self.live.get_mut(&task) else { return };
         let (node, attempt) = whose(live, token);
         live.story.note(Step { at_ms: self.clock_ms, node, attempt, kind });
     }
@@ -281,7 +300,7 @@ impl ClusterState {
             if outcome.is_cut_short()
                 && let Some(live) = self.live.get(&task)
             {
-                let left = self.children.remove(&live.spec.journal()).unwrap_or_default();
+                let left = self.take_cancelled_with(&live.spec.clone());
                 ending.extend(left.into_iter().map(|child| (child, Outcome::Cancelled)));
             }
             let awaited = self.awaited_by.get(&task).and_then(|_| self.live.get(&task));
@@ -298,6 +317,7 @@ impl ClusterState {
         let Some(live) = self.live.remove(&task) else { return };
         let mut live = Arc::unwrap_or_clone(live);
         self.leave_inputs(&live);
+        self.leave_cache(&live.spec, &outcome);
         self.leave_family(&live.spec);
         self.live_bytes = self.live_bytes.saturating_sub(live.bytes());
         if let Some(dedup_key) = &live.spec.dedup_key
@@ -319,14 +339,14 @@ impl ClusterState {
         let from = live.holder.map(|holder| holder.node);
         let node = from.unwrap_or_default();
         let (attempts, output) = (live.attempt, std::mem::take(&mut live.output));
-        let (was_suspended, is_listing) = (live.is_suspended, self.lists_uploads());
+        let (last_attempt, is_listing) = ((live.holder, live.is_suspended), self.lists_uploads());
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
         self.retention.keep(finished.clone(), live, (self.clock_ms, is_listing), &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
         }
-        self.close_journal(&spec, (from.is_some(), was_suspended), out);
+        self.close_journal(&spec, last_attempt, out);
         spec.blobs().for_each(|blob| self.blobs.release(blob, Use::Work));
         self.leave_function(function);
         out.push(Change::Finished { finished, session, from, token, loser });

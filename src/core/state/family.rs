@@ -5,6 +5,7 @@ use super::ClusterState;
 use super::retention::End;
 use crate::ids::TaskId;
 use crate::task::TaskSpec;
+use std::collections::BTreeSet;
 
 impl ClusterState {
     /// The parent of an unfinished task, or the ancestor that has taken its place.
@@ -30,6 +31,20 @@ impl ClusterState {
             self.adopted.extend(children.iter().map(|child| (*child, ancestor)));
             self.children.entry(ancestor).or_default().extend(children);
         }
+    }
+
+    /// Takes the descendants that end with a cancelled task. The compensations of a workflow go on.
+    pub(super) fn take_cancelled_with(&mut self, spec: &TaskSpec) -> BTreeSet<TaskId> {
+        let compensates = |child: &TaskId| {
+            let parent = self.live.get(child).and_then(|live| live.spec.parent.as_ref());
+            spec.workflow && !spec.is_cleanup() && parent.is_some_and(|parent| parent.survives)
+        };
+        let all = self.children.remove(&spec.journal()).unwrap_or_default();
+        let (kept, cancelled): (BTreeSet<_>, _) = all.into_iter().partition(compensates);
+        if !kept.is_empty() {
+            self.children.insert(spec.journal(), kept);
+        }
+        cancelled
     }
 
     /// Returns an adopted task to its parent, which runs again.
@@ -66,6 +81,27 @@ impl ClusterState {
         let may_go_on = self.live.contains_key(&latest) || self.end_of(latest) == Some(End::Failed);
         self.outcome(parent.task).is_some_and(|parent| parent.outcome.is_cut_short())
             || (self.has_journals() && parent.key.is_some() && !may_go_on)
+    }
+
+    /// The unfinished tasks that a task has submitted or joined.
+    pub(crate) fn unfinished_children(&self, spec: &TaskSpec) -> Vec<TaskId> {
+        let own = self.children.get(&spec.journal()).into_iter().flatten().copied();
+        let recorded = self.journal_of(spec).into_iter().flat_map(|journal| journal.child_tasks());
+        let mut all: Vec<_> =
+            own.chain(recorded.filter(|task| self.live.contains_key(task))).collect();
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// The task and its unfinished ancestors, nearest first.
+    pub(crate) fn with_ancestors<'a>(
+        &'a self,
+        spec: &'a TaskSpec,
+    ) -> impl Iterator<Item = &'a TaskSpec> {
+        let above = |spec: &&TaskSpec| Some(&*self.live.get(&spec.parent.as_ref()?.task)?.spec);
+        std::iter::successors(Some(spec), above)
+            .take(self.live.len().min(spec.depth() as usize) + 1)
     }
 
     /// True if `task` is unfinished and has submitted `spec`, itself or through others.

@@ -52,6 +52,14 @@ pub enum StepKind {
     NotLoaded,
     /// The task gave back its runner to sleep or to wait for a signal.
     Suspended,
+    /// The task got the outcome of an equal call.
+    Cached,
+    /// The replay of a workflow differed from its journal.
+    Paused,
+    /// A step got the result that was stored for other arguments.
+    MatchedByPosition,
+    /// A workflow ended with signals that it had not waited for.
+    SignalsDropped,
 }
 
 impl StepKind {
@@ -68,6 +76,10 @@ impl StepKind {
             StepKind::Copied => pb::TaskStepKind::Copied,
             StepKind::NotLoaded => pb::TaskStepKind::NotLoaded,
             StepKind::Suspended => pb::TaskStepKind::Suspended,
+            StepKind::Cached => pb::TaskStepKind::Cached,
+            StepKind::SignalsDropped => pb::TaskStepKind::SignalsDropped,
+            StepKind::Paused => pb::TaskStepKind::Paused,
+            StepKind::MatchedByPosition => pb::TaskStepKind::MatchedByPosition,
         }
     }
 
@@ -84,6 +96,10 @@ impl StepKind {
             pb::TaskStepKind::Copied => StepKind::Copied,
             pb::TaskStepKind::NotLoaded => StepKind::NotLoaded,
             pb::TaskStepKind::Suspended => StepKind::Suspended,
+            pb::TaskStepKind::Cached => StepKind::Cached,
+            pb::TaskStepKind::SignalsDropped => StepKind::SignalsDropped,
+            pb::TaskStepKind::Paused => StepKind::Paused,
+            pb::TaskStepKind::MatchedByPosition => StepKind::MatchedByPosition,
             pb::TaskStepKind::Unspecified => {
                 return Err("a step of a task's history is of a later version".into());
             }
@@ -104,6 +120,10 @@ impl StepKind {
             StepKind::Copied => "copied",
             StepKind::NotLoaded => "not_loaded",
             StepKind::Suspended => "suspended",
+            StepKind::Cached => "cached",
+            StepKind::SignalsDropped => "signals_dropped",
+            StepKind::Paused => "paused",
+            StepKind::MatchedByPosition => "matched_by_position",
         }
     }
 }

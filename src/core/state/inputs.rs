@@ -113,9 +113,9 @@ impl ClusterState {
         out: &mut Vec<Change>,
     ) -> Option<Outcome> {
         let Outcome::Value(payload) = outcome else { return Some(follows(parent, outcome)) };
-        let now_ms = self.clock_ms;
         let live = self.live.get_mut(&task)?;
         let before = live.bytes();
+        let is_first_large = payload.blob.is_some() && !live.spec.has_large_inputs();
         let inputs = &mut Arc::make_mut(&mut live.spec).inputs;
         let mut has_news = false;
         for input in inputs.iter_mut().filter(|input| input.task == parent && !input.has_come) {
@@ -126,11 +126,24 @@ impl ClusterState {
             }
         }
         self.live_bytes += live.bytes() - before;
-        if has_news && !live.is_blocked() {
-            live.ready_ms = live.ready_ms.max(now_ms);
-            out.push(Change::Unblocked { task });
+        if !live.is_blocked() {
+            return has_news.then(|| self.unblock(task, out)).flatten();
+        }
+        if is_first_large && live.spec.has_large_inputs() {
+            out.push(Change::HoldsInput { task });
         }
         None
+    }
+
+    /// A task has all its inputs. Returns its outcome if that is cached.
+    fn unblock(&mut self, task: TaskId, out: &mut Vec<Change>) -> Option<Outcome> {
+        let cached = self.consult_cache(task);
+        let live = self.live.get_mut(&task)?;
+        if cached.is_none() && !live.is_blocked() {
+            live.ready_ms = live.ready_ms.max(self.clock_ms);
+            out.push(Change::Unblocked { task });
+        }
+        cached
     }
 
     /// Passes the outcome of a finished task to all tasks that wait for it. Tasks that end with it are added to
@@ -143,12 +156,16 @@ impl ClusterState {
         out: &mut Vec<Change>,
     ) {
         let (task, key) = (spec.id, spec.dedup_key.as_deref());
+        for equal in self.release_equal_calls(spec, outcome, ending) {
+            ending.extend(self.unblock(equal, out).map(|end| (equal, end)));
+        }
         for child in self.awaited_by.remove(&task).unwrap_or_default() {
             let own = self.live.get(&child).and_then(|live| live.spec.dedup_key.as_ref());
             let taken = key.filter(|key| own.is_some_and(|own| own.key == key.key));
             if let Some(key) = taken.filter(|_| spec.is_cleanup() || !outcome.is_cut_short()) {
                 self.keys.insert(key.key.clone(), child);
-                self.give_input(child, task, &no_value(), out);
+                ending
+                    .extend(self.give_input(child, task, &no_value(), out).map(|end| (child, end)));
             } else if let Some(end) = self.give_input(child, task, outcome, out) {
                 ending.push_back((child, end));
             }

@@ -1,9 +1,11 @@
 //! Converts batches and commands to and from protobuf: `proto/hustings/v1/log.proto`.
 
 use super::command::{
-    AssignCause, Batch, Command, ExpireCause, Function, FunctionSource, Member, ReleaseCause, Rules,
+    AssignCause, Batch, Command, ExpireCause, Function, FunctionSource, Member, ReleaseCause,
+    Released, Rules,
 };
 use super::journal::entry::{Blame, Entry, JournalChange, Signal};
+use super::journal::workflow_change::WorkflowChange;
 use super::needs::{labels_from_proto, labels_to_proto, resources_from_proto, resources_to_proto};
 use super::notes::Note;
 use super::schedules::{Fire, Schedule};
@@ -48,7 +50,10 @@ impl Batch {
             Command::PauseFunction { .. } => Feature::Pausing.level(),
             Command::RequestNodes(_) => Feature::NodeRequests.level(),
             Command::Lease(_) => Feature::Leadership.level(),
+            Command::ReleaseOutcomes { .. } => Feature::Reservations.level(),
+            Command::ClearCache { .. } => Feature::Cache.level(),
             Command::Raise { level } => *level,
+            Command::Adopt(rules) if rules.cache_bytes > 0 => Feature::Cache.level(),
             Command::Adopt(rules) if rules.journal_bytes > 0 => Feature::Journal.level(),
             Command::Adopt(rules) if rules.blobs_bytes > 0 => Feature::ListedValues.level(),
             Command::Adopt(rules) if rules.failures > 0 => Feature::FailedTasks.level(),
@@ -144,6 +149,13 @@ impl Command {
                     token: token.0,
                     blame: Some(blame.to_proto()),
                 }),
+                JournalChange::Workflow(token, change) => {
+                    C::ChangeWorkflow(Box::new(pb::ChangeWorkflow {
+                        task_id: id(task),
+                        token: token.0,
+                        change: Some(change.to_proto()),
+                    }))
+                }
                 JournalChange::Signal(signal) => C::StoreSignal(pb::StoreSignal {
                     task_id: id(task),
                     signal: Some(signal.to_proto()),
@@ -161,6 +173,15 @@ impl Command {
                 session_id: id_bytes(session.to_bytes()),
                 task_ids: ids_to_proto(tasks),
             }),
+            Command::ReleaseOutcomes { session, released } => {
+                C::ReleaseOutcomes(pb::ReleaseOutcomes {
+                    session_id: id_bytes(session.to_bytes()),
+                    received: ids_to_proto(&released.received),
+                    dropped: ids_to_proto(&released.dropped),
+                    ends_session: released.ends_session,
+                })
+            }
+            Command::ClearCache { name } => C::ClearCache(name.clone()),
             Command::Register(function) => C::Register(function.to_proto()),
             Command::Admit(member) => C::Admit(member.to_proto()),
             Command::Adopt(rules) => C::Adopt(rules.to_proto()),
@@ -231,6 +252,13 @@ impl Command {
                 let (token, blame) = (FencingToken(store.token), Blame::from_proto(&blame)?);
                 Command::journal(task_id(&store.task_id)?, JournalChange::Blame(token, blame))
             }
+            Some(C::ChangeWorkflow(store)) => {
+                let change = WorkflowChange::from_proto(store.change.unwrap_or_default(), keep)?;
+                Command::journal(
+                    task_id(&store.task_id)?,
+                    JournalChange::Workflow(FencingToken(store.token), change),
+                )
+            }
             Some(C::StoreSignal(store)) => {
                 let Some(signal) = store.signal else { return unknown("store_signal.signal") };
                 let signal = Signal::from_proto(signal, keep)?;
@@ -249,6 +277,15 @@ impl Command {
                 session: session_id(&acknowledge.session_id)?,
                 tasks: ids_from_proto(&acknowledge.task_ids)?,
             },
+            Some(C::ReleaseOutcomes(release)) => Command::ReleaseOutcomes {
+                session: session_id(&release.session_id)?,
+                released: Box::new(Released {
+                    received: ids_from_proto(&release.received)?,
+                    dropped: ids_from_proto(&release.dropped)?,
+                    ends_session: release.ends_session,
+                }),
+            },
+            Some(C::ClearCache(name)) => Command::ClearCache { name },
             Some(C::Register(function)) => {
                 Command::Register(Arc::new(Function::from_proto(function)?))
             }
@@ -423,6 +460,9 @@ impl Rules {
             capacity: self.capacity.to_proto(),
             journal_bytes: self.journal_bytes,
             cleanup_grace_ms: self.cleanup_grace_ms,
+            cache_bytes: self.cache_bytes,
+            dropped_bytes: self.dropped_bytes,
+            unread_ttl_ms: self.unread_ttl_ms,
         }
     }
 
@@ -443,6 +483,9 @@ impl Rules {
             capacity: Capacity::from_proto(rules.capacity),
             journal_bytes: rules.journal_bytes,
             cleanup_grace_ms: rules.cleanup_grace_ms,
+            cache_bytes: rules.cache_bytes,
+            dropped_bytes: rules.dropped_bytes,
+            unread_ttl_ms: rules.unread_ttl_ms,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod acceptance;
 pub mod active;
+pub mod cache;
 pub(crate) mod cluster_state;
 pub mod command;
 mod endings;

@@ -2,7 +2,7 @@
 //! gets an id derived from the old one. So all clients that submit the same id meet at the same new task.
 
 use super::ClusterState;
-use super::active::fingerprint;
+use super::active::{fingerprint, former_fingerprint};
 use crate::ids::TaskId;
 use crate::task::{GivenId, Outcome, TaskSpec};
 use std::sync::Arc;
@@ -39,6 +39,7 @@ impl ClusterState {
     pub(super) fn run_again(&self, spec: &TaskSpec, before: TaskId, restarts: bool) -> TaskSpec {
         let mut again = spec.renewed_as(derived_id(before, !self.applied));
         if let Some(failed) = self.failures.get(before) {
+            again.workflow |= failed.spec.workflow;
             again.lineage = Some(Box::new(self.successor(&failed.spec, again.id, restarts)));
         }
         again
@@ -54,7 +55,7 @@ impl ClusterState {
             return !matches!(done.finished.outcome, Outcome::Value(_));
         }
         match self.retention().fingerprint(id) {
-            Some(known) => known == fingerprint(spec),
+            Some(known) => known == fingerprint(spec) || known == former_fingerprint(spec),
             None if self.journals.has_child(id) => true,
             None => {
                 let memory_ms = self.rules.map_or(u64::MAX, |rules| rules.id_memory_ms);
@@ -89,7 +90,7 @@ mod tests {
 
     fn submission(call: u128) -> Arc<TaskSpec> {
         let function = FunctionRef { name: "f".into(), hash: FunctionHash(0) };
-        let given_id = Some(Box::new(GivenId { call, renew: true, renews: None }));
+        let given_id = Some(Box::new(GivenId { call, renew: true, ..GivenId::default() }));
         Arc::new(TaskSpec { given_id, ..TaskSpec::new(ID, SessionId::default(), function) })
     }
 

@@ -2,10 +2,11 @@
 
 use super::ClusterState;
 use super::failures::FailedTask;
+use super::journal::Journal;
 use super::renewal::derived_id;
 use super::retention::End;
 use crate::ids::{SessionId, TaskId};
-use crate::task::{GivenId, Lineage, Parent, TaskSpec, Timing};
+use crate::task::{GivenId, Lineage, OnDuplicate, Parent, TaskSpec, Timing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,6 +34,8 @@ pub enum Plan {
 const NO_ARGUMENTS: &str = "its arguments are not kept; submit it again from its script";
 const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes; without \
                           resume it begins with its first step";
+const COMPENSATED: &str = "it cannot resume: it, its parent or its child made calls after the failure, which may have \
+                           undone earlier steps; without resume it begins with its first step";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
 
 impl RetryRequest {
@@ -103,8 +106,25 @@ impl ClusterState {
             None => Plan::Refused(RAN_AGAIN),
             Some(from) if !from.has_arguments => Plan::Refused(NO_ARGUMENTS),
             Some(from) if resume && !from.is_resumable => Plan::Refused(NO_JOURNAL),
+            Some(from) if resume && self.is_compensated(&from.spec) => Plan::Refused(COMPENSATED),
             Some(from) => Plan::Submit(Arc::new(self.retry_of(from, !resume, request))),
         })
+    }
+
+    fn is_compensated(&self, spec: &TaskSpec) -> bool {
+        let of_parent = spec.parent.as_ref().and_then(|parent| self.journals.get(parent.journal));
+        let mut ahead = Vec::from_iter(self.journal_of(spec));
+        let mut seen = BTreeSet::new();
+        // The children that it would resume count too, since they could only begin anew.
+        while let Some(journal) = ahead.pop() {
+            if journal.has_compensated() {
+                return true;
+            }
+            let children = journal.repeated_children().filter(|task| seen.insert(*task));
+            let failed = children.filter_map(|task| self.failures.get(self.latest_run(task)));
+            ahead.extend(failed.filter_map(|failed| self.journal_of(&failed.spec)));
+        }
+        of_parent.is_some_and(Journal::has_compensated)
     }
 
     /// The retry of the highest ancestor that will submit this task again, and whether this request makes it.
@@ -142,8 +162,17 @@ impl ClusterState {
         // The parent's journal keeps the outcome, under a key that no call has.
         let key = Some(super::journal::entry::Key(id.0));
         let parent = spec.parent.as_deref().filter(|_| self.has_journals());
+        let mut dedup_key = spec.dedup_key.clone();
+        // Another run does not do the steps that this one has left, so joining it would only hide them.
+        if let Some(key) = &mut dedup_key
+            && spec.workflow
+            && key.on_duplicate == OnDuplicate::Join
+        {
+            key.on_duplicate = OnDuplicate::Reject;
+        }
         TaskSpec {
             id,
+            dedup_key,
             session: request.session,
             timing: Timing { delay_ms: 0, ..spec.timing },
             trace: None,

@@ -93,6 +93,7 @@ impl ClusterState {
             self.journals.write(&mut records)?;
         }
         self.retention.write(&mut records)?;
+        self.cache.to_proto().try_for_each(|entry| records.put(Record::Cached(entry)))?;
         self.blobs.to_proto().try_for_each(|held| records.put(Record::Blob(held)))?;
         for function in self.functions.values() {
             records.put(Record::Function(function.to_proto()))?;
@@ -192,6 +193,7 @@ impl ClusterState {
                     self.awaited_by.entry(parent).or_default().insert(id);
                 }
                 self.join_family(&live.spec);
+                self.cache.take_task(&live);
                 if let Some(limit) = &live.spec.limit {
                     self.limited_keys.take_task(limit, live.attempts());
                 }
@@ -227,7 +229,9 @@ impl ClusterState {
             Record::Adopted(pair) => {
                 self.adopted.insert(task_id(&pair.task_id)?, task_id(&pair.existing)?);
             }
+            Record::Cached(entry) => self.cache.take(entry, keep)?,
             Record::Finished(_)
+            | Record::OpenSessions(_)
             | Record::Dated(_)
             | Record::Undated(_)
             | Record::Acknowledged(_)

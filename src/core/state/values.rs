@@ -55,6 +55,7 @@ impl ClusterState {
         let Some(rules) = &self.rules else { return false };
         self.retention.is_overdue(now_ms, rules)
             || self.failures.is_overdue(now_ms, rules)
+            || self.cache.exceeds(rules)
             || self.blobs.is_overdue(now_ms)
             || self.must_evict()
     }
@@ -116,7 +117,7 @@ impl ClusterState {
     }
 
     /// Unlists values whose time is over. While the store is over its limit, evicts read results, then cached values,
-    /// then the arguments of failed tasks, then what journals keep.
+    /// then the arguments of failed tasks, then the results of cached calls, then what journals keep.
     pub(super) fn evict_values(&mut self) {
         self.blobs.expire(EVICT_PER_ENTRY);
         for _ in 0..EVICT_PER_ENTRY {
@@ -124,6 +125,7 @@ impl ClusterState {
                 && (self.retention.evict_read(self.clock_ms, &mut self.blobs)
                     || self.blobs.evict_idle()
                     || self.failures.evict_arguments(&mut self.blobs)
+                    || self.cache.evict_large(&mut self.blobs)
                     || self.evict_journal_value());
             if !evicted {
                 return;
@@ -139,8 +141,8 @@ impl ClusterState {
         let work = work.chain(self.journals.references());
         let results = self.retention.done().values().filter_map(|done| done.blob());
         let failed = self.failures.latest().flat_map(|failed| failed.spec.blobs());
-        let all: Vec<_> =
-            work.chain(results).chain(failed.map(|blob| (blob, Use::Spare))).collect();
+        let spare = failed.chain(self.cache.blobs());
+        let all: Vec<_> = work.chain(results).chain(spare.map(|blob| (blob, Use::Spare))).collect();
         all.into_iter().for_each(|(blob, kind)| self.blobs.hold(blob, kind));
         self.blobs.take_changes();
     }

@@ -1,6 +1,6 @@
 //! One attempt of a task: its assignment and its report.
 
-use super::{Failure, Payload, Retry, TaskSpec, id_bytes, task_id};
+use super::{Failure, Marks, Payload, Retry, TaskSpec, id_bytes, task_id};
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{FencingToken, TaskId};
 use crate::proto as pb;
@@ -83,9 +83,18 @@ impl Report {
             Report::Failure(failure) if failure.retry != Retry::AfterBackoff => {
                 Feature::RetryReports.level()
             }
+            Report::Value(value) if value.marks != Marks::NONE => Feature::Cache.level(),
             Report::Stopped => Feature::RetryReports.level(),
             _ => FIRST_LEVEL,
         }
+    }
+
+    /// Sets the marks of a result. Other reports have none.
+    pub fn marked(mut self, marks: Marks) -> Self {
+        if let Report::Value(value) = &mut self {
+            value.marks = marks;
+        }
+        self
     }
 
     pub fn size(&self) -> usize {

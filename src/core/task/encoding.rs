@@ -1,8 +1,8 @@
 //! Converts a task and its ids from and to protobuf.
 
 use super::{
-    Codec, DEFAULT_PRIORITY, DedupKey, FunctionRef, GivenId, Input, Invalid, Limit, Lineage,
-    OnDuplicate, Parent, Payload, RetryRules, SharedPart, TaskSpec, Timing,
+    CachedCall, Codec, DEFAULT_PRIORITY, DedupKey, FunctionRef, GivenId, Input, Invalid, Limit,
+    Lineage, OnDuplicate, Parent, Payload, RetryRules, SharedPart, TaskSpec, Timing,
 };
 use crate::ids::{BlobId, BlobRef, FunctionHash, SessionId, TaskId};
 use crate::proto as pb;
@@ -30,6 +30,7 @@ impl TaskSpec {
             pb::OnDuplicate::Replace => OnDuplicate::Replace,
         };
         let trace = TraceContext::parse(&spec.traceparent).map(Box::new);
+        let given_id = GivenId::from_proto(&spec).map_err(invalid)?;
         let shared = spec.shared.into_iter().map(SharedPart::from_proto);
         Ok(TaskSpec {
             id: task_id(&spec.task_id).map_err(|text| (pb::Refusal::InvalidId, text))?,
@@ -69,8 +70,7 @@ impl TaskSpec {
             keep_ms: spec.keep_ms,
             drop_arguments: spec.drop_arguments,
             own_options: spec.own_options,
-            given_id: GivenId::from_proto(&spec.call_digest, spec.renew, &spec.renews)
-                .map_err(invalid)?,
+            given_id,
             inputs: (spec.inputs.into_iter().map(Input::from_proto))
                 .collect::<Result<_, _>>()
                 .map_err(invalid)?,
@@ -85,6 +85,14 @@ impl TaskSpec {
                 .map_err(invalid)?
                 .map(|blob| Box::new(SharedPart { blob, content: Bytes::new() })),
             plain_function: function_hash(&spec.plain_function_hash).map_err(invalid)?,
+            cache: spec
+                .cache
+                .as_deref()
+                .map(CachedCall::from_proto)
+                .transpose()
+                .map_err(invalid)?,
+            reserves_outcome: spec.reserves_outcome,
+            workflow: spec.workflow,
         })
     }
 
@@ -124,7 +132,12 @@ impl TaskSpec {
             keep_ms: self.keep_ms,
             drop_arguments: self.drop_arguments,
             own_options: self.own_options,
-            call_digest: if call == 0 { Bytes::new() } else { id_bytes(call.to_be_bytes()) },
+            call_digest: digest_bytes(call),
+            value_digest: digest_bytes(given_id.map_or(0, |given| given.by_value)),
+            code_version: self.code_version(),
+            cache: self.cache.as_deref().map(|call| call.to_proto().into()),
+            reserves_outcome: self.reserves_outcome,
+            workflow: self.workflow,
             renew: given_id.is_some_and(|given| given.renew),
             renews: optional_id_bytes(given_id.and_then(|given| given.renews)),
             traceparent: self.trace.as_ref().map(|trace| trace.to_string()).unwrap_or_default(),
@@ -199,17 +212,48 @@ impl Input {
 }
 
 impl GivenId {
-    fn from_proto(call: &[u8], renew: bool, renews: &[u8]) -> Result<Option<Box<Self>>, String> {
-        if call.is_empty() && !renew && renews.is_empty() {
+    fn from_proto(spec: &pb::TaskSpec) -> Result<Option<Box<Self>>, String> {
+        if spec.call_digest.is_empty() && !spec.renew && spec.renews.is_empty() {
             return Ok(None);
         }
-        let call = match call.len() {
-            0 => 0,
-            16 => call.iter().fold(0, |all, byte| (all << 8) | u128::from(*byte)),
-            size => return Err(format!("call_digest: {size} bytes; it must be empty or 16")),
-        };
-        Ok(Some(Box::new(GivenId { call, renew, renews: optional_id(renews)? })))
+        Ok(Some(Box::new(GivenId {
+            call: digest("call_digest", &spec.call_digest)?,
+            by_value: digest("value_digest", &spec.value_digest)?,
+            code_version: spec.code_version,
+            renew: spec.renew,
+            renews: optional_id(&spec.renews)?,
+        })))
     }
+}
+
+impl CachedCall {
+    fn from_proto(call: &pb::CachedCall) -> Result<Box<Self>, String> {
+        // Copied, so that a queued task does not keep its whole message in memory.
+        let modules = Bytes::copy_from_slice(&call.modules);
+        let digest = digest("cache.digest", &call.digest)?;
+        Ok(Box::new(CachedCall { digest, modules, code: call.code }))
+    }
+
+    fn to_proto(&self) -> pb::CachedCall {
+        pb::CachedCall {
+            digest: digest_bytes(self.digest),
+            modules: self.modules.clone(),
+            code: self.code,
+        }
+    }
+}
+
+/// Reads the digest in a field; 0 if it is empty.
+pub fn digest(field: &str, bytes: &[u8]) -> Result<u128, String> {
+    match bytes.try_into() {
+        Ok(bytes) => Ok(u128::from_be_bytes(bytes)),
+        Err(_) if bytes.is_empty() => Ok(0),
+        Err(_) => Err(format!("{field}: {} bytes; it must be empty or 16", bytes.len())),
+    }
+}
+
+pub fn digest_bytes(digest: u128) -> Bytes {
+    if digest == 0 { Bytes::new() } else { id_bytes(digest.to_be_bytes()) }
 }
 
 impl SharedPart {
@@ -232,6 +276,7 @@ impl Parent {
             journal: optional_id(&parent.journal)?.unwrap_or(task),
             key: (!parent.key.is_empty()).then(|| Key::from_bytes(&parent.key)).transpose()?,
             survives: parent.survives,
+            is_by_value: parent.is_by_value,
         }))
     }
 
@@ -242,6 +287,7 @@ impl Parent {
             journal: optional_id_bytes(Some(self.journal).filter(|id| *id != self.task)),
             key: self.key.map(Key::to_bytes).unwrap_or_default(),
             survives: self.survives,
+            is_by_value: self.is_by_value,
         }
     }
 }

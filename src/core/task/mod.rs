@@ -14,11 +14,11 @@ mod spec;
 
 pub use attempt::{Assignment, Ended, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
+pub use encoding::{digest, digest_bytes, id_bytes, task_id};
 pub(crate) use encoding::{function_hash, function_hash_to_proto};
-pub use encoding::{id_bytes, task_id};
 pub use options::{DedupKey, Limit, OnDuplicate, Timing};
 pub use outcome::{Failure, Outcome};
-pub use payload::{Codec, Payload};
+pub use payload::{Codec, Marks, Payload};
 pub use retries::{Retry, RetryRules, TOO_LARGE_CLASSES};
 pub(crate) use spec::DEFAULT_PRIORITY;
-pub use spec::{FunctionRef, GivenId, Input, Lineage, Parent, SharedPart, TaskSpec};
+pub use spec::{CachedCall, FunctionRef, GivenId, Input, Lineage, Parent, SharedPart, TaskSpec};

@@ -74,6 +74,23 @@ pub struct TaskSpec {
     pub bundle: Option<Box<SharedPart>>,
     /// The hash of the function without its description of the client; 0 if it has none.
     pub plain_function: FunctionHash,
+    /// See [`crate::state::cache`].
+    pub cache: Option<Box<CachedCall>>,
+    /// The outcome stays beyond its usual time until the client reads it or ends its session.
+    pub reserves_outcome: bool,
+    /// Set by the client, or when an attempt finds that its function is a workflow.
+    pub workflow: bool,
+}
+
+/// What identifies a call in the cache.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CachedCall {
+    /// Of code and arguments, without the values of inputs.
+    pub digest: u128,
+    /// Tells the runner which modules the digest stands for.
+    pub modules: Bytes,
+    /// A hash of the code alone.
+    pub code: u64,
 }
 
 /// The earlier tasks that a task continues, and the schedule's time that it runs for.
@@ -101,7 +118,7 @@ pub struct SharedPart {
 }
 
 /// A task that submitted another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parent {
     pub task: TaskId,
     /// Number of ancestors of the child, this parent included.
@@ -112,6 +129,8 @@ pub struct Parent {
     pub key: Option<Key>,
     /// The child runs even if its parent was cancelled before.
     pub survives: bool,
+    /// The key identifies the call alone. Earlier releases derived it from the function's globals too.
+    pub is_by_value: bool,
 }
 
 impl TaskSpec {
@@ -148,6 +167,9 @@ impl TaskSpec {
             lineage: None,
             bundle: None,
             plain_function: FunctionHash(0),
+            cache: None,
+            reserves_outcome: false,
+            workflow: false,
         }
     }
 
@@ -232,9 +254,37 @@ impl TaskSpec {
         self.parent.as_ref().map_or(0, |parent| parent.depth)
     }
 
+    /// True if the task has fields that an older cluster can do without.
+    pub(crate) fn has_hints(&self) -> bool {
+        let has_digests = |given: &GivenId| given.by_value != 0 || given.code_version != 0;
+        self.reserves_outcome || self.given_id.as_deref().is_some_and(has_digests)
+    }
+
+    pub(crate) fn clear_hints(&mut self) {
+        self.reserves_outcome = false;
+        if let Some(given) = &mut self.given_id {
+            (given.by_value, given.code_version) = (0, 0);
+        }
+    }
+
+    /// The code of a cached call whose result a later client is meant to get only from the cache; else 0.
+    pub fn cached_code(&self) -> u64 {
+        let is_named = self.given_id.is_some() || self.dedup_key.is_some() || self.keep_ms > 0;
+        let is_alone = !is_named && self.parent.is_none() && !self.is_cleanup();
+        self.cache.as_ref().filter(|_| is_alone).map_or(0, |call| call.code)
+    }
+
+    pub(crate) fn code_version(&self) -> u32 {
+        self.given_id.as_ref().map_or(0, |given| given.code_version)
+    }
+
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.workflow || self.parent.as_ref().is_some_and(|parent| parent.is_by_value) => {
+                Feature::Workflows.level()
+            }
+            _ if self.cache.is_some() || self.has_hints() => Feature::Cache.level(),
             _ if self.bundle.is_some() => Feature::Bundles.level(),
             _ if self.lineage.is_some() => Feature::Journal.level(),
             Some(_) if self.shared.len() > FEW_PARTS => Feature::ManyParts.level(),
@@ -246,6 +296,8 @@ impl TaskSpec {
     /// What older releases do not know of this task, for people.
     pub(crate) fn newest_option(&self) -> Option<&'static str> {
         let options = [
+            ("a workflow", self.workflow),
+            ("cache=", self.cache.is_some()),
             ("code that travels with its tasks", self.bundle.is_some()),
             ("limit=", self.limit.is_some()),
             ("keep=", self.keep_ms > 0),
@@ -296,6 +348,10 @@ impl Input {
 pub struct GivenId {
     /// Identifies the call, so that the same id with another call is refused; 0: the payload identifies it.
     pub call: u128,
+    /// Like `call`, but equal for arrays that differ only in their layout; 0: the call has none.
+    pub by_value: u128,
+    /// A hash of the client's own modules; 0: unknown.
+    pub code_version: u32,
     /// See [`crate::state::renewal`].
     pub renew: bool,
     /// The id that the client submitted, if the task got another one; or the failed task that this one runs again.

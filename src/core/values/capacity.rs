@@ -55,6 +55,11 @@ impl Capacity {
         Capacity { memory, storage: disk.map_or(memory, storage_of) }
     }
 
+    /// All memory that the voter's process may use.
+    pub(crate) fn whole_memory(self) -> u64 {
+        self.memory + BASE_BYTES
+    }
+
     /// The smaller of each known figure.
     pub fn min(self, other: Capacity) -> Capacity {
         let least = |a: u64, b: u64| if a == 0 || b == 0 { a.max(b) } else { a.min(b) };
@@ -78,6 +83,7 @@ impl Capacity {
             (&mut fitted.queued_bytes, default.queued_bytes, storage / 16),
             (&mut fitted.journal_bytes, default.journal_bytes, (storage / 16).min(memory / 8)),
             (&mut fitted.outcome_bytes, default.outcome_bytes, storage / 8),
+            (&mut fitted.cache_bytes, default.cache_bytes, storage / 8),
             (&mut fitted.blobs_bytes, default.blobs_bytes, storage / 4),
         ];
         for (limit, default, share) in shares {

@@ -99,7 +99,8 @@ impl Uploads {
         if !fits(work) {
             return Err(Denial::Full(format!(
                 "no room for {size} bytes: unfinished tasks hold {work} bytes of large values and unread results \
-                 {unread}, at most {limit} fit (limits.blobs_bytes)"
+                 {unread}, at most {limit} fit (limits.blobs_bytes; with data_dir= its default follows the disk \
+                 instead of the memory)"
             )));
         }
         let is_crowded = self.reserved > (limit / HEADROOM).min(limits.blob_bytes);

@@ -54,6 +54,11 @@ impl CompletionQueue {
         Ok(CompletionQueue { inner })
     }
 
+    /// Adds a handle, whose index the caller chooses.
+    pub fn add(&self, handle: &Handle, index: usize) -> Result<()> {
+        handle.enqueue_on_settled(Slot { queue: Arc::downgrade(&self.inner), index })
+    }
+
     /// The next settled index; `None` if no handle settles within `at_most`.
     pub fn next(&self, at_most: Duration) -> Option<usize> {
         let mut ready = lock(&self.inner.ready);

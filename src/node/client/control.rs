@@ -347,6 +347,25 @@ impl Client {
         self.ask_node(address, timeout, call).await.map(drop)
     }
 
+    /// The next entries of the cache; none after the last one.
+    pub async fn list_cache(
+        &self,
+        request: &proto::ListCacheRequest,
+        timeout: Duration,
+    ) -> Result<Vec<proto::CacheEntry>> {
+        let call = |mut grpc: Grpc| async move { grpc.list_cache(request.clone()).await };
+        Ok(self.ask(timeout, "function", call).await?.entries)
+    }
+
+    /// Returns the number of removed entries.
+    pub async fn clear_cache(&self, function: &str, timeout: Duration) -> Result<u64> {
+        let call = |mut grpc: Grpc| {
+            let request = proto::ClearCacheRequest { function_name: function.to_owned() };
+            async move { grpc.clear_cache(request).await }
+        };
+        Ok(self.ask(timeout, "function", call).await?.entries)
+    }
+
     /// Stops or resumes the starts of a function's tasks.
     pub async fn pause(&self, function: &str, paused: bool, timeout: Duration) -> Result<()> {
         let call = |mut grpc: Grpc| {

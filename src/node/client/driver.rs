@@ -56,6 +56,10 @@ impl Shared {
             match effect {
                 Effect::Accept { future, joined } => future.accept(joined),
                 Effect::Progress(handle, progress) => handle.note_progress(progress),
+                Effect::Warn(Some(handle), text) => handle.note_warning(text),
+                Effect::Warn(None, text) => {
+                    self.on_warning.get().into_iter().for_each(|warn| warn(text.clone()))
+                }
                 Effect::Settle(handle, settled) => settlements.push((handle, settled)),
                 Effect::Refuse(handle, settled) => {
                     flushes.refuse(handle.clone());
@@ -82,7 +86,11 @@ impl Shared {
     /// The next message for the Outcomes stream, with the outcomes that the script has read meanwhile.
     pub(super) fn flush_ids(&self) -> Option<OutcomesRequest> {
         let read = std::mem::take(&mut *lock(&self.read));
+        let dropped = std::mem::take(&mut *lock(&self.dropped));
         let session = &mut lock(&self.state).session;
+        if !dropped.is_empty() {
+            session.handle(self.clock.now(), Event::Dropped(dropped));
+        }
         if !read.is_empty() {
             session.handle(self.clock.now(), Event::Read(read));
         }

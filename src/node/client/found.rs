@@ -29,12 +29,17 @@ pub(super) struct ValueRules {
     pub payload_bytes: u64,
     /// True if the cluster refuses requests whose large values it does not have.
     pub lists_uploads: bool,
+    pub wants_receipts: bool,
 }
 
 impl From<&StatusResponse> for ValueRules {
     fn from(status: &StatusResponse) -> Self {
         let lists_uploads = status.store.is_some_and(|store| store.limit > 0);
-        ValueRules { payload_bytes: status.payload_bytes, lists_uploads }
+        ValueRules {
+            payload_bytes: status.payload_bytes,
+            lists_uploads,
+            wants_receipts: status.wants_receipts,
+        }
     }
 }
 

@@ -2,13 +2,14 @@
 
 use super::Attachments;
 use super::completion::Slot;
+use super::dropped::DropReport;
 use crate::platform::lock;
 use hustings_core::client::{Future, Settled};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use hustings_core::messages::Progress;
 use hustings_core::state::command::Outcome;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ impl Phase {
             Settled::Failed(
                 Error::TaskNotFound { .. } | Error::TaskForgotten { .. } | Error::ValueLost { .. },
             ) => Phase::Lost,
+            Settled::Failed(Error::Deadlock { .. }) => Phase::Failed,
             Settled::Refused { .. } | Settled::Failed(_) => Phase::Rejected,
         }
     }
@@ -101,6 +103,14 @@ struct Watchers {
     list: Vec<Watcher>,
 }
 
+/// What few handles have.
+#[derive(Default)]
+struct Details {
+    progress: Option<Progress>,
+    warning: Option<String>,
+    drop_report: Option<DropReport>,
+}
+
 /// The future result of a task.
 pub struct Handle {
     id: TaskId,
@@ -111,7 +121,11 @@ pub struct Handle {
     /// What the script knows of the outcome: the flags `TOLD` and `READ`.
     known: AtomicU8,
     settled: OnceLock<Settled>,
-    progress: Mutex<Option<Box<Progress>>>,
+    /// See [`Future::is_awaited`].
+    is_awaited: AtomicBool,
+    /// The program can ask for the result without this handle.
+    is_reachable: AtomicBool,
+    details: Mutex<Option<Box<Details>>>,
     watchers: Mutex<Watchers>,
     ready: Condvar,
 }
@@ -127,7 +141,9 @@ impl Future for Handle {
             accepted: AtomicU8::new(if own { UNKNOWN } else { ACCEPTED }),
             known: AtomicU8::new(0),
             settled: OnceLock::new(),
-            progress: Mutex::default(),
+            is_awaited: AtomicBool::new(false),
+            is_reachable: AtomicBool::new(false),
+            details: Mutex::default(),
             watchers: Mutex::default(),
             ready: Condvar::new(),
         }
@@ -135,6 +151,22 @@ impl Future for Handle {
 
     fn is_watched(&self) -> bool {
         !lock(&self.watchers).list.is_empty()
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.is_awaited.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let details = self.details.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(report) = details.and_then(|details| details.drop_report)
+            && !*self.is_reachable.get_mut()
+            && self.may_be_large()
+        {
+            report.send(self.task());
+        }
     }
 }
 
@@ -183,11 +215,42 @@ impl Handle {
 
     /// The last progress that the task reported.
     pub fn progress(&self) -> Option<Progress> {
-        lock(&self.progress).as_deref().cloned()
+        lock(&self.details).as_ref()?.progress.clone()
     }
 
-    pub(super) fn note_progress(&self, progress: Progress) {
-        *lock(&self.progress) = Some(Box::new(progress));
+    pub fn note_progress(&self, progress: Progress) {
+        lock(&self.details).get_or_insert_default().progress = Some(progress);
+    }
+
+    pub(super) fn note_warning(&self, text: String) {
+        lock(&self.details).get_or_insert_default().warning = Some(text);
+    }
+
+    /// The warning for the reader of the outcome, if there is one.
+    pub fn take_warning(&self) -> Option<String> {
+        lock(&self.details).as_mut()?.warning.take()
+    }
+
+    /// The program waits for the task, or has stopped waiting.
+    pub fn set_awaited(&self, is_awaited: bool) {
+        self.is_awaited.store(is_awaited, Ordering::Relaxed);
+    }
+
+    /// The program knows the task's id, or has asked that its result be kept.
+    pub fn mark_reachable(&self) {
+        self.is_reachable.store(true, Ordering::Relaxed);
+    }
+
+    /// A handle that was dropped before its large result came never settles.
+    pub(super) fn may_be_large(&self) -> bool {
+        self.settled().is_none_or(|settled| match settled {
+            Settled::Outcome { outcome: Outcome::Value(value), .. } => value.blob.is_some(),
+            _ => false,
+        })
+    }
+
+    pub(super) fn report_drop(&self, report: DropReport) {
+        lock(&self.details).get_or_insert_default().drop_report = Some(report);
     }
 
     /// The final result, once there is one.
@@ -197,6 +260,7 @@ impl Handle {
 
     /// Blocks this thread for at most `at_most`. Returns true once the handle is settled.
     pub fn wait(&self, at_most: Duration) -> bool {
+        self.set_awaited(true);
         self.wait_until(at_most, || self.settled.get().is_some())
     }
 
@@ -230,6 +294,7 @@ impl Handle {
     /// Calls `f` when the handle settles: at once if it has, otherwise on the thread that settles it. `f` must be
     /// short.
     pub fn on_settled(&self, f: impl FnOnce() + Send + 'static) -> Result<()> {
+        self.set_awaited(true);
         match self.watch(|| Watcher::Call(Box::new(f))) {
             Ok(None) => Ok(()),
             Ok(Some(watcher)) => {
@@ -253,6 +318,7 @@ impl Handle {
     }
 
     pub(super) fn enqueue_on_settled(&self, slot: Slot) -> Result<()> {
+        self.set_awaited(true);
         if let Some(watcher) = self.watch(|| Watcher::Queue(slot))? {
             notify(watcher);
         }

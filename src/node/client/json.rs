@@ -55,6 +55,7 @@ pub fn task(task: &TaskInfo) -> Value {
         "error": text(&task.error),
         "waits_for": text(&task.waits_for),
         "is_cleanup": task.is_cleanup,
+        "cached_code": (task.cached_code != 0).then(|| format!("{:016x}", task.cached_code)),
     })
 }
 
@@ -219,6 +220,15 @@ fn waiting(functions: &[WaitingTasks]) -> Value {
     functions.iter().map(|one| (one.function_name.clone(), json!(one.tasks))).collect()
 }
 
+fn paused_workflows(status: &StatusResponse) -> Value {
+    let paused = status.paused_workflows.iter().map(|one| {
+        let example = hustings_core::ids::TaskId::from_bytes(&one.task_id).map(|id| id.to_string());
+        let runs = json!({"tasks": one.tasks, "task_id": example, "difference": one.difference});
+        (one.function_name.clone(), runs)
+    });
+    paused.collect()
+}
+
 pub fn status(status: &StatusResponse) -> Value {
     json!({
         "me": status.me.as_ref().map(me),
@@ -252,6 +262,7 @@ pub fn status(status: &StatusResponse) -> Value {
         "limited_keys": status.limited_keys,
         "missing_functions": waiting(&status.missing_functions),
         "paused_functions": waiting(&status.paused_functions),
+        "paused_workflows": paused_workflows(status),
         "idle_s": status.idle_ms as f64 / 1_000.0,
         "store": status.store.map(store),
         "seated": status.is_seated,

@@ -5,14 +5,18 @@ use crate::net::dialling::Dialler;
 use crate::platform::lock;
 use crate::proto::{OutcomesRequest, OutcomesResponse, SubmitRequest, SubmitResponse};
 use hustings_core::client::Event;
+use hustings_core::config::Limits;
 use hustings_core::error::Result;
 use hustings_core::ids::SessionId;
 use std::sync::{Arc, Mutex};
 
 impl Client {
-    /// A client that opens no connection.
-    pub fn unconnected() -> Result<Client> {
+    /// A client that opens no connection, for a cluster with these limits.
+    pub fn unconnected(limits: &Limits) -> Result<Client> {
         let shared = Shared::new(ClientOptions::default(), Vec::new(), Dialler::default())?;
+        lock(&shared.state)
+            .session
+            .handle(shared.clock.now(), Event::WantsReceipts(limits.expires_by_time()));
         Ok(Client {
             shared: Arc::new(Shared { is_loopback: true, ..shared }),
             task: Mutex::default(),

@@ -8,6 +8,7 @@ mod completion;
 mod connection;
 mod control;
 mod driver;
+mod dropped;
 mod flush;
 mod found;
 mod handle;
@@ -68,7 +69,7 @@ use peers::{Grpc, Peers};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
@@ -132,6 +133,9 @@ struct Shared {
     ids_ready: Notify,
     /// Tasks whose outcome the script has read. They have their own lock, so that a read never waits for a batch.
     read: Mutex<Vec<TaskId>>,
+    /// See [`dropped`]. A handle may be dropped while `state` is locked.
+    dropped: Mutex<Vec<TaskId>>,
+    on_warning: OnceLock<Box<dyn Fn(String) + Send + Sync>>,
     deadline_moved: Notify,
     /// Closed together with the client, which wakes all waiting tasks.
     closing: Semaphore,
@@ -166,6 +170,8 @@ impl Shared {
             tasks_ready: Notify::new(),
             ids_ready: Notify::new(),
             read: Mutex::default(),
+            dropped: Mutex::default(),
+            on_warning: OnceLock::new(),
             deadline_moved: Notify::new(),
             closing: Semaphore::new(0),
             contact: Mutex::default(),
@@ -183,8 +189,9 @@ impl Shared {
     /// Adopts the rules for arguments, if the connected node reported them.
     fn heed_rules(self: &Arc<Self>, rules: Option<found::ValueRules>) {
         let payload_bytes = rules.map(|rules| rules.payload_bytes);
-        if let Some(bytes) = payload_bytes {
-            self.handle(Event::PayloadLimit(bytes as usize));
+        if let Some(rules) = rules {
+            self.handle(Event::PayloadLimit(rules.payload_bytes as usize));
+            self.handle(Event::WantsReceipts(rules.wants_receipts));
         }
         if rules.is_some_and(|rules| rules.lists_uploads) {
             self.lists_uploads.store(true, Ordering::Relaxed);
@@ -339,6 +346,7 @@ impl Client {
         if !handle.mark_read() || !handle.is_own() || !handle.has_outcome() {
             return;
         }
+        self.note_used(handle);
         let mut read = lock(&self.shared.read);
         read.push(handle.task());
         let many = read.len() >= READ_AT_ONCE;
@@ -347,6 +355,11 @@ impl Client {
         if many {
             self.shared.ids_ready.notify_one();
         }
+    }
+
+    /// Sets the receiver of warnings for the program, once. It must be short, and must not use this client.
+    pub fn on_warning(&self, warn: impl Fn(String) + Send + Sync + 'static) {
+        self.shared.on_warning.get_or_init(|| Box::new(warn));
     }
 
     /// Number of handles without an outcome.
@@ -373,6 +386,11 @@ impl Client {
     pub fn set_addresses(&self, addresses: &[String]) -> Result<()> {
         self.shared.peers.set_seeds(address::check_all(addresses)?);
         Ok(())
+    }
+
+    /// Lets the cluster keep unread outcomes after this client has closed.
+    pub fn keep_unread(&self) {
+        lock(&self.shared.state).session.keep_unread();
     }
 
     /// All addresses that this client knows.

@@ -8,7 +8,8 @@
 //!
 //! A request for the items from `next` on also confirms all earlier ones. If another attempt takes over, it is asked
 //! for the same `next` and receives a hash of the earlier items. If it yields the same ones, it skips them; otherwise
-//! it fails. A reader without free space requests nothing, which pauses the generator.
+//! it fails. A reader without free space requests nothing, which pauses the generator. If the program waits
+//! for another task meanwhile, the generator gives up its slot, since that task may need it.
 
 use super::handle::Handle;
 use super::{Client, Shared};
@@ -40,6 +41,12 @@ const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// While no items arrive, the pause between questions to the leader is this many times the usual backoff, since each
 /// question needs a quorum.
 const SLOWER: u32 = 3;
+/// How often a reader without free space checks whether the program waits for another task.
+const FULL_CHECK: Duration = Duration::from_millis(250);
+/// The first bytes of a piece of a large item, and of its last piece. No codec begins a value with 0xC1. See
+/// `_runner/generators.py`.
+const PIECE: &[u8] = b"\xc1+";
+const LAST_PIECE: &[u8] = b"\xc1.";
 /// Timeout of a question where the task runs.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -77,6 +84,10 @@ struct Queue {
     /// The index of the next item to receive.
     next: u64,
     chain: u128,
+    /// The pieces so far of a large item.
+    pieces: Vec<u8>,
+    /// True while the generator runs, so that waiting for its items is not waiting for a slot.
+    is_open: bool,
     failed: Option<Error>,
     closed: bool,
 }
@@ -119,6 +130,7 @@ impl Client {
                 inner.tell_all();
             }
         })?;
+        inner.handle.set_awaited(false);
         spawn(read_on(self.shared.clone(), inner.clone()));
         Ok(Reader { inner })
     }
@@ -181,8 +193,20 @@ impl Drop for Reader {
 }
 
 impl Inner {
+    /// Called by those who wait for an item.
     fn has_news(&self, queue: &Queue) -> bool {
-        !queue.items.is_empty() || self.is_over(queue)
+        let has_news = !queue.items.is_empty() || self.is_over(queue);
+        self.handle.set_awaited(!has_news && !queue.is_open);
+        has_news
+    }
+
+    fn set_open(&self, is_open: bool) {
+        let was_open = std::mem::replace(&mut lock(&self.queue).is_open, is_open);
+        if is_open {
+            self.handle.set_awaited(false);
+        } else if was_open {
+            self.news.notify_waiters();
+        }
     }
 
     fn is_over(&self, queue: &Queue) -> bool {
@@ -209,7 +233,7 @@ impl Inner {
     }
 
     /// Builds the next request to `place`.
-    fn question(&self, place: &Place) -> proto::PullRequest {
+    fn question(&self, place: &Place, frees_slot: bool) -> proto::PullRequest {
         let queue = lock(&self.queue);
         let items = READ_AHEAD.saturating_sub(queue.items.len());
         let bytes = READ_AHEAD_BYTES.saturating_sub(queue.bytes);
@@ -224,6 +248,7 @@ impl Inner {
             max_bytes: bytes as u32,
             wait_ms: if items == 0 { 0 } else { PATIENCE.as_millis() as u32 },
             address: place.address.clone(),
+            frees_slot,
         }
     }
 
@@ -233,9 +258,17 @@ impl Inner {
         if queue.next != asked || bodies.is_empty() {
             return;
         }
-        for body in bodies {
+        for mut body in bodies {
             queue.chain = link(queue.chain, &body);
             queue.next += 1;
+            if let Some(piece) = body.strip_prefix(PIECE) {
+                queue.pieces.extend_from_slice(piece);
+                continue;
+            }
+            if let Some(piece) = body.strip_prefix(LAST_PIECE) {
+                queue.pieces.extend_from_slice(piece);
+                body = std::mem::take(&mut queue.pieces).into();
+            }
             queue.bytes += body.len();
             let value = Payload::inline(codec, body);
             queue.items.push_back(Item { value, attempt: place.attempt });
@@ -328,13 +361,14 @@ async fn look(shared: &Shared, task: TaskId) -> Option<Place> {
 /// Requests items from the node that runs the task while there is space for them.
 async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
     let mut backoff = Backoff::default();
+    let mut frees_slot = false;
     loop {
         let place = lock(&whereabouts.place).clone();
         let Some(place) = place else {
             whereabouts.moved.notified().await;
             continue;
         };
-        let question = inner.question(&place);
+        let question = inner.question(&place, std::mem::take(&mut frees_slot));
         let (asked, full) = (question.next, question.max_items == 0);
         let answer = tokio::select! { biased;
             () = whereabouts.moved.notified() => continue,
@@ -344,6 +378,7 @@ async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
             Ok(proto::PullResponse { open: true, codec, items }) => {
                 backoff.reset();
                 *lock(&whereabouts.open) = true;
+                inner.set_open(true);
                 match Codec::from_proto(codec) {
                     Ok(codec) => inner.add(&place, asked, codec, items),
                     // There was no item in time.
@@ -351,7 +386,7 @@ async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
                     Err(text) => return inner.fail(problem(&text)),
                 }
                 if full {
-                    let _ = tokio::time::timeout(PATIENCE, inner.taken.notified()).await;
+                    frees_slot = wait_for_space(shared, inner).await;
                 }
                 continue;
             }
@@ -362,8 +397,22 @@ async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
             Err(_) => {}
         }
         whereabouts.lose();
+        inner.set_open(false);
         let _ = tokio::time::timeout(backoff.step(), whereabouts.moved.notified()).await;
     }
+}
+
+/// Waits until items are taken, at most for [`PATIENCE`]. Returns true if the program waits for another task instead.
+async fn wait_for_space(shared: &Shared, inner: &Inner) -> bool {
+    for _ in 0..PATIENCE.as_millis() / FULL_CHECK.as_millis() {
+        if tokio::time::timeout(FULL_CHECK, inner.taken.notified()).await.is_ok() {
+            return false;
+        }
+        if lock(&shared.state).session.is_waiting() {
+            return true;
+        }
+    }
+    false
 }
 
 async fn ask(

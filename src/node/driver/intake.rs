@@ -7,6 +7,7 @@ use crate::runner::frame::MAX_FUNCTION;
 use hustings_core::config::Limits;
 use hustings_core::ids::{BlobRef, SessionId};
 use hustings_core::messages::{Event, FromClient};
+use hustings_core::state::command::Released;
 use hustings_core::state::command::{Function, FunctionSource};
 use hustings_core::task::{Invalid, PICKLE_REMEDY, TaskSpec};
 use std::collections::BTreeMap;
@@ -66,6 +67,11 @@ pub fn subscriptions(
     }
     if !request.acknowledge.is_empty() {
         messages.push(FromClient::Acknowledge(task_ids(&request.acknowledge)?));
+    }
+    let (received, dropped) = (task_ids(&request.received)?, task_ids(&request.dropped)?);
+    let released = Released { received, dropped, ends_session: request.ends_session };
+    if !released.is_empty() {
+        messages.push(FromClient::Release(Box::new(released)));
     }
     Ok((session, messages))
 }

@@ -9,6 +9,7 @@ use hustings_core::ids::{TaskId, Term};
 use hustings_core::messages::Event;
 use hustings_core::proto as pb;
 use hustings_core::scheduler::LogClock;
+use hustings_core::scheduler::demand::Demand;
 use hustings_core::scheduler::explanation::{Explanation, explain};
 use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::command::{Command, Member, Outcome};
@@ -41,13 +42,21 @@ pub enum Request {
     Members(Sender<Vec<Member>>),
     /// The tasks that were accepted last, at most this many.
     LatestTasks(usize, Sender<pb::ListTasksResponse>),
-    /// The requests for nodes and the number of tasks that more nodes would start; `None` unless this node leads a
+    /// The requests for nodes and what the waiting tasks need; `None` unless this node leads a
     /// cluster that can have requests.
-    NodeRequests(Sender<Option<(NodeRequests, usize)>>),
+    NodeRequests(Sender<Option<(NodeRequests, Demand)>>),
+    /// The function of an unfinished task, and the number of calls in its journal.
+    RecordedCalls(TaskId, Sender<Option<(String, usize)>>),
+    /// The tasks that run on this node.
+    Running(Sender<Vec<TaskId>>),
     /// Proposes to pause or resume a function. The state shows the result.
     PauseFunction {
         name: String,
         paused: bool,
+    },
+    /// Proposes to remove cached results. The state shows the result.
+    ClearCache {
+        name: String,
     },
     /// Proposes the next revision of the requests for nodes. The state shows the result.
     RequestNodes(NodeRequests),
@@ -101,12 +110,22 @@ impl TaskLoop {
             Request::Members(answer) => reply(answer, self.told_members.clone()),
             Request::NodeRequests(answer) => {
                 let state = host.state();
-                let view = || (state.node_requests().clone(), scheduler.runnable_backlog(&state));
+                let view = || (state.node_requests().clone(), scheduler.demand(now, &state));
                 reply(
                     answer,
                     (scheduler.leads() && state.supports(Feature::NodeRequests)).then(view),
                 );
             }
+            Request::RecordedCalls(task, answer) => {
+                let state = host.state();
+                let found = state.live().get(&task).map(|live| {
+                    let calls =
+                        state.journal_of(&live.spec).map(|journal| journal.recorded_calls());
+                    (live.spec.function.name.clone(), calls.unwrap_or(0))
+                });
+                reply(answer, found);
+            }
+            Request::Running(answer) => reply(answer, self.engine.worker().running()),
             Request::RequestNodes(next) => {
                 if scheduler.leads() && host.state().supports(Feature::NodeRequests) {
                     self.engine.propose(Command::RequestNodes(next));
@@ -115,6 +134,11 @@ impl TaskLoop {
             Request::PauseFunction { name, paused } => {
                 if scheduler.leads() {
                     self.engine.propose(Command::PauseFunction { name, paused });
+                }
+            }
+            Request::ClearCache { name } => {
+                if scheduler.leads() {
+                    self.engine.propose(Command::ClearCache { name });
                 }
             }
             Request::Schedules(answer) => reply(answer, scheduler.schedule_rows(&host.state())),

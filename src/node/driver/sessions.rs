@@ -87,6 +87,7 @@ struct Session {
     /// An async task already waits until the client has read a message.
     awaited: bool,
     unknown: Vec<TaskId>,
+    diagnoses: Vec<pb::Diagnosis>,
 }
 
 impl Sessions {
@@ -186,6 +187,11 @@ impl Sessions {
             ToClient::Progress { task, progress } => {
                 if session.progress.len() < PER_MESSAGE || session.progress.contains_key(&task) {
                     session.progress.insert(task, progress);
+                }
+            }
+            ToClient::Diagnosis(diagnosis) => {
+                if session.diagnoses.len() < PER_MESSAGE {
+                    session.diagnoses.push(diagnosis.into_proto());
                 }
             }
             ToClient::Unknown(tasks) => session.unknown.extend(tasks),
@@ -314,7 +320,10 @@ impl Session {
     }
 
     fn has_news(&self) -> bool {
-        !(self.finished.is_empty() && self.unknown.is_empty() && self.progress.is_empty())
+        !(self.finished.is_empty()
+            && self.unknown.is_empty()
+            && self.progress.is_empty()
+            && self.diagnoses.is_empty())
     }
 
     fn next_outcomes(&mut self) -> pb::OutcomesResponse {
@@ -328,7 +337,12 @@ impl Session {
         }
         let told = std::mem::take(&mut self.progress).into_iter();
         let progress = told.map(|(task, how)| wire::client_progress_out(task, how)).collect();
-        pb::OutcomesResponse { outcomes, unknown: wire::task_ids_out(&unknown), progress }
+        pb::OutcomesResponse {
+            outcomes,
+            unknown: wire::task_ids_out(&unknown),
+            progress,
+            diagnoses: std::mem::take(&mut self.diagnoses),
+        }
     }
 
     /// Drops outcomes that the replicated state has forgotten, and reports their tasks as unknown.

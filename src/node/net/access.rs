@@ -92,6 +92,8 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/Status", SCRIPT_HERE),
     row("hustings.v1.ClientService/ListTasks", SCRIPT),
     row("hustings.v1.ClientService/ListFailed", SCRIPT),
+    row("hustings.v1.ClientService/ListCache", SCRIPT),
+    row("hustings.v1.ClientService/ClearCache", SCRIPT),
     row("hustings.v1.ClientService/Retry", SCRIPT),
     row("hustings.v1.ClientService/Explain", SCRIPT),
     row("hustings.v1.ClientService/Watch", SCRIPT_HERE),

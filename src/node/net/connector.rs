@@ -8,6 +8,7 @@ use super::tunnel::{self, Pipe};
 use crate::clock::{Clock, START};
 use crate::net::describe;
 use crate::platform::lock;
+use crate::platform::refusals;
 use crate::platform::sockets;
 use crate::proto as pb;
 use crate::tls::Identity;
@@ -181,6 +182,10 @@ impl Connector {
 /// Connects to `uri` and measures the round trip.
 async fn reach(mut tcp: HttpConnector, uri: Uri) -> Result<(TcpStream, Duration), StdError> {
     let clock = Clock::start();
+    if let Some(place) = uri.authority().filter(|place| refusals::are_late_from(place.host())) {
+        let stream = tokio::time::timeout(REACHED, refusals::connect(place.as_str())).await??;
+        return Ok((stream, clock.now().since(START)));
+    }
     let mut calls = FuturesUnordered::new();
     while clock.now().since(START) < REACHED {
         let (call, begun) = (tcp.call(uri.clone()), clock.now());

@@ -356,7 +356,7 @@ impl RaftTransport for GrpcRaftTransport {
     fn dial(&self, to: &Target, ttl: Duration) -> BoxFuture<'static, Dialled> {
         let address = to.address.clone();
         async move {
-            match tokio::time::timeout(ttl, tokio::net::TcpStream::connect(&address)).await {
+            match tokio::time::timeout(ttl, crate::platform::refusals::connect(&address)).await {
                 Ok(Ok(_)) => Dialled::Accepted,
                 Ok(Err(e)) if e.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
                 Ok(Err(_)) | Err(_) => Dialled::Silent,

@@ -16,6 +16,7 @@ pub mod measurements;
 pub mod own_process;
 pub mod process_tree;
 pub mod random;
+pub(crate) mod refusals;
 pub mod runners;
 pub mod shared_memory;
 pub mod sockets;

@@ -155,7 +155,23 @@ pub(crate) fn own_memory(pid: u32) -> Option<u64> {
         let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
         return Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64);
     }
+    #[cfg(target_os = "macos")]
+    if let Some(bytes) = footprint(pid) {
+        return Some(bytes);
+    }
     figure(pid, ProcessRefreshKind::nothing().with_memory(), sysinfo::Process::memory)
+}
+
+/// Unlike the resident size, this includes compressed pages.
+#[cfg(target_os = "macos")]
+fn footprint(pid: u32) -> Option<u64> {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage_info_v2>::zeroed();
+    // SAFETY: the buffer has the size of this version, and zeros are valid for all its fields.
+    unsafe {
+        let code =
+            libc::proc_pid_rusage(pid as i32, libc::RUSAGE_INFO_V2, usage.as_mut_ptr().cast());
+        (code == 0).then(|| usage.assume_init().ri_phys_footprint)
+    }
 }
 
 #[cfg(test)]

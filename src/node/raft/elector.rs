@@ -282,7 +282,8 @@ impl Consensus {
             let mut trip: Option<Duration> = None;
             for _ in 0..2 {
                 let begun = self.clock.now();
-                if self.peers.dial(target, MEASURED_WITHIN).await != Dialled::Silent {
+                // Some systems report a refusal seconds late.
+                if self.peers.dial(target, MEASURED_WITHIN).await == Dialled::Accepted {
                     let took = self.clock.now().since(begun);
                     trip = Some(trip.map_or(took, |trip| trip.min(took)));
                 }

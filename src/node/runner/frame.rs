@@ -20,6 +20,7 @@
 use hustings_core::ids::{BlobId, BlobRef, FunctionHash};
 use hustings_core::proto::{self as pb, Message};
 use hustings_core::state::command::{Codec, FunctionSource};
+use hustings_core::task::Marks;
 use hustings_core::task::{Assignment, Retry};
 use std::io;
 
@@ -52,6 +53,7 @@ const CAN_BATCH: u8 = 14;
 const WANT: u8 = 15;
 const PLACE: u8 = 16;
 const PIECE: u8 = 17;
+const MARKED: u8 = 18;
 
 /// The size of a runner's function cache, counted by both ends.
 #[derive(Debug, Default)]
@@ -134,6 +136,11 @@ pub enum Frame<'a> {
         seq: u64,
         /// False if the value must be sent.
         is_whole: bool,
+    },
+    /// The result of this run, which follows, has these marks.
+    Marked {
+        seq: u64,
+        marks: Marks,
     },
     /// A generator waits for its reader to take items, or to connect.
     Waiting {
@@ -339,6 +346,9 @@ pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), 
             w.var(place.as_bytes());
         }
         Frame::Fetched { seq, is_whole } => w.head(FETCHED, [*seq, u64::from(*is_whole)]),
+        Frame::Marked { seq, marks } => {
+            w.head(MARKED, [*seq, u64::from(marks.0)]);
+        }
         Frame::Waiting { seq, next } => {
             w.head(WAITING, [*seq, *next]);
         }
@@ -420,6 +430,11 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
             Frame::Placed { seq, codec: r.codec()?, blob, place: r.text("place")? }
         }
         FETCHED => Frame::Fetched { seq: r.u64("seq")?, is_whole: r.flag("success")? },
+        MARKED => {
+            let (seq, marks) = (r.u64("seq")?, r.u64("marks")?);
+            let marks = marks.try_into().map_err(|_| FrameError::Invalid { field: "marks" })?;
+            Frame::Marked { seq, marks: Marks(marks) }
+        }
         WAITING => Frame::Waiting { seq: r.u64("seq")?, next: r.u64("next")? },
         ITEM => Frame::Item { seq: r.u64("seq")?, index: r.u64("index")?, body: r.var("item")? },
         TAKEN => Frame::Taken {

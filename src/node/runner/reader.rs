@@ -13,6 +13,7 @@ use crate::platform::runners::Pipes;
 use bytes::Bytes;
 use hustings_core::messages::{Ended, Progress};
 use hustings_core::state::command::{Failure, Payload, Report};
+use hustings_core::task::Marks;
 use std::sync::Arc;
 
 /// Maximum number of ended attempts to report together while a runner goes from one waiting attempt to the next.
@@ -87,6 +88,7 @@ impl Inner {
         let mut frames = FrameReader::new(hearing, limit);
         let mut outflow = Outflow::new(&self.streams, runner);
         let mut values = Handover::new(runner, self.options.payload_limit);
+        let mut marked = (0, Marks::NONE);
         let problem = loop {
             let body = match frames.read_body() {
                 Ok(Some(body)) => body,
@@ -119,6 +121,10 @@ impl Inner {
                     Ok(ended) => ended,
                     Err(problem) => break problem,
                 },
+                Ok(Frame::Marked { seq, marks }) => {
+                    marked = (seq, marks);
+                    None
+                }
                 Ok(Frame::Ready { protocol }) => {
                     self.update(|roster, now, acts| roster.on_ready(now, id, protocol, acts));
                     None
@@ -168,7 +174,8 @@ impl Inner {
             if let Some((seq, report)) = ended {
                 outflow.close();
                 values.end_run();
-                let heard = (report, frames.source_mut().take_output());
+                let marks = if marked.0 == seq { marked.1 } else { Marks::NONE };
+                let heard = (report.marked(marks), frames.source_mut().take_output());
                 let patience = self.finish((id, seq), heard, held);
                 frames.source_mut().set_patience(patience);
             }

@@ -28,7 +28,7 @@ const TAKEN: usize = 64;
 pub struct StreamLimits {
     /// Maximum number of items.
     pub items: usize,
-    /// Maximum number of bytes of all items, and so of each item.
+    /// Maximum number of bytes of all items. A runner splits a larger item into pieces, which count as items here.
     pub bytes: usize,
     /// How long a generator waits for a sign of its reader.
     pub idle: Duration,
@@ -160,6 +160,14 @@ impl Streams {
             Ok(found) => found,
             Err(_) => Ok(Pulled { open: seen, ..Pulled::default() }),
         }
+    }
+
+    /// The process of a generator that waits for its reader.
+    pub(crate) fn process_of(&self, token: FencingToken) -> Option<u32> {
+        self.lock()
+            .get(&token)
+            .filter(|stream| stream.waiting)
+            .map(|stream| stream.runner.process())
     }
 
     fn look(&self, pull: &Pull) -> Result<Look, PullRefused> {

@@ -12,6 +12,7 @@ use super::slot::Job;
 use bytes::Bytes;
 use hustings_core::messages::{Assignment, Progress};
 use hustings_core::state::command::Function;
+use hustings_core::task::Marks;
 use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -136,9 +137,9 @@ impl ThreadSlot {
     }
 
     /// Reports the end of attempt `seq`. Never blocks.
-    pub fn end(&self, seq: u64, result: &RunResult<'_>) {
+    pub fn end(&self, seq: u64, result: &RunResult<'_>, marks: Marks) {
         if let Some(inner) = self.inner.upgrade() {
-            let heard = (report(result), Bytes::new());
+            let heard = (report(result).marked(marks), Bytes::new());
             inner.update(|roster, now, acts| roster.on_done(now, self.id, seq, heard, acts));
         }
     }

@@ -60,8 +60,7 @@ impl<'a> Handover<'a> {
         let region = Region::open(place, blob);
         self.runner.send_blocking(&Frame::Fetched { seq, is_whole: region.is_some() });
         self.incoming = region.is_none().then(|| (seq, codec, blob, Collector::new(blob)));
-        let value =
-            region.map(|region| Payload { codec, body: region.content(), blob: Some(blob) });
+        let value = region.map(|region| Payload::large(codec, region.content(), blob));
         Ok(value.map(|value| (seq, Report::Value(value))))
     }
 
@@ -74,7 +73,7 @@ impl<'a> Handover<'a> {
             return Ok(None);
         }
         let body = collector.finish().map_err(|error| format!("its result: {error}"))?;
-        Ok(Some((seq, Report::Value(Payload { codec, body, blob: Some(blob) }))))
+        Ok(Some((seq, Report::Value(Payload::large(codec, body, blob)))))
     }
 
     pub(super) fn end_run(&mut self) {

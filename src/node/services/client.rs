@@ -174,6 +174,11 @@ impl ClientService for Client {
             let call = |mut there: Leader, request| async move { there.pull(request).await };
             return self.forwarder.ask(way, request, call).await;
         }
+        if request.frees_slot
+            && let Some(pool) = self.runners.upgrade()
+        {
+            stream_service::free_slot(&self.items, &pool, &request);
+        }
         stream_service::pull(&self.items, &self.config.limits, request).await.map(Response::new)
     }
 
@@ -458,6 +463,42 @@ impl ClientService for Client {
         self.confirm().await?;
         let rows = self.ask(driver::Request::Schedules).await?;
         self.answer(from, schedules::rows_out(rows)).await
+    }
+
+    async fn list_cache(
+        &self,
+        request: Request<pb::ListCacheRequest>,
+    ) -> Result<Response<pb::ListCacheResponse>, Status> {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+            let call =
+                |mut leader: Leader, request| async move { leader.list_cache(request).await };
+            return self.forwarder.ask(way, request.into_inner(), call).await;
+        }
+        let from = forward::origin(request.metadata());
+        self.confirm().await?;
+        let (_, clock) = self.ask(driver::Request::LogClock).await?;
+        let listed = super::cache::list(
+            &leading(&self.consensus)?.state().lock(),
+            &clock,
+            request.get_ref(),
+        )?;
+        self.answer(from, listed).await
+    }
+
+    async fn clear_cache(
+        &self,
+        request: Request<pb::ClearCacheRequest>,
+    ) -> Result<Response<pb::ClearCacheResponse>, Status> {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+            let call =
+                |mut leader: Leader, request| async move { leader.clear_cache(request).await };
+            return self.forwarder.ask(way, request.into_inner(), call).await;
+        }
+        let from = forward::origin(request.metadata());
+        self.confirm().await?;
+        let (state, name) = (leading(&self.consensus)?.state(), request.into_inner().function_name);
+        let entries = super::cache::clear(&state, &self.driver, name).await?;
+        self.answer(from, pb::ClearCacheResponse { entries }).await
     }
 
     async fn steps(

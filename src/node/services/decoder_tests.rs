@@ -157,6 +157,7 @@ fn message_samples() -> Vec<(&'static str, Vec<u8>)> {
     let join = pb::JoinRequest { me: Some(member()), ..Default::default() };
     let followed = pb::OutcomesRequest { follow: vec![id.clone()], ..Default::default() };
     let outcomes = pb::OutcomesResponse {
+        diagnoses: vec![pb::Diagnosis::default()],
         outcomes: vec![finished.to_proto()],
         unknown: vec![id],
         progress: vec![wire::client_progress_out(TaskId(1), Progress::default())],

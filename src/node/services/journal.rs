@@ -1,5 +1,7 @@
 //! Writes to the journals of tasks for their attempts and for senders of signals, and reads them. Runs on the leader.
 
+mod workflow;
+
 use super::schedules::await_feature;
 use super::unavailable;
 use crate::driver::{DriverHandle, Request};
@@ -16,7 +18,7 @@ use hustings_core::state::command::{Codec, Payload};
 use hustings_core::state::journal::entry::{Blame, Entry, EntryState, JournalChange, Key, Signal};
 use hustings_core::state::journal::{Journal, MAX_SIGNALS, MAX_STEPS};
 use hustings_core::state::needs::check_word;
-use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY};
+use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY, id_bytes};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -30,6 +32,7 @@ pub struct AttemptRequest {
     /// `None`: the attempt only reads, from the key `from` on.
     change: Option<JournalChange>,
     from: Key,
+    suspends: bool,
 }
 
 impl AttemptRequest {
@@ -40,20 +43,22 @@ impl AttemptRequest {
         log_ms: u64,
     ) -> Result<Self, Status> {
         let (task, token) = (wire::task_id(&request.task_id)?, FencingToken(request.token));
-        let change = match (request.store, request.blame) {
-            (Some(entry), _) => entry_in(entry, state, log_ms)
+        let change = match (request.workflow, request.store, request.blame) {
+            (Some(change), ..) => workflow::change_in(change, log_ms)
+                .map(|change| Some(JournalChange::Workflow(token, change))),
+            (None, Some(entry), _) => entry_in(entry, state, log_ms)
                 .map(|entry| entry.map(|entry| JournalChange::Store(token, entry))),
-            (None, Some(blame)) if state.has_journals() => {
+            (None, None, Some(blame)) if state.has_journals() => {
                 Blame::from_proto(&blame).map(|blame| Some(JournalChange::Blame(token, blame)))
             }
-            (None, _) => Ok(None),
+            (None, None, _) => Ok(None),
         };
         let from = match request.after_key.is_empty() {
             true => Ok(Key(request.from.into())),
             false => Key::from_bytes(&request.after_key).map(|key| Key(key.0.saturating_add(1))),
         };
         let (change, from) = (change.map_err(invalid)?, from.map_err(invalid)?);
-        Ok(AttemptRequest { task, token, change, from })
+        Ok(AttemptRequest { task, token, change, from, suspends: request.suspends })
     }
 
     fn live<'s>(&self, state: &'s ClusterState) -> Option<&'s ActiveTask> {
@@ -72,6 +77,10 @@ impl AttemptRequest {
         limits: &Limits,
         log_ms: u64,
     ) -> Result<Option<(TaskId, JournalChange)>, Status> {
+        if let Some(JournalChange::Workflow(token, change)) = &self.change {
+            let change = self.workflow_change(change, state, limits, log_ms)?;
+            return Ok(change.map(|change| (self.task, JournalChange::Workflow(*token, change))));
+        }
         if let Some(JournalChange::Store(_, entry)) = &self.change {
             let journal = self.journal(state);
             match journal.and_then(|journal| journal.get(entry.key)) {
@@ -91,12 +100,27 @@ impl AttemptRequest {
     /// The answer after the change was applied, with about `room` bytes at most.
     pub fn answer(&self, state: &ClusterState, log_ms: u64, room: usize) -> pb::StepsResponse {
         let mut response = pb::StepsResponse::default();
-        if self.live(state).is_none() {
+        let Some(live) = self.live(state) else {
+            if let Some(JournalChange::Workflow(_, change)) = &self.change {
+                return self.answer_replaced(change, state);
+            }
             let cleans_up = state.cleans_up(self.task, self.token);
             return pb::StepsResponse { replaced: true, cleans_up, ..response };
-        }
+        };
         let journal = self.journal(state);
+        response.children_by_value = state.has_children_by_value(&live.spec);
+        response.workflow = workflow::status(state, &live.spec, log_ms);
+        let entry_out = |entry: &Entry| entry_out(state, journal, entry, log_ms);
         match &self.change {
+            Some(JournalChange::Workflow(_, change)) if change.begin.is_none() => {
+                let news = journal.into_iter().flat_map(|journal| workflow::news(journal, change));
+                response.steps = news.map(entry_out).collect();
+                response.missing_blob = !change.entries.is_empty()
+                    && response
+                        .workflow
+                        .as_ref()
+                        .is_some_and(|status| status.next_order == change.seen);
+            }
             Some(JournalChange::Store(_, entry)) => {
                 let is_stored = |known: &&Entry| {
                     known.state != EntryState::Cancelled || entry.state == EntryState::Cancelled
@@ -104,18 +128,18 @@ impl AttemptRequest {
                 match journal.and_then(|journal| journal.get(entry.key)).filter(is_stored) {
                     None => response.missing_blob = true,
                     Some(known) if known.state == entry.state && known.state.is_step() => {}
-                    Some(known) => response.steps.push(entry_out(known, log_ms)),
+                    Some(known) => response.steps.push(entry_out(known)),
                 }
             }
             Some(JournalChange::Blame(..) | JournalChange::Signal(_)) => {}
-            None => {
+            None | Some(JournalChange::Workflow(..)) => {
                 let mut bytes = 0;
                 for entry in journal.into_iter().flat_map(|j| j.entries_from(self.from)) {
                     bytes += entry.size();
                     if bytes > room && !response.steps.is_empty() {
                         return pb::StepsResponse { more: true, ..response };
                     }
-                    response.steps.push(entry_out(entry, log_ms));
+                    response.steps.push(entry_out(entry));
                 }
             }
         }
@@ -154,11 +178,7 @@ fn entry_in(
     if entry.number >= MAX_STEPS {
         return Err(too_many_steps());
     }
-    if entry.until_ms.is_some_and(|ms| ms > MAX_TIME_MS) {
-        return Err(format!("until_ms: it exceeds {MAX_TIME_MS}, a year"));
-    }
-    // The clock counts whole milliseconds, and no wait may end early.
-    entry.until_ms = entry.until_ms.map(|ms| log_ms + ms + u64::from(ms > 0));
+    count_from(log_ms, &mut entry)?;
     if !state.has_journals() {
         match entry.state() {
             pb::EntryState::Unspecified => {}
@@ -170,14 +190,40 @@ fn entry_in(
     let entry = Entry::from_proto(entry, &Bytes::copy_from_slice)?;
     match entry.state {
         EntryState::Elapsed | EntryState::Signalled(_) => Err("state: nodes set this one".into()),
+        EntryState::Running | EntryState::Child => {
+            Err("state: only workflows have this one".into())
+        }
         _ if entry.key.is_number() && !entry.state.is_step() => Err("key: missing".into()),
-        _ => Ok(Some(Entry { order: 0, ..entry })),
+        _ => Ok(Some(Entry { order: 0, call: Bytes::new(), ..entry })),
     }
 }
 
-fn entry_out(entry: &Entry, log_ms: u64) -> pb::StepResult {
+/// Converts the length of a sleep or wait to its end.
+fn count_from(log_ms: u64, entry: &mut pb::StepResult) -> Result<(), String> {
+    if entry.until_ms.is_some_and(|ms| ms > MAX_TIME_MS) {
+        return Err(format!("until_ms: it exceeds {MAX_TIME_MS}, a year"));
+    }
+    // The clock counts whole milliseconds, and no wait may end early.
+    entry.until_ms = entry.until_ms.map(|ms| log_ms + ms + u64::from(ms > 0));
+    Ok(())
+}
+
+fn entry_out(
+    state: &ClusterState,
+    journal: Option<&Journal>,
+    entry: &Entry,
+    log_ms: u64,
+) -> pb::StepResult {
+    let child = journal.and_then(|journal| journal.child(entry.key));
+    let is_cleaning_up = child.is_some_and(|task| state.journals().is_cleaning_up(task));
+    let child = child.map(|task| id_bytes(task.to_bytes())).unwrap_or_default();
     let entry = entry.to_proto();
-    pb::StepResult { until_ms: entry.until_ms.map(|ms| ms.saturating_sub(log_ms)), ..entry }
+    pb::StepResult {
+        until_ms: entry.until_ms.map(|ms| ms.saturating_sub(log_ms)),
+        child,
+        is_cleaning_up,
+        ..entry
+    }
 }
 
 /// Journals are measured without the waiting tasks, so that a full queue fails no task that has begun.
@@ -226,7 +272,7 @@ impl SignalRequest {
         if !state.has_journals() {
             return Err(invalid(below_level("signals", Feature::Journal)));
         }
-        Ok(SignalRequest { task, signal })
+        Ok(SignalRequest { task: state.receiver_of(task, &signal.name), signal })
     }
 
     /// The change to propose; `None` if the task is not unfinished.
@@ -249,7 +295,7 @@ impl SignalRequest {
         let has_come = |live: &Arc<ActiveTask>| {
             state.journal_of(&live.spec).is_some_and(|journal| journal.has_signal(self.signal.id))
         };
-        let live = state.live().get(&self.task);
+        let live = state.live().get(&state.receiver_of(self.task, &self.signal.name));
         let is_known = state.knows(self.task) || state.failures().get(self.task).is_some();
         pb::SendSignalResponse {
             unknown: !was_proposed && !is_known,
@@ -267,10 +313,15 @@ pub(super) async fn serve(
     request: pb::StepsRequest,
 ) -> Result<pb::StepsResponse, Status> {
     let state = consensus.state();
-    let is_read = request.store.is_none();
-    if !is_read {
+    // Each write of a workflow is checked by the log, so only its first answer must be current.
+    let begins = request.workflow.as_ref().map(|change| change.begin.is_some());
+    let is_read = begins.unwrap_or(request.store.is_none());
+    if begins.is_some() || !is_read {
         // Whether the level suffices is checked with the request.
         let _ = await_feature(&state, Feature::Steps).await;
+    }
+    if begins.is_some() && !workflow::is_known(&state.lock(), &request) {
+        consensus.confirm().await.map_err(unavailable)?;
     }
     let is_step = request.store.as_ref().is_some_and(|entry| entry.value.is_some());
     let log_ms = match is_step {

@@ -2,6 +2,7 @@
 
 mod backup;
 pub(crate) mod blob;
+pub mod cache;
 pub mod client;
 pub(crate) mod client_streams;
 pub mod decoders;

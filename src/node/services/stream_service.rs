@@ -2,6 +2,7 @@
 
 use crate::net::wire::task_id;
 use crate::proto as pb;
+use crate::runner::Pool;
 use crate::runner::streams::{Pull, PullRefused, Pulled, Streams};
 use hustings_core::config::Limits;
 use hustings_core::ids::FencingToken;
@@ -34,6 +35,18 @@ pub(crate) async fn pull(
     let Pulled { open, codec, items } = pulled.map_err(refused)?;
     let codec = codec.map_or(0, Codec::to_proto);
     Ok(pb::PullResponse { open, codec, items })
+}
+
+/// Lets the generator go on without a slot.
+pub(crate) fn free_slot(streams: &Streams, pool: &Pool, request: &pb::PullRequest) {
+    if let Some(process) = streams.process_of(FencingToken(request.token))
+        && let Err(most) = pool.pause(process)
+    {
+        tracing::warn!(
+            most,
+            "a generator keeps its slot: too many tasks wait (limits.waiting_parents)"
+        );
+    }
 }
 
 fn number(field: &str, bytes: &[u8]) -> Result<u128, Status> {

@@ -2,6 +2,7 @@
 
 use super::disk::{Disk, DiskFile, Open, Pace, UNFINISHED};
 use crate::platform::files;
+use crate::platform::random::random_u64;
 use hustings_core::error::{Error, Result};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -18,20 +19,29 @@ const LOCK_RETRY: Duration = Duration::from_millis(50);
 const LOCK_RETRIES: u32 = 40;
 /// Maximum number of digits of a process id.
 const PID_DIGITS: usize = 20;
+const SHARED_REMEDY: &str = "choose a folder on a local disk as data_dir, or set limits.shared_data_dir if only one \
+                             process at a time can use it";
 
 /// A folder whose files only their owner can read.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
+    is_shared: bool,
 }
 
 impl Folder {
     /// The folder at `path`, which need not exist.
     pub fn new(path: &Path) -> Self {
-        Folder { path: path.to_owned() }
+        Folder { path: path.to_owned(), is_shared: false }
     }
 
-    fn make(path: &Path) -> Result<()> {
+    /// Allows network file systems and those without locks. The caller ensures that no other process uses the folder.
+    pub fn shared(self, is_shared: bool) -> Self {
+        Folder { is_shared, ..self }
+    }
+
+    fn make(&self) -> Result<()> {
+        let path = &self.path;
         let fail = |problem: String| Error::Storage { path: path.display().to_string(), problem };
         match files::create_private_folder(path) {
             Ok(()) => {}
@@ -42,10 +52,9 @@ impl Folder {
             }
             Err(error) => return Err(fail(format!("cannot make it: {error}"))),
         }
-        if let Some(system) = files::network_file_system(path) {
+        if let Some(system) = files::network_file_system(path).filter(|_| !self.is_shared) {
             return Err(fail(format!(
-                "it is on a network file system ({system}), whose locks and syncs cannot be relied on; choose a folder \
-                 on a local disk as data_dir"
+                "it is on a network file system ({system}), whose locks and syncs cannot be relied on; {SHARED_REMEDY}"
             )));
         }
         Ok(())
@@ -76,7 +85,12 @@ impl Folder {
                     std::thread::sleep(LOCK_RETRY);
                 }
                 Err(TryLockError::WouldBlock) => break,
-                Err(TryLockError::Error(error)) => return Err(self.refuse(&error)),
+                // File systems without locks answer with many different errors.
+                Err(TryLockError::Error(_)) if self.is_shared => return Ok(()),
+                Err(TryLockError::Error(error)) => {
+                    let problem = format!("it cannot be locked: {error}; {SHARED_REMEDY}");
+                    return Err(self.refuse(&io::Error::other(problem)));
+                }
             }
         }
         let mut pid = String::new();
@@ -93,7 +107,7 @@ impl Disk for Folder {
 
     /// Creates the folder and those above it.
     fn prepare(&self) -> Result<()> {
-        Folder::make(&self.path)
+        self.make()
     }
 
     fn lock(&self) -> Result<Box<dyn std::fmt::Debug + Send + Sync>> {
@@ -151,6 +165,11 @@ impl Disk for Folder {
     }
 
     fn scratch(&self) -> Option<File> {
+        // The file is mapped, so a fault of the network would end the process.
+        if files::network_file_system(&self.path).is_some() {
+            let name = format!("hustings-payloads-{:x}", random_u64());
+            return files::scratch(&std::env::temp_dir().join(name));
+        }
         files::scratch(&self.file(&format!("payloads-{}{UNFINISHED}", std::process::id())))
     }
 

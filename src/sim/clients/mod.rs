@@ -230,7 +230,7 @@ impl Client {
                     self.program.on_accepted(future.id());
                 }
                 // Simulated attempts report no progress.
-                Effect::Progress(..) => {}
+                Effect::Progress(..) | Effect::Warn(..) => {}
                 Effect::Settle(future, settled) | Effect::Refuse(future, settled) => {
                     self.settle(&future, settled);
                 }
@@ -269,6 +269,12 @@ impl Client {
             self.session.handle(self.now(), Event::Read(vec![task]));
         }
         self.program.on_settled(task, &settled);
+        let dropped = self.program.take_dropped();
+        if !dropped.is_empty()
+            && self.world.places().iter().any(|place| place.config.limits.dropped_bytes > 0)
+        {
+            self.session.handle(self.now(), Event::Dropped(dropped));
+        }
         if !future.settle(settled) {
             self.world.broken("G24", format!("the future of {task} settles a second time"));
         }

@@ -13,8 +13,8 @@ use hustings_core::rng::SeededRng;
 use hustings_core::task::{Outcome, TaskSpec};
 use hustings_node::client::{Attachments, Handle, Refusal, Settled, Upload};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Finished tasks that a program may submit again.
@@ -42,6 +42,8 @@ pub(super) struct Program {
     open: BTreeMap<TaskId, Open>,
     finished: VecDeque<Arc<TaskSpec>>,
     kept: VecDeque<Arc<Handle>>,
+    /// Futures whose results were read, until they are gone.
+    used: Vec<(TaskId, Weak<Handle>)>,
     /// Tasks that have just finished, and are submitted again at once.
     repeated: Vec<Arc<TaskSpec>>,
     /// Tasks that the program will cancel, and when.
@@ -70,6 +72,7 @@ impl Program {
             open: BTreeMap::new(),
             finished: VecDeque::new(),
             kept: VecDeque::new(),
+            used: Vec::new(),
             repeated: Vec::new(),
             unwanted: BTreeSet::new(),
             cancelled: BTreeSet::new(),
@@ -220,6 +223,7 @@ impl Program {
             Settled::Outcome { .. } => {
                 self.finished.push_front(spec);
                 self.finished.truncate(REMEMBERED);
+                self.used.extend(future.iter().map(|future| (task, Arc::downgrade(future))));
                 future.into_iter().for_each(|future| self.kept.push_front(future));
                 self.kept.truncate(KEPT_FUTURES);
             }
@@ -237,6 +241,12 @@ impl Program {
             // A conflict that the client has found itself, or a failed download, which G19 checks.
             Settled::Failed(_) => {}
         }
+    }
+
+    /// The tasks whose results were read, and whose futures have gone since the last call.
+    pub(super) fn take_dropped(&mut self) -> Vec<TaskId> {
+        let gone = self.used.extract_if(.., |(_, future)| future.strong_count() == 0);
+        gone.map(|(task, _)| task).collect()
     }
 
     fn remove(&mut self, task: TaskId) -> Option<Open> {

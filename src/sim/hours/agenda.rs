@@ -27,8 +27,9 @@ pub(crate) enum Input {
     /// A client, or a machine without a stream, speaks to the leader.
     Asked(Event),
     AttemptEnded((TaskId, FencingToken), Report),
-    /// The attempt of a workflow goes on.
+    /// The attempt of a task with a journal goes on.
     Replay(Replay),
+    Workflow(super::strict_workflows::Attempt),
     /// An attempt or a client asks the leader to change a journal, or an operator to pause a function.
     Write(Command),
     Wake,
@@ -68,6 +69,7 @@ pub(crate) enum Action {
     },
     Signal {
         task: TaskId,
+        names: &'static [&'static str],
     },
     /// An operator compares the schedules with what they should be.
     Operate,

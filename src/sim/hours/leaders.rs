@@ -172,6 +172,12 @@ impl HoursSim {
                 self.run.waiting += u64::from(!spec.inputs.is_empty());
             }
         }
+        let flaws = self.sweeps.read(batch.at_ms, changes);
+        for (kind, problem) in
+            flaws.into_iter().chain(self.sweeps.check_unread(self.cluster.state()))
+        {
+            self.find(kind, problem);
+        }
         let entry = LogEntry { index: *index, wall_ms: *wall_ms, batch, changes };
         for flaw in self.schedules.read(&entry) {
             self.find_run(flaw);

@@ -1,6 +1,7 @@
 //! Machines: their processes, which may be frozen, their timers, and their attempts.
 
 use super::agenda::{Action, Input};
+use super::strict_workflows;
 use super::time_left::MAX_CLOCK_ERROR_MS;
 use super::workflows::{self, Replay};
 use super::{Broken, EPOCH_MS, HoursSim, workload};
@@ -115,6 +116,7 @@ impl HoursSim {
                 self.cluster.end_attempt(id, attempt, report);
             }
             Input::Replay(replay) => self.replay(machine, replay),
+            Input::Workflow(attempt) => self.continue_workflow(machine, attempt),
             Input::Write(command) => self.on_write(machine, command),
             Input::Wake => {
                 if self.machines[machine].wakes.take_if(|wakes| *wakes <= now).is_some() {
@@ -143,6 +145,7 @@ impl HoursSim {
                 Notice::Proposed { .. } => proposed += 1,
                 Notice::Started { node, assignment } => self.begin(machine_of(node), &assignment),
                 Notice::Killed { node, task, token } => {
+                    self.check_kill(task, token);
                     let ended =
                         Input::AttemptEnded((task, token), Report::Crashed("killed".to_owned()));
                     self.tell(machine_of(node), Duration::from_millis(5), ended);
@@ -202,6 +205,11 @@ impl HoursSim {
         }
         if assignment.spec.payload == workflows::PAYLOAD && !assignment.spec.is_cleanup() {
             return self.tell(machine, Duration::ZERO, Input::Replay(Replay::new(task, token)));
+        }
+        if assignment.spec.payload.starts_with(strict_workflows::PAYLOAD)
+            && !assignment.spec.is_cleanup()
+        {
+            return self.begin_workflow(machine, task, token);
         }
         let took = self.about(workload::mean_of(&assignment.spec.payload));
         let report = match self.rng.below(100) {

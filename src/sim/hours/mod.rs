@@ -17,6 +17,8 @@ mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod strict_workflows;
+mod sweeps;
 mod time_left;
 mod workflows;
 mod workload;
@@ -39,6 +41,7 @@ use machines::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use sweeps::Sweeps;
 use time_left::TimeLeft;
 use workload::Workload;
 
@@ -81,10 +84,12 @@ pub enum Broken {
     OverLimit,
     /// Something that a journal had recorded was done again, or a sleep ended early.
     AgainstJournal,
+    /// A cached call was computed twice, or got the result of another one.
+    AgainstCache,
 }
 
 impl Broken {
-    pub const ALL: [Broken; 8] = [
+    pub const ALL: [Broken; 9] = [
         Broken::CreatedTwice,
         Broken::Forgotten,
         Broken::AgainstRule,
@@ -93,6 +98,7 @@ impl Broken {
         Broken::Differing,
         Broken::OverLimit,
         Broken::AgainstJournal,
+        Broken::AgainstCache,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -105,6 +111,7 @@ impl Broken {
             Broken::Differing => "differing",
             Broken::OverLimit => "over_limit",
             Broken::AgainstJournal => "against_journal",
+            Broken::AgainstCache => "against_cache",
         }
     }
 }
@@ -130,6 +137,8 @@ pub struct HoursRun {
     pub attempts: u64,
     /// Those of them that ended in order to wait.
     pub suspensions: u64,
+    /// Calls that got the result of an equal one.
+    pub cache_hits: u64,
     pub leaders: u64,
     pub entries: u64,
     /// Faults, by kind.
@@ -160,6 +169,7 @@ pub(super) struct HoursSim {
     limits: Limits,
     time_left: TimeLeft,
     journals: Journals,
+    sweeps: Sweeps,
     run: HoursRun,
 }
 
@@ -173,13 +183,20 @@ pub fn run(spec: &HoursSpec) -> Result<HoursRun> {
     sim.pass_until(sim.end);
     sim.repair_all();
     sim.drain();
-    Ok(HoursRun { runs: sim.schedules.runs, hours: spec.hours, trace: sim.log.trace(), ..sim.run })
+    Ok(HoursRun {
+        runs: sim.schedules.runs,
+        hours: spec.hours,
+        trace: sim.log.trace(),
+        cache_hits: sim.sweeps.hits,
+        ..sim.run
+    })
 }
 
 impl HoursSim {
     fn open(spec: &HoursSpec) -> Self {
         let mut config = Config::default();
         config.limits.worker_lease = WORKER_LEASE;
+        config.limits.unread_ttl = sweeps::UNREAD_TTL;
         // Idle nodes ask for work now and then, not every two seconds.
         config.steal.cooldown = WORKER_LEASE;
         let intervals = Intervals { heartbeat: HOUR, ..Intervals::all(WORKER_LEASE / 3) };
@@ -203,6 +220,7 @@ impl HoursSim {
             limits: Limits::default(),
             time_left: TimeLeft::default(),
             journals: Journals::default(),
+            sweeps: Sweeps::default(),
             run: HoursRun::default(),
         };
         sim.reconsider();
@@ -235,7 +253,7 @@ impl HoursSim {
             Action::Order => self.order(),
             Action::Resend => self.resend(),
             Action::Cancel { task } => self.cancel(task),
-            Action::Signal { task } => self.signal(task),
+            Action::Signal { task, names } => self.signal(task, names),
             Action::Operate => self.operate(),
         }
     }

@@ -13,7 +13,7 @@ fn no_run_is_created_twice_or_forgotten_and_no_task_starts_before_its_inputs() {
         let run = ran(seed, 25.0, None);
         assert!(run.findings.is_empty(), "seed {seed}: {:#?}", run.findings);
         assert!(run.runs.created > 1_000 && run.waiting > 500, "seed {seed}: {run:?}");
-        assert!(run.suspensions > 100, "seed {seed}: {run:?}");
+        assert!(run.suspensions > 100 && run.cache_hits > 100, "seed {seed}: {run:?}");
         for (kind, count) in run.faults {
             *faults.entry(kind).or_insert(0) += count;
         }
@@ -35,11 +35,17 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::InputsIgnored, Broken::BeforeInputs),
         (Bug::FailedInputIgnored, Broken::BeforeInputs),
         (Bug::LimitIgnored, Broken::OverLimit),
+        (Bug::CacheIgnored, Broken::AgainstCache),
+        (Bug::ArgumentsNotKeyed, Broken::AgainstCache),
+        (Bug::UnreadExpires, Broken::Lost),
         (Bug::ResumeForgotten, Broken::Lost),
         (Bug::TimeLeftIgnored, Broken::OverLimit),
         (Bug::ChildNotJournaled, Broken::AgainstJournal),
         (Bug::SleepShortened, Broken::AgainstJournal),
         (Bug::EarlySignalLost, Broken::Lost),
+        (Bug::SignalOvertakes, Broken::AgainstJournal),
+        (Bug::RoundLosesSignals, Broken::Lost),
+        (Bug::LateStepDropped, Broken::AgainstJournal),
     ] {
         let found = (0..20).find(|seed| {
             ran(*seed, 10.0, Some(bug)).findings.iter().any(|finding| finding.kind == kind)

@@ -17,14 +17,14 @@ use std::time::Duration;
 
 /// The arguments of a workflow.
 pub(super) const PAYLOAD: &[u8] = b"workflow";
-const SIGNAL: &str = "approved";
+pub(super) const SIGNAL: &str = "approved";
 /// Longest sleep, and latest signal. Outcomes expire sooner.
 pub(super) const LONGEST: Duration = Duration::from_secs(80 * 60);
 /// The session of the attempts that submit children.
 const SESSION: SessionId = SessionId(2);
 /// Time between two requests of an attempt, and until one is repeated.
-const NEXT: Duration = Duration::from_millis(30);
-const AGAIN: Duration = Duration::from_secs(5);
+pub(super) const NEXT: Duration = Duration::from_millis(30);
+pub(super) const AGAIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 enum Call {
@@ -67,9 +67,7 @@ impl HoursSim {
     /// The attempt makes its next call, or ends.
     pub(super) fn replay(&mut self, machine: usize, replay: Replay) {
         let Replay { task, token, next, sent } = replay;
-        let reaches =
-            |leader: &usize| self.are_linked(*leader, machine) && self.has_majority(*leader);
-        let Some(leader) = self.leader().filter(reaches) else {
+        let Some(leader) = self.leader_for(machine) else {
             return self.tell(machine, AGAIN, Input::Replay(replay));
         };
         let live = self.cluster.state().live().get(&task);
@@ -88,13 +86,7 @@ impl HoursSim {
                 }
                 Progress::Suspended => {
                     self.run.suspensions += 1;
-                    Report::Failure(Failure {
-                        type_name: String::new(),
-                        message: String::new(),
-                        traceback: String::new(),
-                        pickled: Bytes::new(),
-                        retry: Retry::Suspended,
-                    })
+                    suspended()
                 }
             },
         };
@@ -140,15 +132,11 @@ impl HoursSim {
         if replay.sent > 1 && self.journals.has_child_ended(parent) {
             return Progress::Done;
         }
-        // As the id of a real child, it is of version 8 and has no time.
-        let id = TaskId(parent.0 ^ (0xf << 76));
-        let key = Some(Key(id.0));
-        let parent = Parent { task: parent, depth: 1, journal: parent, key, survives: false };
-        let child = TaskSpec {
-            parent: Some(Box::new(parent)),
-            given_id: Some(Box::new(GivenId { renew: true, ..GivenId::default() })),
-            ..TaskSpec::new(id, SESSION, function().to_ref())
-        };
+        self.submit_child(leader, child_of(parent, 0));
+        Progress::Sent
+    }
+
+    pub(super) fn submit_child(&mut self, leader: usize, child: TaskSpec) {
         let message =
             FromClient::Submit { functions: vec![function()], tasks: vec![Arc::new(child)] };
         self.tell(
@@ -156,24 +144,32 @@ impl HoursSim {
             Duration::ZERO,
             Input::Asked(Event::FromClient { session: SESSION, message }),
         );
-        Progress::Sent
     }
 
-    /// A client sends the signal of a workflow until the cluster has it.
-    pub(super) fn signal(&mut self, task: TaskId) {
-        let (state, id) = (self.cluster.state(), Key(task.0));
-        let is_due = state.live().contains_key(&task) || self.workload.is_open(task);
-        if !is_due || state.journals().get(task).is_some_and(|journal| journal.has_signal(id)) {
+    /// A client sends each of these signals until the cluster has it.
+    pub(super) fn signal(&mut self, task: TaskId, mut names: &'static [&'static str]) {
+        let Some(name) = names.first() else { return };
+        let (state, id) = (self.cluster.state(), Key(names.len() as u128));
+        let receiver = state.receiver_of(task, name);
+        if !state.live().contains_key(&receiver) && !self.workload.is_open(task) {
             return;
         }
-        if let Some(leader) = self.leader() {
-            let signal = Signal { id, name: SIGNAL.to_owned(), value: value(FencingToken(0)) };
+        if state.journals().get(receiver).is_some_and(|journal| journal.has_signal(id)) {
+            names = &names[1..];
+        } else if let Some(leader) = self.leader() {
+            let signal = Signal::new(id, name, value(FencingToken(0)));
             self.write(leader, task, JournalChange::Signal(signal));
         }
-        self.agenda.add(self.cluster.now.after(AGAIN), Action::Signal { task });
+        self.agenda.add(self.cluster.now.after(AGAIN), Action::Signal { task, names });
     }
 
-    fn write(&mut self, leader: usize, task: TaskId, change: JournalChange) {
+    /// The leader that the attempts on a machine can write through.
+    pub(super) fn leader_for(&self, machine: usize) -> Option<usize> {
+        self.leader()
+            .filter(|leader| self.are_linked(*leader, machine) && self.has_majority(*leader))
+    }
+
+    pub(super) fn write(&mut self, leader: usize, task: TaskId, change: JournalChange) {
         let latency = self.latency();
         self.tell(leader, latency, Input::Write(Command::journal(task, change)));
     }
@@ -186,6 +182,33 @@ impl HoursSim {
     }
 }
 
-fn value(token: FencingToken) -> Payload {
+pub(super) fn value(token: FencingToken) -> Payload {
     Payload::inline(Codec::Json, token.0.to_string().into())
+}
+
+pub(super) fn suspended() -> Report {
+    Report::Failure(Failure {
+        type_name: String::new(),
+        message: String::new(),
+        traceback: String::new(),
+        pickled: Bytes::new(),
+        retry: Retry::Suspended,
+    })
+}
+
+pub(super) fn child_of(parent: TaskId, number: u128) -> TaskSpec {
+    // As the id of a real child, it is of version 8 and has no time.
+    let id = TaskId(parent.0 ^ (0xf << 76) ^ (number << 126));
+    let parent = Parent {
+        task: parent,
+        depth: 1,
+        journal: parent,
+        key: Some(Key(id.0)),
+        ..Parent::default()
+    };
+    TaskSpec {
+        parent: Some(Box::new(parent)),
+        given_id: Some(Box::new(GivenId { renew: true, ..GivenId::default() })),
+        ..TaskSpec::new(id, SESSION, function().to_ref())
+    }
 }

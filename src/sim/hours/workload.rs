@@ -2,14 +2,16 @@
 
 use super::agenda::{Action, Input};
 use super::machines::id_of;
-use super::{Broken, EPOCH_MS, HoursSim, workflows};
+use super::strict_workflows;
+use super::{Broken, EPOCH_MS, HoursSim, sweeps, workflows};
 use hustings_core::feature::Feature;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
 use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
-use hustings_core::task::{Input as Awaited, Limit};
+use hustings_core::task::{CachedCall, Input as Awaited, Limit};
+use hustings_core::task::{DedupKey, OnDuplicate};
 use hustings_node::clock::START;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -166,13 +168,31 @@ impl HoursSim {
     /// A new workflow, which gets its signal at any time, and may be cancelled.
     fn new_workflow(&mut self) {
         let task = self.new_task(&[]);
-        if let Some(spec) = self.workload.open.get_mut(&task) {
-            Arc::make_mut(spec).payload = workflows::PAYLOAD.into();
+        let is_strict = self.once_in(2);
+        let (payload, names): (_, &[_]) = match is_strict {
+            true => (strict_workflows::PAYLOAD, &strict_workflows::SIGNALS),
+            false => (workflows::PAYLOAD, &[workflows::SIGNAL]),
+        };
+        if let Some(spec) = self.workload.open.get_mut(&task).map(Arc::make_mut) {
+            let key = DedupKey { key: task.to_string(), on_duplicate: OnDuplicate::Join };
+            (spec.payload, spec.dedup_key) = (payload.into(), is_strict.then(|| key.into()));
         }
         let cancel = self.once_in(5).then_some(Action::Cancel { task });
-        for action in cancel.into_iter().chain([Action::Signal { task }]) {
+        for action in cancel.into_iter().chain([Action::Signal { task, names }]) {
             let after = self.rng.below(workflows::LONGEST.as_secs() as usize) as u64;
             self.agenda.add(self.cluster.now.after(Duration::from_secs(after)), action);
+        }
+    }
+
+    /// A cached call. Its argument is one of a few, which change every hour.
+    fn new_cached_call(&mut self) {
+        let task = self.new_task(&[]);
+        let argument = self.cluster.now.since(START).as_secs() / 3_600 + self.rng.below(3) as u64;
+        self.sweeps.expect(task, argument);
+        if let Some(spec) = self.workload.open.get_mut(&task).map(Arc::make_mut) {
+            let call = CachedCall { digest: u128::from(argument) + 1, ..Default::default() };
+            (spec.session, spec.cache, spec.reserves_outcome) =
+                (sweeps::SESSION, Some(call.into()), true);
         }
     }
 
@@ -193,6 +213,9 @@ impl HoursSim {
         }
         if self.once_in(4) {
             self.new_workflow();
+        }
+        if self.once_in(20) {
+            (0..6).for_each(|_| self.new_cached_call());
         }
         let excess = self.workload.recent.len().saturating_sub(20);
         self.workload.recent.drain(..excess);
@@ -222,6 +245,7 @@ impl HoursSim {
             ToClient::Rejected { task, refusal } => self.on_refused(task, &refusal),
             // Nobody waits for the runs of schedules.
             ToClient::Outcomes(_) if session == SessionId::default() => {}
+            ToClient::Outcomes(_) if session == sweeps::SESSION => {}
             ToClient::Outcomes(outcomes) => {
                 let message =
                     FromClient::Acknowledge(outcomes.iter().map(|one| one.task).collect());
@@ -231,8 +255,11 @@ impl HoursSim {
                     Input::Asked(Event::FromClient { session, message }),
                 );
             }
-            // These tasks have no keys, report no progress and are not followed.
-            ToClient::Joined { .. } | ToClient::Progress { .. } | ToClient::Unknown(_) => {}
+            // These tasks share no keys, report no progress and are not followed.
+            ToClient::Joined { .. }
+            | ToClient::Progress { .. }
+            | ToClient::Unknown(_)
+            | ToClient::Diagnosis(_) => {}
         }
     }
 

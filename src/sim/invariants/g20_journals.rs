@@ -1,5 +1,6 @@
 //! G20: what a journal has is not done again. A step keeps its result, a child that succeeded never runs again,
 //! no sleep ends early, a suspension is no failure, and a cancelled task is cleaned up once at most.
+//! The running step of a cancelled workflow is recorded before its cleanup begins.
 
 use super::LogEntry;
 use hustings_core::ids::TaskId;
@@ -49,6 +50,13 @@ impl Journals {
         (early_ms > 0).then(|| format!("the sleep of {task} ends {early_ms} ms early"))
     }
 
+    /// A cancelled attempt has sent the result of its step so often to a leader with a majority.
+    pub(crate) fn finish_step(task: TaskId, sent: u32) -> Option<String> {
+        (sent == 20).then(|| {
+            format!("the step that {task} finished after its cancellation is not recorded")
+        })
+    }
+
     pub(crate) fn has_child_ended(&self, parent: TaskId) -> bool {
         self.child_ends.contains_key(&parent)
     }
@@ -65,7 +73,7 @@ impl Journals {
                 let is_second = !self.cleaned_up.insert(cancelled);
                 return is_second.then(|| format!("{cancelled} is cleaned up twice"));
             }
-            let parent = spec.parent.as_ref()?.task;
+            let parent = spec.parent.as_ref().filter(|_| !spec.workflow)?.task;
             self.parents.insert(spec.id, parent);
             let had_succeeded = self.child_ends.remove(&parent)?;
             return had_succeeded.then(|| format!("the child of {parent} runs again: {}", spec.id));

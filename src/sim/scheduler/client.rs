@@ -207,7 +207,10 @@ impl SchedulerSim<'_> {
             ToClient::Rejected { task, refusal } => self.on_refused(task, &refusal),
             ToClient::Outcomes(outcomes) => self.on_outcomes(&outcomes),
             // These tasks have no keys and report no progress. An unknown one stays unfinished, which the run reports.
-            ToClient::Joined { .. } | ToClient::Progress { .. } | ToClient::Unknown(_) => {}
+            ToClient::Joined { .. }
+            | ToClient::Progress { .. }
+            | ToClient::Unknown(_)
+            | ToClient::Diagnosis(_) => {}
         }
     }
 

@@ -303,6 +303,13 @@ if __name__ == "__main__":
 """
 
 
+def test_an_import_that_erases_a_log_causes_a_warning(address, tmp_path):
+    script = tmp_path / "script.py"
+    script.write_text(LOGGED)
+    said = start([str(script), address, str(tmp_path / "log")])
+    assert f"HustingsWarning: {script}:5: `open(sys.argv[2], 'w')` runs again" in said
+
+
 def test_a_script_that_is_not_imported_keeps_its_log(address, tmp_path, monkeypatch):
     script, log = tmp_path / "script.py", tmp_path / "log"
     script.write_text(LOGGED)
@@ -384,3 +391,22 @@ def test_a_global_that_is_bound_again_and_cannot_travel_causes_a_warning(address
     script = tmp_path / "script.py"
     script.write_text(REBOUND)
     assert "HustingsWarning: the global 'database' cannot be" in start([str(script), address])
+
+
+PARENT_AND_CHILD = """
+import sys
+import hustings as hs
+def child(): return {}
+def parent(_): return hs.current_cluster().submit(child).result()
+if __name__ == "__main__":
+    with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+        print(set(c.map(parent, range(4))))
+"""
+
+
+def test_a_child_has_the_edited_code_in_a_runner_that_ran_the_old_one(tmp_path):
+    script = tmp_path / "script.py"
+    with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as cluster:
+        for value in (1, 2, 1):
+            script.write_text(PARENT_AND_CHILD.format(value))
+            assert start([str(script), cluster.nodes[0].address]) == f"{ {value} }\n"

@@ -222,8 +222,8 @@ def test_bytes_are_bounded_too(one: hs.Cluster) -> None:
     size = 300_000
     for i, item in enumerate(stream_tasks.large.stream(size, 20)):
         assert item == bytes([i]) * size
-    with pytest.raises(hs.PayloadTooLargeError, match=r"item 0 is .* bytes.*limits\.stream_bytes"):
-        next(stream_tasks.large.stream((1 << 20) + 1, 1))
+    size = (1 << 20) + 1  # above limits.stream_bytes, so each item travels in pieces
+    assert list(stream_tasks.large.stream(size, 3)) == [bytes([i]) * size for i in range(3)]
 
 
 def test_what_nobody_reads_ends(one: hs.Cluster, tmp_path: Path) -> None:

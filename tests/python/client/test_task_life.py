@@ -98,7 +98,8 @@ def test_a_key_joins_the_task_that_holds_it(cluster: hs.Cluster, busy: Any, tmp_
     assert second.task_id == first.task_id == third.task_id
     assert [t["key"] for t in cluster.tasks() if t["task_id"] == first.task_id] == ["nightly"]
     busy.open()
-    assert [f.result(30) for f in (first, second, third)] == ["a", "a", "a"]
+    with pytest.warns(hs.HustingsWarning, match="same key= and other arguments"):
+        assert [f.result(30) for f in (first, second, third)] == ["a", "a", "a"]
     assert Path(path).read_text() == "a\n"
     # The key is free again.
     assert once.submit(path, "d").result(30) == "d"

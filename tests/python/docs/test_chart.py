@@ -68,7 +68,10 @@ def pod(made: dict[str, Any]) -> dict[str, Any]:
 def variables(container: dict[str, Any], name: str, ip: str) -> dict[str, str]:
     """The environment of a container in the pod with this name and address."""
     fields = {"metadata.name": name, "status.podIP": ip}
-    return {v["name"]: fields[v["valueFrom"]["fieldRef"]["fieldPath"]] for v in container["env"]}
+    return {
+        v["name"]: v.get("value") or fields[v["valueFrom"]["fieldRef"]["fieldPath"]]
+        for v in container["env"]
+    }
 
 
 def argv(container: dict[str, Any], name: str, ip: str) -> list[str]:
@@ -239,3 +242,26 @@ def test_a_worker_joins_by_its_token_until_that_is_revoked(tmp_path: Path) -> No
         token = (secrets["hustings-worker-token"] / "token").read_text()
         with pytest.raises(hs.AuthError, match="revoked"):
             certs.enrol(token, tmp_path / "late")
+
+
+@pytest.mark.parametrize(
+    ("values", "limit"),
+    [
+        ({}, 768 << 20),
+        ({"slots": 3, "worker": {"memory": "1.5G"}}, 375_000_000),
+        ({"worker": {"memory": 4_000_000_000}}, 3_000_000_000),
+        ({"runnerMemory": "100Mi"}, 100 << 20),
+        ({"runnerMemory": 0}, 0),
+    ],
+)
+def test_runners_reach_their_memory_limit_before_their_container(tmp_path, values, limit):
+    (worker,) = pod(sets(render(tmp_path, **values))["worker"])["containers"]
+    assert variables(worker, "w", "ip")["HUSTINGS_LIMITS__RUNNER_MEMORY"] == str(limit)
+
+
+def test_variables_arguments_and_a_storage_class_can_be_given(tmp_path):
+    more = {"env": [{"name": "A", "value": "b: c"}], "extraArgs": ["--label=x=y: z"]}
+    made = sets(render(tmp_path, voter={"storageClassName": "ssd"}, **more))
+    assert made["voter"]["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] == "ssd"
+    for (node,) in (pod(one)["containers"] for one in made.values()):
+        assert (variables(node, "n", "ip")["A"], node["args"][-1]) == ("b: c", "--label=x=y: z")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -22,6 +23,7 @@ SAYS = {
     "order": "40 paid, approved by Ada\nlamp: reserved shipped\ndesk: reserved released\n",
     "pipeline": r"11 rows after 2 attempts\nextracted: 1 2 3 \n",
     "shared_frame": r"0\.0 5\.0 .* 45\.0\n",
+    "sweep": r"(?s).*100 m/s at 40 degrees: \d+ m\n.*",
     "unit_tests": "",
 }
 """What each recipe prints."""
@@ -49,3 +51,39 @@ def test_a_recipe_does_what_it_says(name: str, tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.fullmatch(SAYS[name], done.stdout), done.stdout
+
+
+def test_the_sweep_continues_after_a_kill_and_starts_over_after_an_edit(tmp_path):
+    shutil.copy(EXAMPLES / "recipes" / "sweep.py", tmp_path)
+    shutil.copytree(EXAMPLES / "recipes" / "projectile", tmp_path / "projectile")
+    command = [sys.executable, "-W", "error", "sweep.py"]
+    result = r"(\d+ m/s at \d+ degrees): (\d+) m"
+
+    def run():
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100)
+        output = done.stdout + done.stderr
+        assert done.returncode == 0, output
+        assert output.count("loading the model") <= 2
+        return re.findall(r"computing (.*?degrees)", output), dict(re.findall(result, output))
+
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as first:
+        finished = {}
+        while len(finished) < 10:
+            line = first.stdout.readline()
+            assert line
+            finished.update(re.findall(result, line))
+        first.kill()
+    computed, results = run()
+    assert len(results) == 20
+    assert finished.items() <= results.items()
+    assert 0 < len(computed) == len(set(computed) - finished.keys())
+
+    script = tmp_path / "sweep.py"
+    script.write_text(script.read_text().replace("import time", "import time\n\n# new\nUNUSED = 1"))
+    assert run() == ([], results)
+
+    model = tmp_path / "projectile" / "physics.py"
+    model.write_text(model.read_text().replace("9.81", "3.7"))
+    computed, on_mars = run()
+    assert sorted(computed) == sorted(results)
+    assert all(int(on_mars[point]) > int(results[point]) for point in results)

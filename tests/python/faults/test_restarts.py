@@ -50,6 +50,7 @@ def force(group, *options):
 
 
 @pytest.mark.parametrize("disk", [False, True], ids=["memory", "disk"])
+@pytest.mark.timeout(300)  # it starts dozens of interpreters, one after the other
 def test_three_voters_work_after_a_sample_of_all_orders_of_stops_and_starts(tmp_path, disk):
     seen = try_orders(tmp_path, ORDERS[2::13], disk=disk)
     if disk:
@@ -401,6 +402,8 @@ def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
     local(3, data_dir=tmp_path).close()
     with pytest.raises(hs.ConfigError, match="also has the voters n2, n3"):
         local(1, data_dir=tmp_path)
+    with pytest.raises(hs.ConfigError, match="also has the voters n2"):
+        local(2, data_dir=tmp_path)
 
 
 def test_a_local_cluster_on_the_directories_of_two_clusters_says_so(tmp_path):

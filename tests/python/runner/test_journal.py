@@ -102,7 +102,8 @@ def with_timestamp():
 def test_a_step_with_other_arguments_is_matched_by_its_position():
     with pytest.warns(HustingsWarning, match="other arguments") as warned:
         run(with_timestamp, retries=1)
-    assert (len(warned), ran) == (1, ["with the context", "with a timestamp", *["fragile"] * 2])
+    assert "@hs.workflow" in str(warned[1].message), "the second warning is the reader's"
+    assert (len(warned), ran) == (2, ["with the context", "with a timestamp", *["fragile"] * 2])
 
 
 @dataclasses.dataclass(frozen=True)

@@ -32,6 +32,7 @@ def test_an_orderly_end_runs_hooks_and_flushes_files(end, tmp_path):
     assert is_written()
 
 
+@pytest.mark.filterwarnings("ignore:.*random.seed")  # see capture/test_state.py
 def test_a_seed_at_the_top_of_a_module_is_ignored_and_that_of_an_initializer_is_not():
     with hs.Cluster.local(1, slots=1, max_tasks_per_runner=1) as cluster:
         assert len({cluster.submit(life_tasks.draw).result(60) for _ in range(2)}) == 2

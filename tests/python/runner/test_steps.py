@@ -84,7 +84,8 @@ def test_an_attempt_that_was_replaced_stores_nothing(log: str, gate: Any) -> Non
         first = int(eventually(lambda: tasks.read(f"{log}-pids"))[0])
         frozen = holder(cluster)
         cluster.freeze(frozen)
-        assert job.result(60) == 2
+        with pytest.warns(hs.errors.HustingsWarning, match="position"):
+            assert job.result(60) == 2
         # The process of the first attempt goes on, and waits until its node takes the result.
         gate.open()
         eventually(lambda: "stored-1" in tasks.read(log))
@@ -135,12 +136,12 @@ def test_of_two_attempts_at_once_the_first_result_counts(
     def store(body):
         return cluster._client.journal(*attempt, (place, "returned", ("json", body), None))
 
-    assert store(b'"theirs"') == ("live", [])
-    _, (counts,) = store(b'"late"')
+    assert store(b'"theirs"') == ("live", [], True)
+    _, (counts,), _ = store(b'"late"')
     assert (counts.key, counts.name, counts.body()) == (place.key, "note", b'"theirs"')
     gate.open()
     assert job.result(60) == "theirs"
-    assert cluster._client.journal(*attempt) == ("replaced", [])
+    assert cluster._client.journal(*attempt) == ("replaced", [], False)
 
 
 def test_numbered_steps_of_an_earlier_release_are_replayed(cluster, log, gate):

@@ -6,6 +6,7 @@ import pytest
 
 from hustings._runner import branches, children
 from hustings._runner.journal import attempt, calls, failures
+from workflow_tasks import EXPECTED_WARNING
 from workflow_trials import run_on_processes, simulate
 
 SEEDS = range(150)
@@ -16,6 +17,7 @@ def test_simulated_programs_do_what_their_interpreter_says(tmp_path):
     assert {seed: found for seed in SEEDS if (found := simulate(seed, tmp_path))} == {}
 
 
+@pytest.mark.filterwarnings(f"ignore:{EXPECTED_WARNING}")
 def test_so_do_programs_on_processes_under_kills(tmp_path):
     wrong, _ = run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5)
     assert wrong == {}

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import collections
+import contextlib
+import functools
 import itertools
+import operator
+import os
+import threading
 from collections.abc import Iterator
 
 import numpy as np
@@ -87,3 +93,118 @@ def test_too_large_says_the_limit() -> None:
         assert eventually(lambda: cluster.submit(tasks.total, np.ones(200_000)).result(60))
         with pytest.raises(hs.PayloadTooLargeError, match=r"limits\.blob_bytes"):
             cluster.submit(tasks.total, np.ones(300_000)).result(60)
+
+
+def _frame(size):
+    import pandas as pd
+
+    return pd.DataFrame({"text": pd.Series(_words(size), dtype=object), "n": 1})
+
+
+def _words(size):
+    return [os.urandom(50).hex() for _ in range(size // 100)]
+
+
+KINDS = {
+    "bytes": os.urandom,
+    "str": lambda size: "".join(_words(size)),
+    "list": _words,
+    "dict": lambda size: dict.fromkeys(_words(size)),
+    "object": lambda size: collections.UserList(_words(size)),
+    "slice": lambda size: np.random.default_rng().random((size // 80, 11))[:, :-1],
+    "frame": _frame,
+}
+CALLS = 12
+
+
+@pytest.fixture(scope="module")
+def single() -> Iterator[hs.Cluster]:
+    with hs.Cluster.local(1, name="single", slots=1, config=hs.Config.ci()) as made:
+        yield made
+
+
+@contextlib.contextmanager
+def storing_less_than(limit, cluster, folder):
+    """Keeps the calls of the block queued, and checks how much the store has grown."""
+    began, end = folder / "began", folder / "end"
+
+    def occupy():
+        began.touch()
+        eventually(end.exists, 100)
+
+    cluster.submit(occupy)
+    eventually(began.exists, 60)
+    before = cluster._client.status()["store"]["bytes"]
+    try:
+        yield
+        cluster.flush(60)
+        assert cluster._client.status()["store"]["bytes"] - before < limit
+    finally:
+        end.touch()
+
+
+@pytest.mark.parametrize("size", [70_000, 1_200_000])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_repeated_argument_of_any_type_is_shared(single, tmp_path, kind, size):
+    value = KINDS[kind](size)
+    with storing_less_than(2.5 * size, single, tmp_path):
+        futures = [
+            single.submit(lambda a, b: len(a) + len(b), [[] for _ in range(i)], b=value)
+            for i in range(CALLS)
+        ]
+    assert hs.gather(futures, timeout=60) == [i + len(value) for i in range(CALLS)]
+
+
+@pytest.mark.parametrize("chunksize", [1, 2])
+@pytest.mark.parametrize("way", ["argument", "partial", "closure", "generator"])
+def test_map_shares_a_large_value(single, tmp_path, way, chunksize):
+    words, at = _words(200_000), range(CALLS)
+    call = {
+        "argument": (operator.getitem, itertools.repeat(words), at),
+        "partial": (functools.partial(operator.getitem, words), at),
+        "closure": (lambda i: words[i], at),
+        "generator": (lambda i: words[i], iter(at)),
+    }[way]
+    with storing_less_than(500_000, single, tmp_path):
+        results = single.map(*call, chunksize=chunksize, timeout=60)
+    assert list(results) == words[:CALLS]
+
+
+@pytest.mark.parametrize("size", [60_000, 70_000])
+def test_arguments_keep_their_changes_and_shared_objects(single, size):
+    rows, array = [*_words(size), []], np.ones(200_000)
+
+    def look(last, rows, array, later):
+        last.append(0)
+        return len(rows[-1]), array.sum() + later
+
+    for i in range(1, 4):
+        for later in (1, 1, single.submit(abs, -1)):
+            assert single.submit(look, rows[-1], rows, array, later).result(60) == (i, 200_001)
+        rows[-1].append(0)
+    calls = single.map(functools.partial(look, rows=rows, array=array, later=0), rows[-1:] * 3)
+    assert list(calls) == [(4, 200_000)] * 3
+    with pytest.raises(hs.NotSerializableError, match=r"args\[3\]"):
+        single.submit(look, [], rows, array, threading.Lock())
+
+
+class Vocabulary:
+    pickled = 0
+
+    def __init__(self, size):
+        self.words = _words(size)
+
+    def __getstate__(self):
+        Vocabulary.pickled += 1
+        return vars(self)
+
+    def word(self, at):
+        return self.words[at]
+
+
+@pytest.mark.parametrize("chunksize", [1, 2])
+@pytest.mark.parametrize("size", [60_000, 70_000])
+def test_map_pickles_its_callable_once(single, size, chunksize):
+    known, Vocabulary.pickled = Vocabulary(size), 0
+    assert list(single.map(known.word, range(CALLS), chunksize=chunksize)) == known.words[:CALLS]
+    assert Vocabulary.pickled == 1

@@ -54,7 +54,7 @@ pub struct State {
 impl State {
     fn finish(&mut self, session: &Bytes, id: &Bytes) {
         let body = self.tasks[id].payload.clone();
-        let value = Payload { codec: Codec::Json.into(), body, blob: None };
+        let value = Payload { marks: 0, codec: Codec::Json.into(), body, blob: None };
         let result = Some(outcome::Result::Value(value));
         let outcome =
             Outcome { task_id: id.clone(), attempts: 1, node: 1, result, ..Default::default() };
@@ -355,6 +355,20 @@ impl ClientService for Service {
         _: Request<ListSchedulesRequest>,
     ) -> Result<Response<ListSchedulesResponse>, Status> {
         Ok(Response::new(ListSchedulesResponse::default()))
+    }
+
+    async fn list_cache(
+        &self,
+        _: Request<ListCacheRequest>,
+    ) -> Result<Response<ListCacheResponse>, Status> {
+        Ok(Response::new(ListCacheResponse::default()))
+    }
+
+    async fn clear_cache(
+        &self,
+        _: Request<ClearCacheRequest>,
+    ) -> Result<Response<ClearCacheResponse>, Status> {
+        Ok(Response::new(ClearCacheResponse::default()))
     }
 
     async fn send_signal(

@@ -144,7 +144,8 @@ def check_threads(cluster):
 
 def apply(fn):
     fn()
-    return "unused" in globals() and len(globals()["unused"])
+    # With `globals()`, the name in the string would be sent.
+    return len(vars(sys.modules[__name__]).get("unused", ()))
 
 
 def check_own_globals(cluster):
@@ -169,7 +170,7 @@ def look_at_slow():
 
 
 def check_tight_loop(cluster):
-    """The one exception warns, and ends when the loop waits for a result."""
+    """A loop that is slow because of a global is told so, and its changes still arrive."""
     global slow
     slow = Slow()
     with warnings.catch_warnings(record=True) as said:

@@ -21,6 +21,8 @@ nodes:
     # An odd number, which stays as it was when the cluster was founded.
     replicas: 3
     storage: 2Gi
+    # Empty: the default class. Nodes refuse NFS and SMB.
+    storageClassName: ""
     cpu: "1"
     memory: 1Gi
   worker:
@@ -35,6 +37,13 @@ nodes:
 
 # Tasks at once on each worker.
 slots: 1
+# The memory of each task's process, such as 512Mi; 0: no limit. By default the slots share three
+# quarters of a worker's memory.
+runnerMemory: null
+
+# More variables, as a container lists them, and more arguments for all nodes.
+env: []
+extraArgs: []
 
 # Seconds that tasks have to finish in when a node is stopped, and after which its pod is killed:
 # that must be longer.

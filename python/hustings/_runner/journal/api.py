@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import functools
 import inspect
-import math
 import sys
 import threading
 import uuid
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..._base.durations import MAX_S, as_seconds, show
 from ..._serialization.names import unwrap
-from ...options import check_key
 from .. import branches, children, running
 from . import calls
 from .attempt import Journal
@@ -40,25 +37,13 @@ def step(
     return attempt.call(journal.run_step, call.kind, place, entry, run)
 
 
-def named_call(name: str, fn: object) -> calls.Call:
-    """Check the arguments of ``named_step``, and return its call."""
-    if not isinstance(name, str) or not callable(fn):
-        raise TypeError("ctx.named_step: give a name and a function, named_step(name, fn, *args)")
-    check_key("ctx.named_step: name", name)
-    return calls.by_name("named", name)
-
-
-def sleep(attempt: running.Running, seconds: object) -> Any:
+def sleep(attempt: running.Running, ms: int) -> Any:
     """Sleep. Return a coroutine if the caller is one."""
-    return _wait(attempt, calls.by_name("sleep", "sleep"), _milliseconds("seconds", seconds))
+    return _wait(attempt, calls.by_name("sleep", "sleep"), ms)
 
 
-def wait_for(attempt: running.Running, name: str, timeout: object) -> Any:
+def wait_for(attempt: running.Running, name: str, ms: int | None) -> Any:
     """Wait for a signal. Return a coroutine if the caller is one."""
-    if not isinstance(name, str):
-        raise TypeError(f"ctx.wait_for: {show('name', name)}: give the name of a signal")
-    check_key("ctx.wait_for: name", name)
-    ms = None if timeout is None else _milliseconds("timeout", timeout)
     return _wait(attempt, calls.by_name("wait", name), ms)
 
 
@@ -94,18 +79,10 @@ def note_fallback() -> None:
 def own_cancellation() -> BaseException | None:
     """The running task reads a cancelled future. Return its own cancellation, if that is due."""
     attempt = running.find()
-    if attempt is None or "children" not in attempt.info:
+    if attempt is None or "children" not in attempt.info or "workflow" in attempt.info:
         return None
     journal = _journal_of(attempt)
     return journal.cancellation() if attempt.call(journal.is_cancelled_here) else None
-
-
-def _milliseconds(name: str, duration: object) -> int:
-    """A time that is computed from the clock is negative in a replay, so that is no error."""
-    seconds = as_seconds(name, duration)
-    if not seconds <= MAX_S:
-        raise ValueError(f"{show(name, duration)}: give at most 366 days")
-    return math.ceil(max(seconds, 0) * 1000)
 
 
 def _wait(attempt: running.Running, call: calls.Call, ms: int | None) -> Any:

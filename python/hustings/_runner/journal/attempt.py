@@ -14,22 +14,19 @@ from typing import TYPE_CHECKING, Any
 
 from ..._core import JournalEntry
 from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
-from .. import branches, execution
+from .. import branches, execution, marks
 from ..running import Running
 from . import nesting, storage
 from .calls import Call
 from .failures import Failures, chain
-from .matching import Matcher, Place
+from .matching import BY_POSITION, Matcher, Place
+from .storage import Suspended
 
 if TYPE_CHECKING:
     from ..._core import _Written
 
 OPEN = ("sleeping", "waiting")
 """The states of an entry that has not ended."""
-
-
-class Suspended(BaseException):
-    """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
 
 
 class Inside:
@@ -95,6 +92,8 @@ class Journal:
         with self._lock:
             place, entry = self._matcher.match(call, branch, handler)
             self.failures.note_call(place, branch, handled, task)
+        if self._matcher.has_matched_by_position():
+            marks.add(self._attempt, marks.BY_POSITION)
         if entry is None and self._is_own_cancellation(handled):
             self._attempt["knows_cancel"] = True
         return place, entry
@@ -284,6 +283,9 @@ class Journal:
             return execution.describe_failure(self._matcher.wrong, codec, is_final=True)
         if error is None:
             return None
+        if self._matcher.has_matched_by_position() and hasattr(error, "add_note"):  # Python 3.11
+            with contextlib.suppress(Exception):  # its class may refuse attributes
+                error.add_note(f"a step {BY_POSITION}")
         if (blame := self.failures.blame(error)) is not None:
             with contextlib.suppress(HustingsError):  # the task's own exception says more
                 self.storage.ask(blame=blame)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import functools
 import os
+import sys
 from collections.abc import Mapping
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Literal, NamedTuple
 
 from ..._core import Future
-from ..._serialization.capture import digest
+from ..._serialization.capture import digest, layout
 from ..._serialization.names import unwrap
 
 MAX_NAME = 60
@@ -29,6 +30,9 @@ class Call(NamedTuple):
     name: str
     function: bytes
     arguments: bytes
+    by_value: bytes = b""
+    """For arguments with arrays: a digest in which their layout does not count. The first one finds
+    the steps that earlier releases have stored."""
 
 
 def of_step(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Call:
@@ -46,7 +50,14 @@ def of_step(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Call:
     except (OverflowError, RuntimeError):
         # Too large, too deep, or changed by another thread: it equals no call, and has a position.
         parts = [os.urandom(16)]
-    return _call("step", name, code, parts)
+    call = _call("step", name, code, parts)
+    if sys.modules.keys().isdisjoint(("numpy", "polars", "pyarrow")) or len(parts) == 1:
+        return call
+    keywords = sorted(kwargs)
+    found = [layout.digest_by_value(x) for x in (*args, *map(kwargs.get, keywords))]
+    parts[1:] = [x or part for x, part in zip(found, parts[1:], strict=True)]
+    by_value = _call("step", name, code, [*parts, ascii(keywords).encode()]).arguments
+    return call._replace(by_value=by_value) if any(found) else call
 
 
 def by_name(kind: Kind, name: str, *details: bytes) -> Call:

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any
 from ... import _core
 from ..._core import JournalEntry
 from .. import branches
-from .attempt import OPEN, Inside, Journal, Suspended
+from .attempt import OPEN, Inside, Journal
 from .matching import Place
+from .storage import Suspended
 
 if TYPE_CHECKING:
     from ..._core import _Written

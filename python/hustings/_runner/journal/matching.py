@@ -15,6 +15,11 @@ from .calls import FUNCTION_BYTES, Call
 
 MAX_STEPS = 10_000
 """Steps, sleeps and waits of one task; the cluster has the same limit."""
+BY_POSITION = (
+    "has other arguments than in an earlier attempt, and gets the result that was stored at its "
+    "position, which may be wrong. Use @hs.workflow, which stops instead; or "
+    "ctx.named_step(name, fn) if the arguments differ on purpose"
+)
 _COUNT_BYTES = 3
 _USERS_FRAME = 6
 """The ``stacklevel`` of the caller of ``ctx.step``."""
@@ -78,6 +83,8 @@ class Matcher:
                 return Place(b"", number, call.name, position), numbered
         if call.kind == "sleep":
             call = call._replace(arguments=position.to_bytes(len(call.arguments), "big"))
+        if call.by_value and _key(call.function + call.arguments, 0) not in self._by_key:
+            call = call._replace(arguments=call.by_value)
         prefix = call.function + call.arguments
         count = self._equal_calls[prefix]
         self._equal_calls[prefix] += 1
@@ -88,6 +95,10 @@ class Matcher:
         key = self._free_key(prefix, count) if entry is None else entry.key
         self._taken.add(key)
         return Place(key, number, call.name, position), entry
+
+    def has_matched_by_position(self) -> bool:
+        """Return True if a step has got the result of a call with other arguments."""
+        return bool(self._taken_by_position)
 
     def has_entries(self) -> bool:
         """Return True if the replay has not reached the last entry."""
@@ -137,9 +148,7 @@ class Matcher:
         for entry in free:
             if entry.key[:FUNCTION_BYTES] == call.function:
                 warnings.warn(
-                    f"step {call.name!r} has other arguments than in an earlier attempt, and gets "
-                    "the result that was stored at its position. If the steps may come in another "
-                    "order, or their arguments differ on purpose, use ctx.named_step(name, fn)",
+                    f"step {call.name!r} {BY_POSITION}",
                     HustingsWarning,
                     stacklevel=_USERS_FRAME,
                 )

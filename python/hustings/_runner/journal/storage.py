@@ -14,7 +14,7 @@ from ..._client.room import RoomInTask
 from ..._serialization.codec import rebuild
 from ..._serialization.exceptions import DATA
 from ...errors import NoTaskError, QueueFullError
-from .. import execution
+from .. import execution, preemption
 from ..limits import here, pickle_allowed
 from .matching import Place
 
@@ -26,12 +26,16 @@ MAX_PICKLED = 64 << 10
 _MAX_TEXTS = execution.MAX_MESSAGE_BYTES + execution.MAX_TRACEBACK_BYTES
 
 
+class Suspended(BaseException):
+    """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
+
+
 class Storage:
     """The requests of one attempt. They are made one at a time, so the journal has the results in
     the order in which the task saw them."""
 
     def __init__(self, attempt: dict[str, Any]) -> None:
-        self.client = _find_client()
+        self.client = find_client()
         self.status = "live"
         """Or ``replaced``; or ``cleans_up`` if the task was cancelled while this attempt ran."""
         self._attempt = uuid.UUID(attempt["task_id"]).bytes, attempt["fencing_token"]
@@ -84,10 +88,11 @@ class Storage:
             self._ask(entry, None)
 
     def _ask(self, entry: _Written | None, blame: _Blame | None) -> list[_core.JournalEntry]:
+        preemption.check()
         room = RoomInTask()
         while self.status == "live":
             try:
-                self.status, entries = self.client.journal(*self._attempt, entry, blame)
+                self.status, entries, _ = self.client.journal(*self._attempt, entry, blame)
             except QueueFullError as full:
                 if "limits.blobs_bytes" not in str(full):
                     raise
@@ -119,7 +124,8 @@ def decode_value(entry: _core.JournalEntry) -> Any:
     return execution.decode_value(entry.codec, entry.body())
 
 
-def _find_client() -> _core.Client:
+def find_client() -> _core.Client:
+    """Return the client through which the running attempt reaches its journal."""
     own: _core.Client | None = getattr(here.seat, "client", None)  # that of hustings.testing
     if own is not None:
         return own

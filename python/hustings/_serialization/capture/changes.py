@@ -30,7 +30,7 @@ IMMUTABLE = (int, float, complex, str, bytes, type(None))
 """Types of values for which it does not matter whether they are bound again."""
 DIGEST_BYTES = 16
 """The first bytes of a version say what the value is, the others which object holds it."""
-_PLAIN_MODULES = frozenset(
+PLAIN_MODULES = frozenset(
     [
         "array",
         "collections",
@@ -206,7 +206,7 @@ def _is_data(value: Any, depth: int = 0) -> bool:
     if any(hasattr(kind, name) for name in ("__get__", "__set__", "__set_name__")):
         return False
     module = kind.__module__.partition(".")[0]
-    return module in _PLAIN_MODULES or kind.__module__ == "__main__"
+    return module in PLAIN_MODULES or kind.__module__ == "__main__"
 
 
 # --- objects that names are bound to --------------------------------------------------------------

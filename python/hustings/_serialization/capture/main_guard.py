@@ -6,6 +6,8 @@ import ast
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from ..._base.syntax import parse
+
 
 @dataclass
 class Imported:
@@ -24,7 +26,7 @@ def as_imported(source: str, file: str) -> Imported | None:
     Returns ``None`` if there are none: importing such a script would start it again. Raises
     ``SyntaxError``.
     """
-    tree = ast.parse(source, file)
+    tree = parse(source, file)
     answers = _Answers()
     answers.visit(tree)
     if not answers.found:

@@ -13,7 +13,6 @@ import os
 import pickle
 import sys
 import time
-import warnings
 import weakref
 import zlib
 from collections import deque
@@ -25,14 +24,18 @@ from types import CellType, CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from ... import _core
+from ..._base.syntax import quiet_file
+from ..._base.warning import warn
 from ...errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
 from .. import codec, parts, unpickling
-from ..names import here, is_installed, is_named, reference_of
+from ..names import here, is_installed, is_named, main_module, reference_of
 from ..portable import PortableFunction, Script, submitter
-from . import changes, digest
+from ..repeated import Pickled, pickle_whole
+from . import aliases, changes, digest, lazy
+from .layout import digest_by_value
 from .main_guard import Imported, as_imported
 from .reach import globals_behind
-from .watch import ABSENT, GlobalsWatch, begin_loop, warn
+from .watch import ABSENT, GlobalsWatch, begin_loop
 
 MAX_IMPORTED_BYTES = 1 << 30
 """Larger data at the top of a script is not sent: tasks use what its import makes, or fail."""
@@ -67,9 +70,9 @@ _SOURCE = _read_source()
 def script_code() -> CodeType | None:
     """Return the compiled script of this process; ``None`` in a notebook."""
     try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # Python has shown them at the start
-            return None if _SOURCE is None else compile(_SOURCE, "", "exec", dont_inherit=True)
+        return (
+            None if _SOURCE is None else compile(_SOURCE, quiet_file(), "exec", dont_inherit=True)
+        )
     except (SyntaxError, ValueError):
         return None
 
@@ -137,18 +140,22 @@ class FunctionSnapshot:
         ``what`` names the function in errors. Data over ``most`` bytes is left to the import of the
         script, if that binds it. Raises ``NotSerializableError``.
         """
-        self._sent: tuple[weakref.ref[Any], str, tuple[bytes, bytes | None]] | None = None
+        self._sent: tuple[weakref.ref[Any], object, tuple[bytes, bytes | None]] | None = None
         self._shared: tuple[weakref.ref[Any], list[_core.SharedPart]] | None = None
         self._reloads = reloads.count
         self._most = most
         self.identity = object()
         """Stands for the snapshot without keeping its data."""
+        self.cache_digest: bytes | None = None
+        """Of the globals, once a cached call has needed it."""
         self.function = function = PortableFunction()
         """The function without its ``pieces``; see ``whole``."""
         function.target = target
         function.version = None if target[0] == "import" else unpickling.VERSION
         function.modules, function.reloads = reloads.sources(), reloads.names()
-        self.watch = GlobalsWatch(unpickling.script_globals())
+        self._main = main_module()
+        """A runner has one for each script, and for each version of it."""
+        self.watch = GlobalsWatch(vars(self._main))
         self.pieces: list[parts.Piece] = []
         """Pickles of large globals, which travel beside the function where they can."""
         self._definitions: dict[str, bytes] = {}
@@ -158,14 +165,25 @@ class FunctionSnapshot:
         """Large globals. Pickled first, they have the same bytes whatever the others are."""
         self._used: tuple[str, ...] = ()
         """Globals that the function is known to use."""
+        self._unsent: dict[str, tuple[Any, ...]] = {}
+        """Globals that runners keep as they have them; see ``lazy.first_value``."""
         while not self._take(what, roots):
             continue
+        self._add_relations()
         self.watch.finish()
         uses_script = any(value is not ABSENT for value in self.watch.values.values())
         if uses_script or _imported() is not None:
             function.script = this_script()
             function.missing = self._missing
             function.large = frozenset(self._too_large)
+
+    def _add_relations(self) -> None:
+        """Tells runners which globals they keep, and which they must load together."""
+        if first := {name: found[0] for name, found in self._unsent.items() if found}:
+            self.function.first_values = first
+        sent = self._definitions.keys() - self._missing.keys()
+        if groups := aliases.groups_of({k: x for k, x in self.watch.values.items() if k in sent}):
+            self.function.aliases = groups
 
     def _take(self, what: str, roots: Iterable[str]) -> bool:
         """Pickles the globals. Returns False if that must begin again, because one failed or large
@@ -177,7 +195,8 @@ class FunctionSnapshot:
         self._taken: dict[str, None] = {}
         self.function.definitions = self._definitions = {}
         self.pieces, self.function.offsets = [], ()
-        first = sorted(self._first)
+        self._in_text: list[str] = []
+        first, is_optional = sorted(self._first), False
         try:
             self._pickle([*first, *roots], first)
             self._used = tuple(self._taken)
@@ -186,8 +205,15 @@ class FunctionSnapshot:
             # An object that cannot be pickled may call functions of the script.
             while behind := self._behind_missing():
                 self._pickle(behind, first)
+            # These come last, because they do not count for the id of a call.
+            is_optional = True
+            while more := {*self._in_text, *self._pickler.classes} - self._taken.keys():
+                self._pickle(sorted(more), None)
         except _LeftOutError as error:
-            self._leave_out(what, error)
+            if is_optional:
+                self._unsent[error.name] = ()
+            else:
+                self._leave_out(what, error)
             return False
         self.function.names = bytes(self._names)
         del self._pickler, self._file, self._names
@@ -198,14 +224,21 @@ class FunctionSnapshot:
         found = globals_behind([self.watch.values[name] for name in left_out])
         return sorted(found - self._taken.keys())
 
-    def _pickle(self, roots: Iterable[str], first: Sequence[str]) -> None:
+    def _pickle(self, roots: Iterable[str], first: Sequence[str] | None) -> None:
+        from ..pickling import IN_TEXT
+
         waiting = deque(roots)
         while waiting:
             name = waiting.popleft()
             if name in self._taken:
                 continue
+            if name.startswith(IN_TEXT):
+                self._in_text.append(name.removeprefix(IN_TEXT))
+                continue
             self._taken[name] = None
             found = self.watch.add(name)
+            if name in self._unsent:
+                continue
             value, size = self.watch.values[name], self.watch.sizes.get(name, 0)
             self._definitions.update(found)
             if size > self._most and _is_imported(name, value):
@@ -214,7 +247,7 @@ class FunctionSnapshot:
             if value is ABSENT or name in self._missing:
                 self._pickle_attributes(name, value, found)
                 continue
-            if size >= parts.LEAST_BYTES and name not in first:
+            if size >= parts.LEAST_BYTES and first is not None and name not in first:
                 self._first.add(name)
                 continue
             try:
@@ -249,6 +282,15 @@ class FunctionSnapshot:
         assert isinstance(error, Exception)
         text = codec.explain(f"{what}: the global {name!r}", left_out.value, error)
         imported = _imported()
+        if imported is None or name in imported.rebound:
+            first = lazy.first_value(name, left_out.value, self.watch.values.values())
+            if first is not None:
+                warn(
+                    f"the global {name!r} cannot be pickled, so it is not sent: tasks use the "
+                    "value that they, or an initializer, give it in their runner"
+                )
+                self._unsent[name] = first
+                return
         if imported is None:
             raise NotSerializableError(text)
         if name in imported.made & imported.rebound:
@@ -293,33 +335,58 @@ class FunctionSnapshot:
         found = (digest.of_global(name, x) for name, x in held.items() if x is not ABSENT)
         return {name: value for part in found for name, value in part.items()}
 
+    @functools.cached_property
+    def classes(self) -> tuple[str, ...]:
+        """The names of the script's classes among the globals."""
+        found = ((k, x) for k, x in self.watch.values.items() if issubclass(type(x), type))
+        return tuple(sorted(name for name, x in found if x.__module__ == "__main__"))
+
+    @functools.cached_property
+    def used_by_value(self) -> Mapping[str, bytes]:
+        """Digests that replace some of ``used``, so that the layout of arrays does not count."""
+        held = {name: self.watch.values[name] for name in self._used}
+        found = {name: digest_by_value(x) for name, x in held.items() if not changes.is_code(x)}
+        return {name: x for name, x in found.items() if x is not None}
+
     def hash_at(
         self,
         client: Any,
         name: str,
         describe: Callable[[PortableFunction], PortableFunction] | None = None,
+        expected: object = None,
     ) -> tuple[bytes, bytes | None]:
         """Register the function with ``client`` if necessary, and return its hash. If ``describe``
-        adds what depends on the connection, the second hash is the one without that."""
+        adds what depends on the connection, the second hash is the one without that.
+        ``expected`` is the state that it adds."""
         sent = self._sent
-        if sent is None or sent[0]() is not client or sent[1] != name:
+        if sent is None or sent[0]() is not client or sent[1] != (name, expected):
             is_apart = self._shared is not None and self._shared[0]() is client and self._shared[1]
             function = self.function if is_apart else self.whole()
             body, plain = pickle.dumps(function, 5), None
             if describe is not None:
                 plain = client.hash_of(name, pickled=body)
                 body = pickle.dumps(describe(function), 5)
-            sent = weakref.ref(client), name, (client.function(name, pickled=body), plain)
+            sent = (
+                weakref.ref(client),
+                (name, expected),
+                (client.function(name, pickled=body), plain),
+            )
             self._sent = sent
         return sent[2]
 
     def looks_current(self) -> bool:
         """Returns True if the script has changed nothing, except perhaps inside of large data."""
-        return self._reloads == reloads.count and self.watch.is_same()
+        return (
+            self._reloads == reloads.count and self._main is main_module() and self.watch.is_same()
+        )
 
     def is_current(self, *, warns: bool = True) -> bool:
         """Returns True if the script has not changed the function or its globals."""
-        return self._reloads == reloads.count and self.watch.is_all_same(warns=warns)
+        return (
+            self._reloads == reloads.count
+            and self._main is main_module()
+            and self.watch.is_all_same(warns=warns)
+        )
 
     def expire(self) -> None:
         """Saves further comparisons after one has found a change."""
@@ -450,7 +517,11 @@ class CallPacker:
         return _Way(("closure", body), needs, outer)
 
     def pack(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any], checked: Checked | None = None
+        self,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        checked: Checked | None = None,
+        pickle_call: Callable[..., Pickled] = pickle_whole,
     ) -> tuple[bytes, FunctionSnapshot | None]:
         """Returns the payload of a call, and the function to send.
 
@@ -458,6 +529,7 @@ class CallPacker:
             args: Positional arguments.
             kwargs: Arguments by name.
             checked: Given for calls between which no code of the script runs.
+            pickle_call: Makes the payload.
 
         Returns:
             ``None`` for a function that nodes can import and that does not depend on the script.
@@ -482,7 +554,7 @@ class CallPacker:
         if kind in ("call", "closure"):
             first = self._what, self._fn
             args = self._fn if kind == "call" else unpickling.variables_of(self._fn), *args
-        body, needs = codec.encode_pickle(args, kwargs, first, parts.set_aside, parts.forget)
+        body, needs = pickle_call(args, kwargs, first)
         if taken is not None and needs == last_needs:
             if not (must_check and taken.watch.large) or taken.watch.is_large_same():
                 if checked is not None:
@@ -530,7 +602,7 @@ class Reloads:
         self.count = 0
         self._modules: dict[str, tuple[int, str]] = {}
         """Source of each reloaded module, with the number of its last reload."""
-        self._cell = 0
+        self.cell = 0
         self._times: dict[str, float] = {}
         """When the files of modules had changed, as IPython's autoreload last saw them."""
 
@@ -547,8 +619,8 @@ class Reloads:
         """
         shell = getattr(sys.modules["IPython"], "get_ipython", lambda: None)()
         cell = int(getattr(shell, "execution_count", 0))
-        if cell != self._cell:
-            self._cell = cell
+        if cell != self.cell:
+            self.cell = cell
             magics = getattr(shell, "magics_manager", None)
             loaded = getattr(magics, "registry", {}).get("AutoreloadMagics")
             times = dict(getattr(getattr(loaded, "_reloader", None), "modules_mtimes", {}))

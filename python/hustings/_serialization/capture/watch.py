@@ -4,40 +4,37 @@ from __future__ import annotations
 
 import operator
 import pickle
-import sys
 import threading
 import time
-import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from types import CellType, FrameType, FunctionType
+from types import CellType, FunctionType
 from typing import Any
 
 from ... import _core
-from ...errors import HustingsWarning
+from ..._base.warning import warn
 from . import changes
 
 SMALL_BYTES = 4 << 10
-"""Data with smaller pickles is compared in every loop, however tight."""
-TIGHT_LOOP_S = 1.0
-"""How long a tight loop compares larger data without finding a change before it stops and warns."""
+"""Data with smaller pickles is compared with a copy of its pickle, larger data by fingerprints."""
+SLOW_LOOP_S = 1.0
+"""A loop that does little else is told of its cost when it has compared data for so long."""
 ABSENT = object()
 """Value of a global that does not exist."""
 
 
 class _Loop(threading.local):
-    """The calls that a thread has submitted without a pause, and without waiting for a result."""
+    """The calls that a thread has submitted with pauses shorter than their comparisons."""
 
     compared_s = 0.0
     ended = 0.0
-    waits = 0
 
 
 _loop = _Loop()
 
 
 def begin_loop() -> None:
-    """Makes the next call of this thread compare all data."""
+    """Makes the cost of earlier calls of this thread count for no warning."""
     _loop.compared_s = 0.0
 
 
@@ -220,15 +217,10 @@ class GlobalsWatch:
         return self.is_same() and (not self.large or self.is_large_same(warns=warns))
 
     def is_large_same(self, *, warns: bool = True) -> bool:
-        """Returns True if the ``large`` data is as it was, or is not compared in a tight loop."""
-        began, waits = time.perf_counter(), _core.count_waits()
-        if waits != _loop.waits or began - _loop.ended > self._comparison_s:
-            _loop.compared_s, _loop.waits = 0.0, waits
-        if _loop.compared_s > TIGHT_LOOP_S:
-            if warns and not self._has_warned:
-                self._warn()
-            _loop.ended = time.perf_counter()
-            return True
+        """Returns True if the ``large`` data is as it was."""
+        began = time.perf_counter()
+        if began - _loop.ended > self._comparison_s:
+            begin_loop()
         try:
             is_same = all(data.is_same() for data in self.large)
         except Exception:  # pickle refuses what is new in an object
@@ -236,22 +228,14 @@ class GlobalsWatch:
         _loop.ended = time.perf_counter()
         self._comparison_s = _loop.ended - began
         _loop.compared_s = _loop.compared_s + self._comparison_s if is_same else 0.0
+        if warns and _loop.compared_s > SLOW_LOOP_S and not self._has_warned:
+            self._warn()
         return is_same
 
     def _warn(self) -> None:
         names = ", ".join(dict.fromkeys(repr(data.name) for data in self.large))
         warn(
             f"comparing the large global {names} for each call has taken this loop over "
-            f"{TIGHT_LOOP_S:g} s; until it pauses or waits for a result, tasks do not see changes "
-            "inside of that data. Use map() with a list, or pass cluster.put(data) as an argument"
+            f"{SLOW_LOOP_S:g} s. Use map() with a list, or pass cluster.put(data) as an argument"
         )
         self._has_warned = True
-
-
-def warn(text: str) -> None:
-    """Gives a ``HustingsWarning`` at the line of the user's code."""
-    level = 2
-    frame: FrameType | None = sys._getframe(1)
-    while frame is not None and frame.f_globals.get("__name__", "").startswith("hustings."):
-        level, frame = level + 1, frame.f_back
-    warnings.warn(text, HustingsWarning, stacklevel=level)

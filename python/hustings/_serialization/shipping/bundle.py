@@ -1,7 +1,8 @@
 """The archive in which modules and data files travel: a zip file with a manifest.
 
 All files keep their places relative to each other and to the script's working folder. The same
-files always give the same bytes, and so the same name in the cluster.
+files always give the same bytes, and so the same name in the cluster. For a launched cluster, the
+archive's comment also says where they came from; earlier releases do not read it.
 """
 
 from __future__ import annotations
@@ -29,6 +30,12 @@ MAX_BYTES = 2 << 30
 _MANIFEST = "manifest.json"
 _TREE = "tree/"
 _SKIPPED = frozenset({".git", "__pycache__"})
+_METADATA = ".hustings-metadata"
+
+Modules = Mapping[str, tuple[str, bytes]]
+"""Path and source, by name."""
+Contents = dict[str, tuple[int, bytes]]
+"""Mode and content, by absolute path."""
 
 
 @dataclass(frozen=True)
@@ -47,6 +54,38 @@ class Manifest:
     """Where the root is on the script's machine; ``None`` without data files."""
 
 
+@dataclass(frozen=True)
+class Origin:
+    """Where the files of a bundle are on the machine of its script."""
+
+    root: str
+    folder: str
+    """The script's working folder."""
+    inode: int
+    """The inode of the root folder."""
+    newest: str
+    newest_ns: int
+    """The file that was changed last, and when."""
+
+    def is_here(self) -> bool:
+        """Return True if this machine has those very files, and not an earlier copy."""
+        # Opening a file makes NFS ask its server.
+        with suppress(OSError), open(self.newest, "rb") as file:
+            is_current = os.fstat(file.fileno()).st_mtime_ns >= self.newest_ns
+            return is_current and os.stat(self.root).st_ino == self.inode
+        return False
+
+
+def _origin_of(root: str, contents: Contents, folder: str) -> Origin:
+    inode, times = 0, [(0, "")]
+    for path in contents:
+        with suppress(OSError):
+            inode = inode or os.stat(root).st_ino
+            times.append((os.stat(path).st_mtime_ns, path))
+    newest_ns, newest = max(times)
+    return Origin(root, folder or os.getcwd(), inode, newest, newest_ns)
+
+
 class DataFiles:
     """The contents of ``files=``, as they were when this object was made."""
 
@@ -56,8 +95,7 @@ class DataFiles:
         if not isinstance(paths, Sequence) or not all(_is_path(path) for path in paths):
             raise ConfigError(f"files={given!r}: give a list of paths of files and folders")
         self.folder = os.getcwd() if paths else ""
-        self.contents: dict[str, tuple[int, bytes]] = {}
-        """Mode and content, by absolute path."""
+        self.contents: Contents = {}
         size = 0
         try:
             found = {}
@@ -104,10 +142,13 @@ def _check_limits(what: str, count: int, size: int) -> None:
         )
 
 
-def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryview:
-    """Return the archive of modules, each with its path and source, and of data files."""
+def pack(
+    modules: Modules, data: DataFiles, of_packages: tuple[Contents, dict[str, bytes]] | None = None
+) -> memoryview:
+    """Return the archive. ``of_packages``: their data and metadata, for a launched cluster."""
+    package_data, metadata = of_packages or ({}, {})
     sources = {path: (stat.S_IFREG, source) for path, source in modules.values()}
-    contents = data.contents | sources
+    contents = package_data | data.contents | sources
     _check_limits("with the modules", len(contents), sum(len(x) for _, x in contents.values()))
     namespaces = dict(_namespaces(modules))
     code = [path for path in contents if path.endswith(".py")]
@@ -118,6 +159,11 @@ def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryvie
         root = os.path.commonpath([*folders, data.folder] if data.folder else folders)
     except ValueError:
         raise ConfigError("they are on several drives; put them on one") from None
+
+    origin = of_packages and _origin_of(root, contents, data.folder)
+    if metadata:
+        search_path.append(folder := os.path.join(root, _METADATA))
+        contents |= {os.path.join(folder, name): (stat.S_IFREG, x) for name, x in metadata.items()}
 
     def relative(path: str) -> str:
         return os.path.relpath(path, root).replace(os.sep, "/")
@@ -131,6 +177,7 @@ def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryvie
     )
     file = io.BytesIO()
     with zipfile.ZipFile(file, "w") as archive:
+        archive.comment = json.dumps(asdict(origin)).encode() if origin else b""
         archive.writestr(zipfile.ZipInfo(_MANIFEST), json.dumps(asdict(manifest), sort_keys=True))
         for path, (mode, content) in sorted(contents.items()):
             ending = "/" if stat.S_ISDIR(mode) else ""
@@ -142,7 +189,13 @@ def pack(modules: Mapping[str, tuple[str, bytes]], data: DataFiles) -> memoryvie
     return file.getbuffer()
 
 
-def _namespaces(modules: Mapping[str, tuple[str, bytes]]) -> Iterator[tuple[str, str]]:
+def package_folders(modules: Modules) -> set[str]:
+    """Return the folders of the packages that hold these modules."""
+    packages = (x for name, (x, _) in modules.items() if "." in name or x.endswith("__init__.py"))
+    return set(map(os.path.dirname, packages))
+
+
+def _namespaces(modules: Modules) -> Iterator[tuple[str, str]]:
     for module, (path, _) in modules.items():
         name, folder = module, os.path.dirname(path)
         if os.path.basename(path) == "__init__.py":
@@ -190,6 +243,9 @@ class Bundle:
         _check_limits("in the files of the task", len(self._entries), size)
         self.manifest = found = Manifest(**json.loads(self._archive.read(_MANIFEST)))
         paths = [*found.modules.values(), *found.namespaces.values(), *found.search_path]
+        comment = self._archive.comment
+        self.origin = Origin(**json.loads(comment)) if comment else None
+        paths += [self.origin.root.lstrip("/")] if self.origin else []
         for path in [*paths, found.folder or "", *map(_path_of, self._entries)]:
             if os.path.isabs(path) or ".." in path.split("/"):
                 raise ValueError(f"the files of the task have the path {path!r}, outside of them")
@@ -197,6 +253,10 @@ class Bundle:
     def source_of(self, module: str) -> bytes:
         """Return the source of one of its modules."""
         return self._archive.read(_TREE + self.manifest.modules[module])
+
+    def sizes(self) -> dict[str, int]:
+        """Return the size of each file, by its path."""
+        return {_path_of(entry): entry.file_size for entry in self._entries if not entry.is_dir()}
 
     def unpack(self, root: Path, time: int) -> None:
         """Write its files and folders below ``root``, and make no links. The files get this time of

@@ -4,6 +4,7 @@ statement in one of its functions names."""
 from __future__ import annotations
 
 import dis
+import functools
 import importlib.util
 import os
 import struct
@@ -17,8 +18,11 @@ from types import CodeType
 from ..names import can_be_imported, is_installed_path
 from .packages import installed_in
 
+MAX_COMPILED = 1024
+"""Modules whose imports are remembered, so that each connection need not compile them again."""
 _NEVER = frozenset({"__main__", "__mp_main__", "hustings", "sitecustomize", "usercustomize"})
 _IMPORT = dis.opmap["IMPORT_NAME"]
+_BY_NAME = frozenset({"import_module", "__import__"})
 
 
 class Project:
@@ -29,12 +33,29 @@ class Project:
         """Grows with each change."""
         self._paths: dict[str, str] = {}
         self._sources: dict[str, bytes] = {}
+        self._named: dict[str, list[str]] = {}
+        """The names in the import statements of each module."""
         self._seen: dict[str, ModuleSpec | None] = {}
         """Each import and reload gives a module a new spec."""
         self.edited: list[str] = []
         """Modules whose files had changed since the import when they were read."""
         self._compiled: set[str] = set()
         """Top-level packages with an extension module. Their sources alone would not work."""
+        self._binaries: dict[str, bytes] = {}
+        """Size and time of each extension module."""
+
+    def contents(self) -> dict[str, bytes]:
+        """Return what changes with each module, also for those that cannot be shipped."""
+        return self._binaries | {name: self._sources[name] for name in self._paths}
+
+    def reached_from(self, roots: Iterable[str]) -> list[bytes]:
+        """Return the sources of these modules and of all that their import statements name."""
+        found, waiting = set(), list(roots)
+        while waiting:
+            if (name := waiting.pop()) in self._paths and name not in found:
+                found.add(name)
+                waiting += self._named.get(name, ())
+        return [self._sources[name] for name in sorted(found)]
 
     def modules(self) -> dict[str, tuple[str, bytes]]:
         """Return the path and the source of each module, by its name."""
@@ -77,14 +98,14 @@ class Project:
             return True
         if not spec.has_location or spec.origin is None:
             return bool(spec.submodule_search_locations)  # a namespace package
-        # In a runner, the loader of a shipped module has another file than its `origin`.
-        path = os.path.abspath(getattr(spec.loader, "path", None) or spec.origin)
-        if top in _NEVER or is_installed_path(path) or _is_in_distribution(name, path):
+        path = _path_of(spec)
+        if not _is_own(name, path):
             return False
         if is_imported and not can_be_imported(name):
             return False  # its functions travel by value
         if not (path.endswith(".py") and self._read(name, path)):
-            self.version += top not in self._compiled
+            self.version += name not in self._binaries
+            self._binaries.setdefault(name, _stamp_of(path))
             self._compiled.add(top)
             return False
         return True
@@ -97,12 +118,48 @@ class Project:
         if (self._paths.get(name), self._sources.get(name)) != (path, source):
             self._paths[name], self._sources[name] = path, source
             self.version += 1
-            is_package = os.path.basename(path) == "__init__.py"
             with suppress(SyntaxError, ValueError, OSError, ImportError):
-                code = _ReadingLoader(name, path).get_code(name)
-                assert code is not None
-                self.add_named_in(code, name if is_package else name.rpartition(".")[0])
+                self._named[name] = _named_by(name, path, source)
+                for other in self._named[name]:
+                    self.add_named(other)
         return True
+
+
+@functools.lru_cache(maxsize=MAX_COMPILED)
+def _named_by(name: str, path: str, _source: bytes) -> list[str]:
+    """Return the names in the import statements of a module."""
+    code = _ReadingLoader(name, path).get_code(name)
+    assert code is not None
+    is_package = os.path.basename(path) == "__init__.py"
+    return list(_imports_in(code, name if is_package else name.rpartition(".")[0]))
+
+
+def _path_of(spec: ModuleSpec) -> str:
+    # In a runner, the loader of a shipped module has another file than its `origin`.
+    return os.path.abspath(getattr(spec.loader, "path", None) or spec.origin or "")
+
+
+def _is_own(name: str, path: str) -> bool:
+    is_foreign = name.partition(".")[0] in _NEVER or is_installed_path(path)
+    return not (is_foreign or _is_in_distribution(name, path))
+
+
+def _stamp_of(path: str) -> bytes:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return b""
+    return b"%d %d" % (status.st_size, status.st_mtime_ns)
+
+
+def own_source_of(name: str, *, or_installed: bool) -> tuple[ModuleSpec | None, str]:
+    """Return the spec and the source file of an imported module of the project."""
+    spec = _spec_of(name)
+    if spec is None or spec.name != name or not spec.has_location:
+        return None, ""
+    path = _path_of(spec)
+    is_wanted = or_installed or (_is_own(name, path) and can_be_imported(name))
+    return spec if is_wanted and path.endswith(".py") else None, path
 
 
 class _ReadingLoader(SourceFileLoader):
@@ -168,6 +225,9 @@ def _imports_in(code: CodeType, package: str | None) -> Iterator[str]:
                     base = importlib.util.resolve_name("." * level.argval + step.argval, package)
                     yield base
                     yield from (f"{base}.{name}" for name in names.argval or ())
+    if not _BY_NAME.isdisjoint(code.co_names):
+        texts = (x for x in code.co_consts if isinstance(x, str))
+        yield from (x for x in texts if all(map(str.isidentifier, x.split("."))))
     for inner in code.co_consts:
         if isinstance(inner, CodeType):
             yield from _imports_in(inner, package)

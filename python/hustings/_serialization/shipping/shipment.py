@@ -10,15 +10,16 @@ import time
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
-from types import FunctionType
 from typing import Any
 
 from ... import _core
+from ..._base.warning import warn
 from ...errors import ConfigError, HustingsError, HustingsWarning, PayloadTooLargeError
-from ..capture.script import reloads, script_code
 from ..portable import PortableFunction
+from ..unpickling import PROCESS
 from . import bundle, packages
-from .project import Project
+from .package_files import PackageFiles, metadata_of
+from .sources import ScriptSources
 
 LEVEL = _core.FEATURE_LEVELS["Bundles"]
 """The feature level from which nodes take bundles."""
@@ -32,75 +33,48 @@ class Shipment:
     """The code and data of this script for one connection."""
 
     def __init__(self, files: object, *, ship_code: bool, has_script: bool = False) -> None:
-        """Reads the files. With ``has_script``, nodes import the script although they lack its
-        file. Raises ``ConfigError``."""
+        """Reads the files. With ``has_script``, as for a launched cluster, nodes import the
+        script although they lack its file, and packages have their data. Raises ``ConfigError``."""
         self._data = bundle.DataFiles(files)
-        self._project = Project()
-        self._ships_code = ship_code
+        self.sources = ScriptSources(warns=True) if ship_code else None
         self._has_script = has_script and ship_code
+        self._package_files = PackageFiles() if has_script else None
+        self.has_shared_files = False
+        """Nodes read the script's file system, so they miss no file that stays here."""
         self._lock = threading.RLock()
-        self._looked: tuple[int, int, object] | None = None
-        """The result of :func:`_imports` at the last look."""
-        self._reloads = reloads.names()
         self._packed = -1
-        """The version of the project in ``_part``."""
+        """The version of the sources in ``_part``."""
         self._part: _core.SharedPart | None = None
         self._is_understood: bool | None = None
-        if ship_code:
-            self._add_imported()
-            main = vars(sys.modules["__main__"])
-            if (code := script_code()) is not None:
-                self._project.add_named_in(code, main.get("__package__"))
-            if has_script and main.get("__spec__") is not None:
-                # Started by `python -m`. Children of `multiprocessing` import it by that name.
-                self._project.add_named(main["__spec__"].name)
-
-    def _add_imported(self) -> None:
-        project = self._project
-        project.add_imported()
-        # Those that `%autoreload` has patched, too.
-        before, self._reloads = self._reloads, reloads.names()
-        project.read_again(dict(self._reloads.items() - before.items()))
-        edited, project.edited = [x for x in project.edited if x not in self._reloads], []
-        if edited:
-            text = (
-                f"{', '.join(edited)}: edited since this script imported it. Tasks run the new "
-                "version; importlib.reload gives it to the script too"
-            )
-            warnings.warn(text, HustingsWarning, stacklevel=2)
+        spec = vars(sys.modules["__main__"]).get("__spec__")
+        if self.sources is not None and has_script and spec is not None:
+            # Started by `python -m`. Children of `multiprocessing` import it by that name.
+            self.sources.add_script(spec.name)
 
     def note(self, fn: Callable[..., Any] | None) -> None:
         """Add the modules that a function imports, and the others of a notebook."""
-        if not self._ships_code or script_code() is not None:
-            return
-        with self._lock:
-            for value in [fn, *list(vars(sys.modules["__main__"]).values())]:
-                inner = vars(value).get("_function") if type(value).__name__ == "Task" else value
-                if type(inner) is FunctionType and inner.__module__ == "__main__":
-                    self._project.add_named_in(inner.__code__, None)
-            self._looked = None
+        if self.sources is not None:
+            self.sources.note(fn)
 
     def read_again(self) -> None:
         """Take over the edits of all modules but the reloaded ones, which functions carry."""
-        with self._lock:
-            self._project.read_again(self._project.modules().keys() - reloads.names().keys())
-            self._looked = None
+        if self.sources is not None:
+            self.sources.read_again()
+            if self._package_files is not None:
+                with self._lock:
+                    self._package_files, self._packed = PackageFiles(), -1
 
     def part_at(self, client: _core.Client) -> _core.SharedPart | None:
         """Return the bundle for the next task; ``None`` if it needs none."""
-        if self._looked == _imports():
-            return self._part
-        with self._lock:
-            looked = _imports()
-            if self._ships_code:
-                self._add_imported()
-            if self._packed != self._project.version:
-                self._part, self._packed = self._send(client), self._project.version
-            self._looked = looked
-            return self._part
+        version = 0 if self.sources is None else self.sources.update()
+        if self._packed < version:
+            with self._lock:
+                if self._packed < version:
+                    self._part, self._packed = self._send(client), version
+        return self._part
 
     def _send(self, client: _core.Client) -> _core.SharedPart | None:
-        modules = self._project.modules()
+        modules = {} if self.sources is None else self.sources.modules()
         if not modules and not self._data.contents:
             return None
         try:
@@ -109,7 +83,7 @@ class Shipment:
                 return None  # it refuses all tasks that could use them
             if status is not None and _known_level(status) < LEVEL:
                 raise ConfigError(f"it needs feature level {LEVEL}; upgrade all nodes")
-            content = bundle.pack(modules, self._data)
+            content = bundle.pack(modules, self._data, self._of_packages(modules))
             if status is not None and status["leader_ready"]:
                 # Otherwise the first tasks would be refused and sent again, behind later ones.
                 try:
@@ -128,6 +102,20 @@ class Shipment:
             warnings.warn(f"{text}. ship_code=False turns this off", HustingsWarning, stacklevel=2)
             return None
 
+    def _of_packages(
+        self, modules: bundle.Modules
+    ) -> tuple[bundle.Contents, dict[str, bytes]] | None:
+        if self._package_files is None:
+            return None
+        omitted = self._package_files.add(modules, self._data.contents)
+        if omitted and (self._data.contents or not self.has_shared_files):
+            warn(omitted)
+        metadata = metadata_of(modules)
+        if self.has_shared_files and not self._data.contents:
+            # Modules may load the real files at their import, so each run needs its own runners.
+            metadata["process"] = PROCESS.encode()
+        return self._package_files.contents, metadata
+
     def describer_at(
         self, client: _core.Client
     ) -> Callable[[PortableFunction], PortableFunction] | None:
@@ -144,15 +132,6 @@ class Shipment:
         if self._has_script and function.script is not None:
             described.script = dataclasses.replace(function.script, is_shipped=True)
         return described
-
-
-def _imports() -> tuple[int, int, object]:
-    """Return what each import changes, also that of a module that was removed before."""
-    try:
-        last: object = next(reversed(sys.modules.values()))
-    except RuntimeError:  # another thread imports
-        last = object()
-    return len(sys.modules), reloads.count, last
 
 
 def _known_level(status: dict[str, Any]) -> int:

@@ -4,6 +4,7 @@ mod attempts;
 mod bundles;
 mod cancellations;
 mod copies;
+mod diagnoses;
 mod identity;
 mod limits;
 mod needs;

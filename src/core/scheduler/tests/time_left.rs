@@ -1,12 +1,17 @@
 //! Tests nodes that will stop at a known time.
 
 use super::*;
+use crate::scheduler::demand::Demand;
 
 const MINUTE_MS: u64 = 60_000;
 const OTHER: NodeId = NodeId(2);
 
 fn ending(minutes: u64) -> Member {
     Member { slots: 1, ends_ms: NOON_MS + minutes * MINUTE_MS, ..Member::default() }
+}
+
+fn demand(bench: &Bench) -> Demand {
+    bench.leader().demand(bench.cluster.now, bench.state())
 }
 
 fn timed(id: u128, timeout_ms: u64) -> TaskSpec {
@@ -25,7 +30,7 @@ fn a_task_goes_only_to_a_node_that_outlasts_its_timeout_and_holds_up_no_shorter_
         let holders = [1, 2, 3, 4].map(|task| bench.holder(task));
         assert_eq!(holders, [Some(LEADER), None, Some(LEADER), Some(LEADER)], "{placement:?}");
         assert!(bench.why(2).1.contains("1 have less time left than its timeout"));
-        assert_eq!(bench.leader().runnable_backlog(bench.state()), 1);
+        assert_eq!(demand(&bench), Demand { nodes: 0.125, short_of_time: Vec::new() });
         bench.elect(NOON_MS);
         assert_eq!(bench.holder(2), None);
         bench.join_as(OTHER, ending(60));
@@ -88,4 +93,29 @@ fn a_timeout_over_the_limit_is_refused() {
     let message = ToClient::Rejected { task: TaskId(2), refusal };
     assert!(bench.said(&Effect::ToClient { session: SESSION, message }));
     assert_eq!((bench.holder(1), bench.state().knows(TaskId(2))), (Some(LEADER), false));
+}
+
+#[test]
+fn an_idle_node_that_ends_too_soon_is_named_for_its_launcher() {
+    let mut bench = Bench::new(0);
+    bench.join_as(LEADER, ending(10));
+    assert_eq!(demand(&bench), Demand::default());
+    bench.submit(timed(1, 11 * MINUTE_MS));
+    assert_eq!((demand(&bench).nodes, demand(&bench).short_of_time.len()), (1.0, 1));
+}
+
+#[test]
+fn demand_counts_the_scarcest_resource_of_all_tasks_that_wait_anywhere() {
+    let gpus = |amount| [("gpu".to_owned(), amount)].into_iter().filter(|_| amount > 0).collect();
+    for (slots, gpu, nodes) in
+        [(1, 0, 0.25), (5, 0, 9.0), (1, 1_000, 4.0), (9, 0, 0.0), (1, 3_000, 0.0)]
+    {
+        let mut bench = Bench::new(0);
+        bench.join_as(LEADER, Member { slots: 8, resources: gpus(2_000), ..ending(10) });
+        let needs = Arc::new(Needs { slots, resources: gpus(gpu), ..Needs::default() });
+        for id in 1..=10 {
+            bench.submit(TaskSpec { needs: Some(needs.clone()), ..spec(id) });
+        }
+        assert_eq!(demand(&bench).nodes, nodes, "{needs:?}");
+    }
 }

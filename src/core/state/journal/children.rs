@@ -2,6 +2,7 @@
 
 use super::entry::Key;
 use super::{Child, Journal};
+use crate::feature::Feature;
 use crate::ids::TaskId;
 use crate::messages::Refusal;
 use crate::state::ClusterState;
@@ -21,11 +22,23 @@ pub(in crate::state) enum Replay {
     Refused(Refusal),
 }
 
+impl Journal {
+    pub(in crate::state) fn child_tasks(&self) -> impl Iterator<Item = TaskId> {
+        self.children.values().map(|child| child.task)
+    }
+}
+
 impl ClusterState {
     /// The journal of the task's parent, and its entry for the call with this key.
     fn child_of(&self, spec: &TaskSpec, key: Key) -> Option<(&Journal, &Child)> {
         let journal = self.journals.get(spec.parent.as_ref()?.journal)?;
         Some((journal, journal.children.get(&key)?))
+    }
+
+    /// False if the task must identify its children as earlier releases did, so that it finds those that are stored.
+    pub fn has_children_by_value(&self, spec: &TaskSpec) -> bool {
+        let allows = |journal: &Journal| journal.children_by_value || journal.children.is_empty();
+        self.supports(Feature::Workflows) && self.journal_of(spec).is_none_or(allows)
     }
 
     /// True if the parent's journal has this call.
@@ -37,7 +50,7 @@ impl ClusterState {
     /// `None`: the call is new, or has no parent.
     pub(in crate::state) fn replay_child(&self, spec: &TaskSpec, print: u64) -> Option<Replay> {
         let (journal, child) = self.child_of(spec, spec.parent.as_ref()?.key?)?;
-        if child.fingerprint != print {
+        if child.fingerprint != print && !journal.children_by_value {
             return Some(Replay::Refused(Refusal::Conflict));
         }
         Some(match self.replay(journal, child) {
@@ -82,10 +95,16 @@ impl ClusterState {
         if self.live.get(&parent.task).is_some_and(|live| live.spec.journal() == parent.journal) {
             self.journals.begin(parent.journal, parent.task);
         }
+        self.journals
+            .change(parent.journal, |journal| journal.children_by_value |= parent.is_by_value);
+        self.link_child(parent.journal, key, print, task);
+    }
+
+    pub(super) fn link_child(&mut self, id: TaskId, key: Key, print: u64, task: TaskId) {
         let record = |journal: &mut Journal| {
             journal.children.insert(key, Child { task, fingerprint: print, round: journal.round })
         };
-        let Some(before) = self.journals.change(parent.journal, record) else { return };
+        let Some(before) = self.journals.change(id, record) else { return };
         let done = self.retention.done().get(&task).cloned();
         self.journals.hold_child(task, done, &mut self.blobs);
         if let Some(before) = before {

@@ -4,7 +4,7 @@ use super::entry::{Entry, Key};
 use std::sync::Arc;
 
 /// A sorted vector, because most journals have few entries: the first node of a `BTreeMap` takes 280 bytes. A journal
-/// has at most [`super::MAX_STEPS`] entries, so an insertion moves at most 80 KB.
+/// has at most [`super::MAX_CALLS`] entries, so an insertion moves at most 800 KB.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Entries(Vec<Arc<Entry>>);
 

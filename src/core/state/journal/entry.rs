@@ -1,5 +1,6 @@
 //! The parts of a journal that attempts and clients write: entries, signals and blame.
 
+use super::workflow_change::WorkflowChange;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::proto as pb;
@@ -43,6 +44,8 @@ pub struct Entry {
     /// The task cancelled the call this long after its attempt began; 0: it did not.
     pub cancelled_ms: u64,
     pub state: EntryState,
+    /// Describes the call of a workflow. Only runners interpret it.
+    pub call: Bytes,
 }
 
 /// Times are those of the log's clock.
@@ -62,6 +65,10 @@ pub enum EntryState {
     Signalled(Payload),
     /// The call was cancelled before it had a result.
     Cancelled,
+    /// A step of a workflow has begun.
+    Running,
+    /// The child of a workflow. It becomes `Elapsed` when the workflow learns of its end.
+    Child,
 }
 
 impl EntryState {
@@ -69,7 +76,12 @@ impl EntryState {
         use EntryState as E;
         match self {
             E::Returned(value) | E::Raised(value) | E::Signalled(value) => Some(value),
-            E::Sleeping { .. } | E::Waiting { .. } | E::Elapsed | E::Cancelled => None,
+            E::Sleeping { .. }
+            | E::Waiting { .. }
+            | E::Elapsed
+            | E::Cancelled
+            | E::Running
+            | E::Child => None,
         }
     }
 
@@ -89,12 +101,23 @@ impl EntryState {
 impl Entry {
     /// An entry as its attempt proposes it.
     pub fn new(key: Key, name: &str, state: EntryState) -> Self {
-        Entry { key, name: name.to_owned(), position: 0, order: 0, cancelled_ms: 0, state }
+        Entry {
+            key,
+            name: name.to_owned(),
+            position: 0,
+            order: 0,
+            cancelled_ms: 0,
+            state,
+            call: Bytes::new(),
+        }
     }
 
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
-        self.name.len() + self.state.value().map_or(0, |value| value.body.len()) + 128
+        self.name.len()
+            + self.call.len()
+            + self.state.value().map_or(0, |value| value.body.len())
+            + 128
     }
 
     pub fn blob(&self) -> Option<BlobRef> {
@@ -114,13 +137,23 @@ impl Entry {
             pb::EntryState::Elapsed => EntryState::Elapsed,
             pb::EntryState::Signalled => EntryState::Signalled(value()?),
             pb::EntryState::Cancelled => EntryState::Cancelled,
+            pb::EntryState::Running => EntryState::Running,
+            pb::EntryState::Child => EntryState::Child,
         };
         let key = match entry.key.is_empty() {
             true => Key(entry.number.into()),
             false => Key::from_bytes(&entry.key)?,
         };
         let pb::StepResult { name, position, order, cancelled_ms, .. } = entry;
-        Ok(Entry { key, name, position, order, cancelled_ms, state })
+        Ok(Entry {
+            key,
+            name,
+            position,
+            order,
+            cancelled_ms,
+            state,
+            call: Bytes::copy_from_slice(&entry.call),
+        })
     }
 
     pub fn to_proto(&self) -> pb::StepResult {
@@ -131,6 +164,8 @@ impl Entry {
             EntryState::Elapsed => pb::EntryState::Elapsed,
             EntryState::Signalled(_) => pb::EntryState::Signalled,
             EntryState::Cancelled => pb::EntryState::Cancelled,
+            EntryState::Running => pb::EntryState::Running,
+            EntryState::Child => pb::EntryState::Child,
         };
         let (number, key) = match self.key.is_number() {
             true => (self.key.0 as u32, Bytes::new()),
@@ -146,6 +181,9 @@ impl Entry {
             order: self.order,
             cancelled_ms: self.cancelled_ms,
             state: state as i32,
+            call: self.call.clone(),
+            child: Bytes::new(),
+            is_cleaning_up: false,
             until_ms: self.state.until_ms().filter(|until_ms| *until_ms != NEVER_MS),
         }
     }
@@ -163,9 +201,15 @@ pub struct Signal {
     pub id: Key,
     pub name: String,
     pub value: Payload,
+    /// When it was stored; 0 below feature level 10.
+    pub at_ms: u64,
 }
 
 impl Signal {
+    pub fn new(id: Key, name: &str, value: Payload) -> Self {
+        Signal { id, name: name.to_owned(), value, at_ms: 0 }
+    }
+
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
         self.name.len() + self.value.body.len() + 128
@@ -173,12 +217,12 @@ impl Signal {
 
     pub fn from_proto(signal: pb::Signal, keep: Keep<'_>) -> Result<Self, String> {
         let (id, value) = (Key::from_bytes(&signal.signal_id)?, payload(signal.value, keep)?);
-        Ok(Signal { id, name: signal.name, value })
+        Ok(Signal { id, name: signal.name, value, at_ms: signal.at_ms })
     }
 
     pub fn to_proto(&self) -> pb::Signal {
         let (signal_id, value) = (self.id.to_bytes(), Some(self.value.to_proto()));
-        pb::Signal { signal_id, name: self.name.clone(), value }
+        pb::Signal { signal_id, name: self.name.clone(), value, at_ms: self.at_ms }
     }
 }
 
@@ -223,11 +267,12 @@ pub(super) fn keys_to_proto<'k>(keys: impl IntoIterator<Item = &'k Key>) -> Byte
 }
 
 /// A change of a journal that the log holds. Those with a token are ignored unless that attempt is live.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum JournalChange {
     Store(FencingToken, Entry),
     Blame(FencingToken, Blame),
     Signal(Signal),
+    Workflow(FencingToken, WorkflowChange),
 }
 
 impl JournalChange {
@@ -237,6 +282,7 @@ impl JournalChange {
             JournalChange::Store(_, entry) => entry.size(),
             JournalChange::Blame(_, blame) => blame.size(),
             JournalChange::Signal(signal) => signal.size(),
+            JournalChange::Workflow(_, change) => change.size(),
         }
     }
 
@@ -245,6 +291,7 @@ impl JournalChange {
             JournalChange::Store(_, entry) => entry.blob(),
             JournalChange::Blame(..) => None,
             JournalChange::Signal(signal) => signal.value.blob,
+            JournalChange::Workflow(_, change) => change.entries.iter().find_map(Entry::blob),
         }
     }
 
@@ -252,6 +299,7 @@ impl JournalChange {
     pub fn level(&self) -> u32 {
         match self {
             JournalChange::Store(_, entry) if entry.key.is_number() => Feature::Steps.level(),
+            JournalChange::Workflow(..) => Feature::Workflows.level(),
             _ => Feature::Journal.level(),
         }
     }

@@ -1,19 +1,16 @@
 //! Applies the commands of the log to the journal of a task, from the first entry to the end of the task.
 
 use super::Journal;
-use super::entry::JournalChange;
+use super::entry::{JournalChange, Signal};
 use super::table::Kept;
 use crate::feature::Feature;
-use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
+use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
-use crate::state::active::ActiveTask;
-use crate::state::renewal::derived_id;
-use crate::task::{Lineage, Outcome, TaskSpec, Timing};
-use std::sync::Arc;
+use crate::state::active::{ActiveTask, Holder};
+use crate::state::retention::End;
+use crate::task::{Outcome, TaskSpec};
 
-/// The cleanup of a running task waits so long, until its attempt has been killed.
-const CLEANUP_DELAY_MS: u64 = 2_000;
 /// Outcomes and journals that one entry may drop, so that no entry takes long.
 const DROP_PER_ENTRY: usize = 4_096;
 
@@ -33,13 +30,6 @@ impl ClusterState {
         live.spec.blobs().chain(self.journal_of(&live.spec).into_iter().flat_map(Journal::blobs))
     }
 
-    /// True if this attempt was live when its task was cancelled, and no cleanup replays the task.
-    pub fn cleans_up(&self, task: TaskId, token: FencingToken) -> bool {
-        let done = self.retention.get(task).filter(|done| done.token == token);
-        done.is_some_and(|done| done.finished.outcome.is_cut_short())
-            && !self.knows(cleanup_id(task))
-    }
-
     /// Ignored if the large value of the change is not stored.
     pub(in crate::state) fn change_journal(
         &mut self,
@@ -47,48 +37,56 @@ impl ClusterState {
         change: &JournalChange,
         out: &mut Vec<Change>,
     ) {
-        let Some(live) = self.live.get(&task) else { return };
-        if let JournalChange::Store(token, _) | JournalChange::Blame(token, _) = change
-            && live.attempt_of(*token).is_none()
-        {
-            return;
-        }
         if change.blob().is_some_and(|blob| self.lacks(blob)) {
             return;
         }
+        let (task, token) = match change {
+            JournalChange::Workflow(token, change) => {
+                return self.change_workflow((task, *token), change, out);
+            }
+            JournalChange::Signal(signal) => (self.receiver_of(task, &signal.name), None),
+            JournalChange::Store(token, _) | JournalChange::Blame(token, _) => (task, Some(*token)),
+        };
+        let Some(live) = self.live.get(&task) else { return };
+        if token.is_some_and(|token| live.attempt_of(token).is_none()) {
+            return;
+        }
+        let at_ms = if self.supports(Feature::Workflows) { self.clock_ms } else { 0 };
         let (id, now_ms, blobs) = (live.spec.journal(), self.clock_ms, &mut self.blobs);
         self.journals.begin(id, task);
-        let has_news = self.journals.change(id, |journal| {
-            match change {
-                JournalChange::Store(_, entry) => journal.store(entry, now_ms, blobs),
-                JournalChange::Blame(token, blame) => {
-                    journal.blame = Some(Box::new((*token, blame.clone())));
-                }
-                JournalChange::Signal(signal) => journal.receive(signal, now_ms, blobs),
+        self.journals.change(id, |journal| match change {
+            JournalChange::Store(_, entry) => journal.store(entry, now_ms, blobs),
+            JournalChange::Blame(token, blame) => {
+                journal.blame = Some(Box::new((*token, blame.clone())));
             }
-            journal.has_news
+            JournalChange::Signal(signal) => {
+                journal.receive(&Signal { at_ms, ..signal.clone() }, now_ms, blobs)
+            }
+            JournalChange::Workflow(..) => {}
         });
-        if has_news == Some(true)
-            && live.is_suspended
-            && live.ready_ms > now_ms
-            && let Some(live) = self.live.get_mut(&task)
-        {
-            live.ready_ms = now_ms;
-            out.push(Change::Unblocked { task });
-        }
+        self.wake_if_due(id, out);
     }
 
     /// An attempt was assigned. It will read the journal as it is now.
-    pub(in crate::state) fn open_journal(&mut self, spec: &TaskSpec) {
+    pub(in crate::state) fn open_journal(&mut self, spec: &TaskSpec, out: &mut Vec<Change>) {
+        self.end_grace(spec, out);
         let (now_ms, blobs) = (self.clock_ms, &mut self.blobs);
         self.journals.change(spec.journal(), |journal| {
             journal.elapse(now_ms, blobs);
             journal.has_news = false;
+            if let Some(workflow) = &mut journal.workflow {
+                (workflow.awaited, workflow.running) = Default::default();
+            }
         });
     }
 
     /// The last attempt of a task has ended in order to wait. Returns when the task must run again.
     pub(in crate::state) fn suspend_journal(&mut self, spec: &TaskSpec) -> u64 {
+        if let Some(journal) = self.journal_of(spec)
+            && let Some(workflow) = journal.workflow()
+        {
+            return self.workflow_wake_ms(journal, workflow);
+        }
         let suspend = |journal: &mut Journal| {
             journal.suspended_order = journal.next_order;
             journal.wake_ms()
@@ -109,25 +107,35 @@ impl ClusterState {
     pub(in crate::state) fn close_journal(
         &mut self,
         spec: &TaskSpec,
-        (was_running, was_suspended): (bool, bool),
+        last_attempt: (Option<Holder>, bool),
         out: &mut Vec<Change>,
     ) {
         if self.journals.is_empty() {
             return;
         }
         let Some(done) = self.retention.done().get(&spec.id).cloned() else { return };
-        let outcome = &done.finished.outcome;
         self.journals.end_child(done.clone(), &mut self.blobs);
-        let Some(journal) = self.journal_of(spec) else { return };
+        self.pass_on_journal(spec, &done.finished.outcome, last_attempt, out);
+        let child = spec.lineage().cancelled.unwrap_or(spec.id);
+        for parent in self.journals.index.waiting_for(child).collect::<Vec<_>>() {
+            self.wake_if_due(parent, out);
+        }
+    }
+
+    /// `last_attempt`: its holder, and whether it had suspended the task.
+    fn pass_on_journal(
+        &mut self,
+        spec: &TaskSpec,
+        outcome: &Outcome,
+        last_attempt: (Option<Holder>, bool),
+        out: &mut Vec<Change>,
+    ) {
+        let Some(needs_cleanup) = self.journal_of(spec).map(Journal::needs_cleanup) else { return };
+        self.end_grace(spec, out);
+        self.pass_on_signals(spec, outcome, out);
         let (id, now_ms) = (spec.journal(), self.clock_ms);
-        if outcome.is_cut_short() && journal.has_waited && !spec.is_cleanup() {
-            let (cleanup, blobs) = (self.cleanup_of(spec, was_running), &mut self.blobs);
-            self.journals.change(id, |journal| {
-                journal.cancel_waits(was_suspended, blobs);
-                journal.pass_to(cleanup.id, None, blobs);
-            });
-            self.failures.end_resuming(spec.id);
-            self.accept(FencingToken(0), &Arc::new(cleanup), (0, None), out);
+        if outcome.is_cut_short() && needs_cleanup && !spec.is_cleanup() {
+            self.begin_cleanup(spec, last_attempt, out);
         } else if !matches!(outcome, Outcome::Value(_))
             && self.failures.get(spec.id).is_some_and(|failed| failed.is_resumable)
         {
@@ -138,25 +146,6 @@ impl ClusterState {
         }
     }
 
-    /// The task that replays a cancelled one, so that its `finally` blocks run.
-    fn cleanup_of(&self, spec: &TaskSpec, was_running: bool) -> TaskSpec {
-        let delay_ms = if was_running { CLEANUP_DELAY_MS } else { 0 };
-        let deadline_ms = delay_ms + self.rules.map_or(0, |rules| rules.cleanup_grace_ms);
-        let lineage = Lineage { cancelled: Some(spec.id), restarts: false, ..spec.lineage() };
-        TaskSpec {
-            id: cleanup_id(spec.id),
-            session: SessionId::default(),
-            timing: Timing { delay_ms, queue_timeout_ms: 0, deadline_ms },
-            lineage: Some(Box::new(lineage)),
-            idempotent: false,
-            given_id: None,
-            parent: None,
-            limit: None,
-            keep_ms: 0,
-            ..spec.clone()
-        }
-    }
-
     /// Gives a new task the journal of the failed task that it runs again.
     pub(in crate::state) fn take_over_journal(&mut self, spec: &TaskSpec) {
         let Some(lineage) = spec.lineage.as_deref() else { return };
@@ -164,11 +153,16 @@ impl ClusterState {
         let Some(journal) = journal.filter(|journal| journal.failed_ms.is_some()) else { return };
         let (failed, blobs) = (journal.owner, &mut self.blobs);
         let children: Vec<TaskId> = journal.children.values().map(|child| child.task).collect();
+        let has_failed =
+            |task: &TaskId| self.journals.end_of(*task).is_some_and(|end| end != End::Succeeded);
+        let unsuccessful = children.iter().copied().filter(has_failed).collect();
         self.journals.change(lineage.journal, |journal| {
             journal.round += 1;
-            if lineage.restarts {
+            // A plain task may run a child again that an operator could not resume.
+            if lineage.restarts || journal.has_compensated() {
                 journal.restart(blobs);
             }
+            journal.resume(&unsuccessful, blobs);
             journal.pass_to(spec.id, None, blobs);
         });
         self.failures.end_resuming(failed);
@@ -208,8 +202,4 @@ impl ClusterState {
             }
         }
     }
-}
-
-fn cleanup_id(cancelled: TaskId) -> TaskId {
-    derived_id(cancelled, u64::MAX)
 }

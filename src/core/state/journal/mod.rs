@@ -1,4 +1,5 @@
-//! The journal of a task: what its attempts have done and must not do again. `docs/journal.md` has the rules.
+//! The journal of a task: what its attempts have done and must not do again. `docs/workflows.md` has the rules
+//! of workflows, and `docs/journal.md` those of other tasks.
 //!
 //! ```text
 //!   attempt ── Store, Blame ──▶ journal ◀── Signal ── client
@@ -9,13 +10,20 @@
 //! record, then the task that runs it again; or the cleanup of a cancelled task.
 
 mod children;
+mod cleanup;
+mod due;
 mod entries;
 pub mod entry;
+mod index;
 mod lifecycle;
 mod records;
+mod rounds;
 pub mod table;
 #[cfg(test)]
 mod tests;
+pub mod workflow;
+pub mod workflow_change;
+mod workflow_lifecycle;
 
 pub(super) use children::Replay;
 
@@ -23,11 +31,15 @@ use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::values::table::{Use, ValueTable};
 use entries::Entries;
 use entry::{Blame, Entry, EntryState, Key, Signal};
+use rounds::Predecessors;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use workflow::Workflow;
 
 /// Steps, sleeps and waits of one task.
 pub const MAX_STEPS: u32 = 10_000;
+/// Recorded calls of one workflow, its children included.
+pub const MAX_CALLS: usize = 100_000;
 /// Signals that one task receives.
 pub const MAX_SIGNALS: usize = 10_000;
 /// Bytes that a child, and the id of a signal, count for.
@@ -40,7 +52,7 @@ pub struct Journal {
     /// When the owner failed; `None`: it is unfinished.
     failed_ms: Option<u64>,
     entries: Entries,
-    /// The open sleeps and waits with their ends, oldest first. Derived from `entries`.
+    /// The open sleeps and waits with their ends, oldest first. Derived from `entries`. Empty for a workflow.
     open: Vec<(u64, Key)>,
     /// Signals that no wait has taken, oldest first.
     signals: VecDeque<Signal>,
@@ -63,6 +75,10 @@ pub struct Journal {
     /// Bytes of the entries and signals, and of their large values. Both are derived.
     inline_bytes: u64,
     blob_bytes: u64,
+    workflow: Option<Box<Workflow>>,
+    /// See [`crate::task::Parent::is_by_value`]. It holds for all children or for none.
+    children_by_value: bool,
+    predecessors: Option<Box<Predecessors>>,
 }
 
 /// A call that submitted a task.
@@ -89,17 +105,24 @@ impl Journal {
         self.entries.iter_from(key).map(|entry| &**entry)
     }
 
+    /// Number of entries and children. An attempt that leaves it as it was has saved nothing for the next one.
+    pub fn recorded_calls(&self) -> usize {
+        self.entry_count() + self.child_tasks().count()
+    }
+
     pub fn entry_count(&self) -> usize {
         self.entries.len()
     }
 
-    /// The sleeps and waits that have not ended, oldest first.
+    /// The sleeps and waits that have not ended, oldest first; of a workflow, the calls that it waits for.
     pub fn open(&self) -> impl Iterator<Item = &Entry> {
-        self.open.iter().filter_map(|(_, key)| self.get(*key))
+        let awaited = self.workflow().into_iter().flat_map(|workflow| &workflow.awaited);
+        self.open.iter().map(|(_, key)| key).chain(awaited).filter_map(|key| self.get(*key))
     }
 
     pub fn has_signal(&self, id: Key) -> bool {
         self.signal_ids.contains(&id)
+            || self.predecessors.as_ref().is_some_and(|former| former.signal_ids.contains(&id))
     }
 
     pub fn signal_count(&self) -> usize {
@@ -146,8 +169,10 @@ impl Journal {
     /// Adds or replaces an entry.
     fn put(&mut self, entry: Entry, blobs: &mut ValueTable) {
         self.hold(entry.size(), entry.blob(), blobs);
-        self.remove(entry.key, blobs);
-        if let Some(until_ms) = entry.state.until_ms() {
+        if let Some(replaced) = self.entries.get(entry.key).cloned() {
+            self.forget(&replaced, blobs);
+        }
+        if let Some(until_ms) = entry.state.until_ms().filter(|_| self.workflow.is_none()) {
             // Most journals have one open wait at a time, and `push` would allocate for four.
             self.open.reserve_exact(usize::from(self.open.is_empty()));
             self.open.push((until_ms, entry.key));
@@ -163,9 +188,14 @@ impl Journal {
     }
 
     fn remove(&mut self, key: Key, blobs: &mut ValueTable) {
-        let Some(entry) = self.entries.remove(key) else { return };
+        if let Some(entry) = self.entries.remove(key) {
+            self.forget(&entry, blobs);
+        }
+    }
+
+    fn forget(&mut self, entry: &Entry, blobs: &mut ValueTable) {
         if entry.state.until_ms().is_some() {
-            self.open.retain(|(_, open)| *open != key);
+            self.open.retain(|(_, open)| *open != entry.key);
         }
         self.release(entry.size(), entry.blob(), blobs);
     }
@@ -191,7 +221,7 @@ impl Journal {
     /// Marks a call as cancelled by its task. A step keeps its result; a signal goes to the next wait.
     fn withdraw(&mut self, known: &Entry, cancelled_ms: u64, blobs: &mut ValueTable) {
         if let EntryState::Signalled(value) = &known.state {
-            let signal = Signal { id: known.key, name: known.name.clone(), value: value.clone() };
+            let signal = Signal::new(known.key, &known.name, value.clone());
             self.hold(signal.size(), value.blob, blobs);
             self.signals.push_front(signal);
         }
@@ -201,11 +231,14 @@ impl Journal {
     }
 
     fn receive(&mut self, signal: &Signal, now_ms: u64, blobs: &mut ValueTable) {
-        if self.signal_ids.insert(signal.id) {
+        if !self.has_signal(signal.id) {
+            self.signal_ids.insert(signal.id);
             self.elapse(now_ms, blobs);
             self.hold(signal.size(), signal.value.blob, blobs);
             self.signals.push_back(signal.clone());
-            self.deliver(&signal.name, blobs);
+            if self.workflow.is_none() {
+                self.deliver(&signal.name, blobs);
+            }
         }
     }
 
@@ -245,6 +278,9 @@ impl Journal {
 
     /// Removes the exceptions that ended a failed attempt, so that their calls run again.
     fn end_round(&mut self, token: FencingToken, blobs: &mut ValueTable) {
+        if self.workflow.is_some() {
+            return;
+        }
         self.round += 1;
         let Some((_, blame)) = self.blame.take_if(|blame| blame.0 == token).map(|blame| *blame)
         else {
@@ -280,9 +316,16 @@ impl Journal {
     fn restart(&mut self, blobs: &mut ValueTable) {
         self.blobs().for_each(|blob| blobs.release(blob, self.kind_of_use()));
         let (children, round) = (std::mem::take(&mut self.children), self.round);
-        let Journal { owner, failed_ms, .. } = *self;
-        *self =
-            Journal { owner, failed_ms, children, round, restart_round: round, ..Self::default() };
+        let Journal { owner, failed_ms, children_by_value, .. } = *self;
+        *self = Journal {
+            owner,
+            failed_ms,
+            children,
+            children_by_value,
+            round,
+            restart_round: round,
+            ..Self::default()
+        };
     }
 
     /// Passes the journal to a task, or to its failure record.

@@ -1,11 +1,15 @@
 //! Writes journals to snapshots, and reads them.
 
 use super::entry::{Blame, Entry, Key, Signal, keys_from_proto, keys_to_proto};
+use super::rounds::Predecessors;
 use super::table::{ChildTask, Journals};
+use super::workflow::Workflow;
 use super::{Child, Journal};
 use crate::ids::{FencingToken, TaskId};
+use crate::messages::Progress;
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
+use crate::state::active::Holder;
 use crate::state::messages::{Keep, ids_from_proto, ids_to_proto};
 use crate::state::retention::{Done, End};
 use crate::state::snapshot::Records;
@@ -73,6 +77,7 @@ impl Journal {
             fingerprint: child.fingerprint,
             round: child.round,
         };
+        let former = self.predecessors.clone().unwrap_or_default();
         pb::KeptJournal {
             journal_id: id_bytes(id.to_bytes()),
             owner: id_bytes(self.owner.to_bytes()),
@@ -90,6 +95,10 @@ impl Journal {
             restart_round: self.restart_round,
             blame_token: self.blame.as_ref().map_or(0, |blame| blame.0.0),
             blame: self.blame.as_ref().map(|blame| blame.1.to_proto()),
+            workflow: self.workflow().map(Workflow::to_proto),
+            children_by_value: self.children_by_value,
+            former_tasks: ids_to_proto(&former.tasks),
+            former_signal_ids: keys_to_proto(&former.signal_ids),
         }
     }
 
@@ -101,6 +110,10 @@ impl Journal {
         let entry = |entry| Entry::from_proto(entry, keep);
         let signal = |signal| Signal::from_proto(signal, keep);
         let blame = kept.blame.as_ref().map(Blame::from_proto).transpose()?;
+        let former = Predecessors {
+            tasks: ids_from_proto(&kept.former_tasks)?,
+            signal_ids: keys_from_proto(&kept.former_signal_ids)?.into_iter().collect(),
+        };
         let mut journal = Journal {
             owner: task_id(&kept.owner)?,
             failed_ms: kept.failed_ms,
@@ -116,6 +129,9 @@ impl Journal {
             round: kept.round,
             restart_round: kept.restart_round,
             blame: blame.map(|blame| Box::new((FencingToken(kept.blame_token), blame))),
+            workflow: kept.workflow.map(Workflow::from_proto).transpose()?,
+            children_by_value: kept.children_by_value,
+            predecessors: (!former.tasks.is_empty()).then(|| Box::new(former)),
             ..Journal::default()
         };
         journal.derive();
@@ -124,12 +140,51 @@ impl Journal {
 
     fn derive(&mut self) {
         let open = self.entries.iter().filter_map(|e| Some((e.order, e.state.until_ms()?, e.key)));
-        let mut open: Vec<_> = open.collect();
+        let mut open: Vec<_> = open.filter(|_| self.workflow.is_none()).collect();
         open.sort_unstable();
         self.open = open.into_iter().map(|(_, until_ms, key)| (until_ms, key)).collect();
         let sizes = self.entries.iter().map(|entry| entry.size());
         self.inline_bytes =
             sizes.chain(self.signals.iter().map(Signal::size)).sum::<usize>() as u64;
         self.blob_bytes = self.blobs().fold(0, |sum, blob| sum.saturating_add(blob.size));
+    }
+}
+
+impl Workflow {
+    fn to_proto(&self) -> pb::KeptWorkflow {
+        let taken = self.taken.iter().map(|(name, &order)| pb::StepResult {
+            name: name.clone(),
+            order,
+            ..Default::default()
+        });
+        pb::KeptWorkflow {
+            run: id_bytes(self.run.to_bytes()),
+            awaited: keys_to_proto(&self.awaited),
+            running: keys_to_proto(&self.running),
+            taken: taken.collect(),
+            progress: self.progress.clone().map(Progress::into_proto),
+            difference: self.difference.clone(),
+            pauses: self.pauses,
+            repeated: keys_to_proto(&self.repeated),
+            has_compensated: self.has_compensated,
+            cancelled_ms: self.cancelled_ms,
+            finishing: self.finishing.map(Holder::to_proto),
+        }
+    }
+
+    fn from_proto(kept: pb::KeptWorkflow) -> Result<Box<Self>, String> {
+        Ok(Box::new(Workflow {
+            run: task_id(&kept.run)?,
+            awaited: keys_from_proto(&kept.awaited)?,
+            running: keys_from_proto(&kept.running)?,
+            taken: kept.taken.into_iter().map(|wait| (wait.name, wait.order)).collect(),
+            progress: kept.progress.map(Progress::from_proto),
+            difference: kept.difference,
+            pauses: kept.pauses,
+            repeated: keys_from_proto(&kept.repeated)?,
+            has_compensated: kept.has_compensated,
+            cancelled_ms: kept.cancelled_ms,
+            finishing: kept.finishing.map(Holder::from_proto),
+        }))
     }
 }

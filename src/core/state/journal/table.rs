@@ -5,6 +5,7 @@
 //! all others. That a child has succeeded is remembered without its value.
 
 use super::Journal;
+use super::index::Index;
 use crate::ids::{BlobRef, TaskId};
 use crate::shared_map::SharedMap;
 use crate::state::retention::{Done, End};
@@ -25,6 +26,7 @@ pub struct Journals {
     kept: SharedMap<Rank, ()>,
     large: BTreeSet<Rank>,
     kept_bytes: u64,
+    pub(super) index: Index,
 }
 
 /// A task that journals refer to.
@@ -131,7 +133,10 @@ impl Journals {
         let Some(journal) = self.by_id.get(&id) else { return };
         match Weight::of_journal(id, journal) {
             Some(weight) => self.add_weight(&weight),
-            None => self.live_bytes += journal.bytes(),
+            None => {
+                self.live_bytes += journal.bytes();
+                self.index.set(id, journal, true);
+            }
         }
     }
 
@@ -139,7 +144,10 @@ impl Journals {
         let Some(journal) = self.by_id.get(&id) else { return };
         match Weight::of_journal(id, journal) {
             Some(weight) => self.remove_weight(&weight),
-            None => self.live_bytes -= journal.bytes(),
+            None => {
+                self.live_bytes -= journal.bytes();
+                self.index.set(id, journal, false);
+            }
         }
     }
 

@@ -107,6 +107,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             limited_keys: state.limited_keys().len() as u64,
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
+            paused_workflows: paused_workflows(&state),
             idle_ms: if task_loop.engine.worker().is_idle() { idle.as_millis() as u64 } else { 0 },
             store: state.rules().map(|_| store_status(scheduler, &state)),
             recovery: state.recoveries().last().map(|recovery| recovery.to_proto()),
@@ -124,6 +125,21 @@ pub(crate) fn store_status(scheduler: &Scheduler, state: &ClusterState) -> pb::S
     let limit = if is_overfull { scheduler.limits().blobs_bytes } else { logged };
     let (values, bytes, lost) = (table.len() as u64, table.bytes(), table.lost());
     pb::StoreStatus { values, bytes, limit, lost, is_overfull }
+}
+
+fn paused_workflows(state: &ClusterState) -> Vec<pb::PausedWorkflows> {
+    let mut by_function = std::collections::BTreeMap::new();
+    for (live, difference) in state.paused_workflows() {
+        let name = &live.spec.function.name;
+        let first = || pb::PausedWorkflows {
+            function_name: name.clone(),
+            tasks: 0,
+            task_id: hustings_core::task::id_bytes(live.spec.id.to_bytes()),
+            difference: difference.to_owned(),
+        };
+        by_function.entry(name).or_insert_with(first).tasks += 1;
+    }
+    by_function.into_values().take(MAX_FUNCTIONS).collect()
 }
 
 fn waiting_out((function_name, tasks): (String, usize)) -> pb::WaitingTasks {

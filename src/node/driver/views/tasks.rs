@@ -6,7 +6,8 @@ use crate::net::wire;
 use hustings_core::ids::TaskId;
 use hustings_core::proto::{self as pb, Message};
 use hustings_core::scheduler::Scheduler;
-use hustings_core::scheduler::explanation::{Explanation, Fact, Told, explain, suspension};
+use hustings_core::scheduler::explanation::{Explanation, Fact, Told, explain};
+use hustings_core::scheduler::suspension::suspension;
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::{Outcome, TaskSpec};
@@ -137,6 +138,7 @@ fn live_out(
         error: String::new(),
         waits_for: suspension(state, live, log_ms).map(|why| why.sentence).unwrap_or_default(),
         is_cleanup: live.spec.is_cleanup(),
+        cached_code: live.spec.cached_code(),
         explanation: None,
     }
 }
@@ -165,6 +167,7 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         error: done.finished.outcome.error().unwrap_or_default(),
         waits_for: String::new(),
         is_cleanup: false,
+        cached_code: 0,
         explanation: None,
     }
 }
@@ -190,5 +193,6 @@ pub fn explanation_out(explanation: Explanation) -> pb::ExplainResponse {
         facts: explanation.facts.into_iter().map(fact).collect(),
         history: explanation.history.into_iter().map(event).collect(),
         skipped: explanation.skipped,
+        progress: explanation.progress.map(|progress| progress.into_proto()),
     }
 }

@@ -176,7 +176,11 @@ impl Sampler {
             idle: primed.then(|| unit(1.0 - busy, UNKNOWN_RATIO)),
             cores,
             all_cores,
-            available_bytes: system.available_memory(),
+            available_bytes: match cfg!(target_os = "macos") {
+                // There the figure for available memory includes active pages.
+                true => system.total_memory().saturating_sub(system.used_memory()),
+                false => system.available_memory(),
+            },
             total_bytes: system.total_memory(),
         }
     }

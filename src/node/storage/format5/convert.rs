@@ -226,7 +226,7 @@ impl From<old::BlobRef> for pb::Blob {
 impl From<old::Payload> for pb::Payload {
     fn from(payload: old::Payload) -> Self {
         let blob = payload.blob.map(Into::into);
-        pb::Payload { codec: codec(payload.codec), body: payload.body, blob }
+        pb::Payload { codec: codec(payload.codec), body: payload.body, blob, marks: 0 }
     }
 }
 
@@ -367,7 +367,7 @@ impl From<old::Done> for pb::FinishedTask {
             fingerprint: done.fingerprint,
             acknowledged: done.acknowledged,
             keep_ms: 0,
-            undelivered: false,
+            ..Default::default()
         }
     }
 }

@@ -117,6 +117,9 @@ spec:
             {{- range $.Values.tasks }}
             - --tasks={{ . }}
             {{- end }}
+            {{- range $.Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -126,6 +129,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            {{- if not $votes }}
+            - name: HUSTINGS_LIMITS__RUNNER_MEMORY
+              value: "{{ template "hustings.runnerMemory" $ }}"
+            {{- end }}
+            {{- with $.Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: grpc
               containerPort: {{ $.Values.port }}
@@ -214,6 +224,9 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
+        {{- with $set.storageClassName }}
+        storageClassName: {{ quote . }}
+        {{- end }}
         resources:
           requests:
             storage: {{ $set.storage }}

@@ -8,9 +8,9 @@ import pytest
 
 import hustings as hs
 from hustings import cli
-from hustings._launch import node_options, scaling
-from hustings._launch.slurm_job import Times
+from hustings._launch import node_options, scaling, slurm_plan, ssh_plan
 from hustings._launch.slurm_queue import Job, parse_time
+from hustings._launch.slurm_terms import Times
 
 
 @pytest.fixture(autouse=True)
@@ -32,6 +32,12 @@ def _own_state(tmp_path, monkeypatch):
         (["a"], {"wheel": "absent.whl"}, "no file absent.whl"),
         (["a"], {"name": "../x"}, "letters, digits"),
         (["a"], {"port": 70_000}, "port=70000"),
+        (["a"], {"env": ["SURELY_UNSET"]}, "is not set here"),
+        (["a"], {"env": {"A": None}}, "value of A"),
+        (["a"], {"setup": 3}, "shell commands"),
+        (["a"], {"requirements": "absent.txt"}, "absent.txt"),
+        (["a"], {"host_options": {"b": {}}}, "none of the hosts"),
+        (["a"], {"host_options": {"a": {"slot": 1}}}, "none of slots"),
     ],
 )
 def test_ssh_refuses_bad_arguments(hosts, options, text):
@@ -48,6 +54,7 @@ def test_ssh_refuses_bad_arguments(hosts, options, text):
         ({"sbatch": ["--job-name=x"]}, "--job-name=x cannot be given"),
         ({"sbatch": "-N2"}, "-N2 cannot be given"),
         ({"folder": "/absent"}, "a folder that exists"),
+        ({"sbatch": "-M a,b"}, "name one cluster"),
     ],
 )
 def test_slurm_refuses_bad_arguments(options, text):
@@ -87,14 +94,14 @@ def test_the_times_of_a_job():
         172_801,
         None,
     ]
-    assert Times.of(3_600, 3) == (60, 300, 400)
+    assert Times.of(3_600) == (60, 300)
 
 
 def test_workers_stay_within_their_bounds_and_each_request_has_at_most_one_job():
     """Jobs start, fail and end by chance, and leaders die between the log and ``sbatch``."""
     for seed in range(40):
         chance = random.Random(seed)
-        bounds = scaling.Bounds(least=chance.randint(0, 2), most=chance.randint(2, 9), slots=2)
+        bounds = scaling.Bounds(least=chance.randint(0, 2), most=chance.randint(2, 9))
         requests, jobs, ordered = [], {}, []
         for step in range(90):
             is_calm = step >= 60
@@ -121,7 +128,7 @@ def test_workers_stay_within_their_bounds_and_each_request_has_at_most_one_job()
 
 
 def test_queued_jobs_keep_their_place_while_the_backlog_is_briefly_empty():
-    jobs, bounds = [Job("", "w1-a", "PENDING", "")], scaling.Bounds(0, 4, 1)
+    jobs, bounds = [Job("", "w1-a", "PENDING", "")], scaling.Bounds(0, 4)
     assert scaling.decide(["w1-a"], jobs, [], 0, bounds, may_cancel=False) == (["w1-a"], 0)
     assert scaling.decide(["w1-a"], jobs, [], 0, bounds) == ([], 0)
 
@@ -129,3 +136,31 @@ def test_queued_jobs_keep_their_place_while_the_backlog_is_briefly_empty():
 def test_a_leader_that_was_replaced_ends_no_job_of_its_successor():
     jobs = [Job("", name, "PENDING", "") for name in ("v1", "w4-a", "w5-b", "w6-c")]
     assert [job.node for job in scaling.unwanted(5, ["w5-b"], jobs)] == ["w4-a"]
+
+
+def test_times_are_read_as_slurm_writes_them_and_a_bare_number_is_explained(capsys):
+    times = {"4h": 240, "04:00:00": 240, "30:01": 31, "1-2": 1_560, "1-2:03": 1_563, "UNLIMITED": 0}
+    assert {text: slurm_plan._minutes(text) for text in times} == times
+    assert capsys.readouterr().err == ""
+    assert slurm_plan._minutes(240) == slurm_plan._minutes("240") == 4
+    assert capsys.readouterr().err.count("read as seconds") == 2
+
+
+@pytest.mark.parametrize("words", ["", "-Mb", "-M b", "--clusters=b", "--cluster b"])
+def test_the_cluster_of_slurm_is_chosen_as_by_sbatch(words, monkeypatch):
+    monkeypatch.setenv("SLURM_CLUSTERS", "a" if words else "b")
+    assert slurm_plan._take_cluster([*words.split(), "-c2"]) == ("b", ["-c2"])
+
+
+def test_a_running_cluster_takes_more_hosts_but_gives_up_none_that_has_a_node():
+    def plan(hosts, **options):
+        return ssh_plan.make_plan(
+            hosts, voters=None, requirements_file=None, host_options=options, nodes={}, wheel=None
+        )
+
+    old, new = ssh_plan.extend(plan("a,typo"), plan("c,a,b", b={"slots": 1}), ["a"])
+    assert (old, new["hosts"], new["voters"]) == (new, ["a", "c", "b"], 1)
+    assert ssh_plan.extend(new, plan("a"), "abc") == (new, new)
+    for other in (plan("b"), plan("a,b", a={"slots": 1})):
+        old, new = ssh_plan.extend(plan("a"), other, ["a"])
+        assert old != new

@@ -2,6 +2,7 @@
 //!
 //! An outcome is kept for `outcome_ttl_ms` even if its submitter has received it, because others can ask for it by its
 //! id. If space is short, outcomes go earlier: first those that were received, in that order, then the oldest.
+//! An unread outcome may stay longer: see [`reservations`].
 //!
 //! A small result reaches its client with the outcome, but a large one is downloaded afterwards. So these rules apply
 //! to a large result only once it is delivered. Large results take at most half of their store.
@@ -10,18 +11,26 @@
 //! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
 //! runs a task twice. Other ids are remembered for `id_memory_ms` after their outcome is dropped, if there is space.
 
+mod done;
+mod reservations;
+#[cfg(test)]
+mod tests;
+
+pub use done::{Done, End};
+
 use super::active::ActiveTask;
-use super::command::Rules;
-use super::history::TaskHistory;
-use super::messages::{Keep, ids_from_proto, ids_to_proto, session_id};
+use super::command::{Released, Rules};
+use super::messages::{Keep, ids_from_proto};
 use super::snapshot::{Records, lists, pairs};
-use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
+use crate::ids::{SessionId, TaskId};
 use crate::messages::Finished;
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
 use crate::shared_map::SharedMap;
 use crate::task::{Outcome, TaskSpec, id_bytes, task_id};
-use crate::values::table::{Use, ValueTable};
+use crate::values::table::ValueTable;
+use done::Need;
+use reservations::Reservations;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -41,9 +50,11 @@ pub struct Retention {
     acknowledged: VecDeque<TaskId>,
     /// Tasks whose large result a client may be downloading. They are in none of the other orders.
     undelivered: BTreeSet<TaskId>,
-    /// The delivered large results: first those that were read, each kind by [`Done::place`]. And their bytes.
-    large: BTreeSet<(bool, u64, TaskId)>,
+    /// The delivered large results, by [`Done::large_place`]. Their bytes, and the bytes of the dropped ones.
+    large: BTreeSet<(Need, u64, TaskId)>,
     large_bytes: u64,
+    dropped_bytes: u64,
+    reservations: Reservations,
     /// Ids that contain their creation time, so their order is their age.
     dated: SharedMap<TaskId, u64>,
     /// Ids without a time.
@@ -59,128 +70,6 @@ pub struct Retention {
     pub(super) remembers_ends: bool,
 }
 
-/// How a task ended, without its outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    Succeeded,
-    Failed,
-    Cancelled,
-}
-
-impl End {
-    pub fn of(outcome: &Outcome) -> Self {
-        match outcome {
-            Outcome::Value(_) => End::Succeeded,
-            Outcome::Cancelled => End::Cancelled,
-            _ => End::Failed,
-        }
-    }
-
-    pub(super) fn to_proto(self) -> i32 {
-        let end = match self {
-            End::Succeeded => pb::End::Succeeded,
-            End::Failed => pb::End::Failed,
-            End::Cancelled => pb::End::Cancelled,
-        };
-        end as i32
-    }
-
-    pub(super) fn from_proto(number: i32) -> Option<Self> {
-        let all = [End::Succeeded, End::Failed, End::Cancelled];
-        all.into_iter().find(|end| end.to_proto() == number)
-    }
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct Done {
-    pub finished: Arc<Finished>,
-    /// Shared with neighbouring outcomes of the same function.
-    pub function: Arc<str>,
-    /// The client session that submitted the task.
-    pub session: SessionId,
-    /// The attempt that was live at the end; 0: the task was queued.
-    pub token: FencingToken,
-    /// Number of that attempt, from 1; the last one if the task was queued.
-    pub attempt: u32,
-    /// The last attempt whose report was applied. The same report may arrive again.
-    pub reported: FencingToken,
-    /// By the clock of the log.
-    pub finished_ms: u64,
-    /// What happened before the outcome.
-    pub story: TaskHistory,
-    joined: Box<[TaskId]>,
-    fingerprint: u64,
-    acknowledged: bool,
-    undelivered: bool,
-    /// How long the outcome is kept, even if it was received; 0: as the rules say.
-    keep_ms: u64,
-}
-
-impl Done {
-    /// Sort key for forgetting. Outcomes without `keep_ms` come first, by the time of the outcome. The others follow,
-    /// by the end of their own time.
-    fn place(&self) -> u64 {
-        match self.keep_ms {
-            0 => self.finished_ms,
-            keep_ms => OWN_TIME + self.finished_ms.saturating_add(keep_ms),
-        }
-    }
-
-    /// The large result, if there is one, and the kind of this reference to it.
-    pub(super) fn blob(&self) -> Option<(BlobRef, Use)> {
-        let Outcome::Value(value) = &self.finished.outcome else { return None };
-        let kind = match (self.undelivered, self.acknowledged) {
-            (true, _) => Use::Transit,
-            (false, false) => Use::Unread,
-            (false, true) => Use::Spare,
-        };
-        Some((value.blob?, kind))
-    }
-
-    /// Bytes besides the outcome.
-    pub(super) fn story_bytes(&self) -> u64 {
-        (self.story.steps.len() * 32 + self.joined.len() * 16 + 128) as u64
-    }
-
-    pub(super) fn to_proto(&self) -> pb::FinishedTask {
-        pb::FinishedTask {
-            outcome: Some(self.finished.to_proto()),
-            function_name: self.function.to_string(),
-            session_id: id_bytes(self.session.to_bytes()),
-            token: self.token.0,
-            attempt: self.attempt,
-            reported: self.reported.0,
-            finished_ms: self.finished_ms,
-            history: Some(self.story.to_proto()),
-            joined: ids_to_proto(&self.joined),
-            fingerprint: self.fingerprint,
-            acknowledged: self.acknowledged,
-            undelivered: self.undelivered,
-            keep_ms: self.keep_ms,
-        }
-    }
-
-    pub(super) fn from_proto(task: pb::FinishedTask, keep: Keep<'_>) -> Result<Self, String> {
-        Ok(Done {
-            finished: Arc::new(
-                Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?.kept(keep),
-            ),
-            function: task.function_name.into(),
-            session: session_id(&task.session_id)?,
-            token: FencingToken(task.token),
-            attempt: task.attempt,
-            reported: FencingToken(task.reported),
-            finished_ms: task.finished_ms,
-            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
-            joined: ids_from_proto(&task.joined)?.into(),
-            fingerprint: task.fingerprint,
-            acknowledged: task.acknowledged,
-            undelivered: task.undelivered,
-            keep_ms: task.keep_ms,
-        })
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Alias {
     /// The task that was joined.
@@ -192,6 +81,8 @@ impl Retention {
     /// Writes all but `forgotten_ms`, which is in the head of the snapshot.
     pub(super) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
         let aged = |(at_ms, task): &(u64, TaskId)| (*task, *at_ms);
+        let open = self.reservations.open().iter().map(|(id, count)| (TaskId(id.0), *count));
+        lists(open).try_for_each(|list| records.put(Record::OpenSessions(list)))?;
         let mut done = self.done.values();
         done.try_for_each(|done| records.put(Record::Finished(done.to_proto())))?;
         let mut put = |record: fn(pb::IdList) -> Record, pairs: &mut dyn Iterator<Item = _>| {
@@ -218,6 +109,11 @@ impl Retention {
             Record::Finished(task) => {
                 let done = Done::from_proto(task, keep)?;
                 self.insert(Done { function: self.shared_name(&done.function), ..done });
+            }
+            Record::OpenSessions(list) => {
+                for (id, count) in pairs(&list)? {
+                    self.reservations.add(SessionId(id.0), count);
+                }
             }
             Record::Dated(list) => {
                 pairs(&list)?.into_iter().for_each(|(task, print)| self.dated.insert(task, print));
@@ -332,6 +228,10 @@ impl Retention {
             acknowledged: false,
             undelivered: is_large && awaits_delivery,
             keep_ms: spec.keep_ms,
+            is_reserved: spec.reserves_outcome,
+            is_extended: false,
+            is_dropped: false,
+            code_version: spec.code_version(),
             finished,
         };
         if let Some((blob, kind)) = done.blob() {
@@ -352,9 +252,13 @@ impl Retention {
         if done.undelivered {
             self.undelivered.insert(task);
         } else {
-            self.by_age.insert((done.place(), task), ());
+            match done.is_extended {
+                true => self.reservations.insert_extended(&done),
+                false => self.by_age.insert((done.place(), task), ()),
+            }
             if let Some((blob, _)) = done.blob() {
-                self.large.insert((!done.acknowledged, done.place(), task));
+                self.large.insert(done.large_place());
+                self.dropped_bytes += if done.is_dropped { blob.size } else { 0 };
                 self.large_bytes += blob.size;
             }
         }
@@ -367,40 +271,91 @@ impl Retention {
         if done.undelivered {
             self.undelivered.remove(&task);
         } else {
-            self.by_age.remove(&(done.place(), task));
+            if done.is_extended {
+                self.reservations.remove_extended(&done);
+            } else {
+                self.by_age.remove(&(done.place(), task));
+            }
             if let Some((blob, _)) = done.blob() {
-                self.large.remove(&(!done.acknowledged, done.place(), task));
+                self.large.remove(&done.large_place());
+                self.dropped_bytes -= if done.is_dropped { blob.size } else { 0 };
                 self.large_bytes -= blob.size;
             }
         }
         Some(done)
     }
 
-    /// Changes the outcome of a large result, and with it the kind of its reference.
-    fn change_large(&mut self, task: TaskId, blobs: &mut ValueTable, change: fn(&mut Done)) {
+    /// Changes an outcome, and with it its places and the kind of its reference to a large result.
+    fn change(&mut self, task: TaskId, blobs: &mut ValueTable, change: fn(&mut Done)) {
         let Some(mut done) = self.remove(task).map(Arc::unwrap_or_clone) else { return };
-        let before = done.blob();
+        let is_read = |done: &Done| done.acknowledged && !done.undelivered;
+        let (before, was_read) = (done.blob(), is_read(&done));
         change(&mut done);
         if let (Some((blob, before)), Some((_, after))) = (before, done.blob()) {
             blobs.hold(blob, after);
             blobs.release(blob, before);
         }
-        if done.acknowledged && !done.undelivered {
+        if is_read(&done) && !was_read {
             self.acknowledged.push_back(task);
         }
         self.insert(done);
     }
 
-    /// Notes that the submitter has received the outcome. It is dropped earlier if space is short.
-    pub(super) fn acknowledge(&mut self, task: TaskId, session: SessionId, blobs: &mut ValueTable) {
+    /// A task was accepted.
+    pub(super) fn reserve(&mut self, spec: &TaskSpec) {
+        if spec.reserves_outcome {
+            self.reservations.add(spec.session, 1);
+        }
+    }
+
+    /// Notes that the submitter has read the outcome. It is dropped earlier if space is short.
+    pub(super) fn acknowledge(
+        &mut self,
+        task: TaskId,
+        session: SessionId,
+        now_ms: u64,
+        blobs: &mut ValueTable,
+    ) {
         let is_new =
             |done: &&mut Done| done.session == session && !done.acknowledged && done.keep_ms == 0;
         let Some(done) = self.done.get_mut(&task).filter(is_new) else { return };
+        if done.is_extended {
+            return self.forget_outcome(task, now_ms, blobs);
+        }
         if done.blob().is_some() {
-            return self.change_large(task, blobs, |done| done.acknowledged = true);
+            return self.change(task, blobs, |done| done.acknowledged = true);
         }
         done.acknowledged = true;
         self.acknowledged.push_back(task);
+    }
+
+    pub(super) fn release(
+        &mut self,
+        session: SessionId,
+        released: &Released,
+        now_ms: u64,
+        blobs: &mut ValueTable,
+    ) {
+        let is_own = |done: &Done| done.session == session && done.keep_ms == 0;
+        for &task in &released.received {
+            let Some(done) = self.done.get_mut(&task).filter(|done| is_own(done)) else { continue };
+            if done.is_extended {
+                self.forget_outcome(task, now_ms, blobs);
+            } else if std::mem::take(&mut done.is_reserved) {
+                self.reservations.end_one(session);
+            }
+        }
+        for &task in &released.dropped {
+            // A submission that joined the task may still have its future.
+            let is_unshared = |done: &Done| is_own(done) && done.joined.is_empty();
+            if self.get(task).is_some_and(|done| is_unshared(done) && done.blob().is_some()) {
+                self.acknowledge(task, session, now_ms, blobs);
+                self.change(task, blobs, |done| done.is_dropped = true);
+            }
+        }
+        if released.ends_session {
+            self.reservations.end_session(session);
+        }
     }
 
     /// Ends the protection of a large result. One that exceeds the limits alone goes at once, and evicts no others.
@@ -415,13 +370,13 @@ impl Retention {
         let Some((blob, _)) = done.and_then(|done| done.blob()) else { return };
         match blob.size > rules.outcome_bytes.min(rules.blobs_bytes / 2) {
             true => self.forget_outcome(task, now_ms, blobs),
-            false => self.change_large(task, blobs, |done| done.undelivered = false),
+            false => self.change(task, blobs, |done| done.undelivered = false),
         }
     }
 
     /// Drops the oldest read result whose large value nothing else needs. Returns false if there is none.
     pub(super) fn evict_read(&mut self, now_ms: u64, blobs: &mut ValueTable) -> bool {
-        let read = self.large.iter().take_while(|(is_unread, ..)| !is_unread);
+        let read = self.large.iter().take_while(|(need, ..)| *need < Need::Unread);
         let frees = |task: &TaskId| {
             self.get(*task).and_then(Done::blob).is_some_and(|(blob, _)| blobs.is_spare(blob.id))
         };
@@ -433,6 +388,16 @@ impl Retention {
     pub(super) fn expire(&mut self, now_ms: u64, rules: &Rules, blobs: &mut ValueTable) {
         let mut budget = FORGET_PER_ENTRY;
         while budget > 0
+            && let Some(task) = self.expired(now_ms, rules)
+        {
+            let is_held = |done: &Done| done.keep_ms == 0 && self.reservations.holds(done);
+            match self.get(task).is_some_and(is_held) {
+                true => self.change(task, blobs, |done| done.is_extended = true),
+                false => self.forget_outcome(task, now_ms, blobs),
+            }
+            budget -= 1;
+        }
+        while budget > 0
             && let Some(task) = self.next_to_go(now_ms, rules)
         {
             self.forget_outcome(task, now_ms, blobs);
@@ -443,23 +408,33 @@ impl Retention {
 
     /// True if an outcome must go at `now_ms`.
     pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
-        self.expired(now_ms, rules).is_some() || self.exceeds(rules)
+        self.expired(now_ms, rules).is_some()
+            || self.reservations.expired(now_ms, rules.unread_ttl_ms).is_some()
+            || self.exceeds(rules)
     }
 
     /// True if an outcome must go to make room.
     pub(super) fn exceeds(&self, rules: &Rules) -> bool {
-        self.excess_large(rules).is_some() || (self.is_crowded(rules) && !self.by_age.is_empty())
+        self.excess_large(rules).is_some() || (self.is_crowded(rules) && self.evictable() > 0)
     }
 
-    /// The next outcome to drop, if any must go.
+    fn evictable(&self) -> usize {
+        self.by_age.len() + self.reservations.extended()
+    }
+
+    /// The next outcome to drop, if any must go although its usual time is not the reason.
     fn next_to_go(&mut self, now_ms: u64, rules: &Rules) -> Option<TaskId> {
         while self.acknowledged.front().is_some_and(|task| !self.done.contains_key(task)) {
             self.acknowledged.pop_front();
         }
-        let (&(_, oldest), ()) = self.by_age.first_key_value()?;
-        let due = self.expired(now_ms, rules).or_else(|| self.excess_large(rules));
-        due.or_else(|| {
-            self.is_crowded(rules).then(|| self.acknowledged.pop_front().unwrap_or(oldest))
+        let expired = self.reservations.expired(now_ms, rules.unread_ttl_ms);
+        let due = expired.or_else(|| self.excess_large(rules));
+        if due.is_some() || !self.is_crowded(rules) {
+            return due;
+        }
+        self.reservations.oldest().or_else(|| {
+            let (&(_, oldest), ()) = self.by_age.first_key_value()?;
+            Some(self.acknowledged.pop_front().unwrap_or(oldest))
         })
     }
 
@@ -473,22 +448,26 @@ impl Retention {
         own.filter(|((place, _), ())| place - OWN_TIME < now_ms).map(|((_, over), ())| *over)
     }
 
-    /// The first large result, if they take more than half of their store.
+    /// The first large result, if they take more than half of their store, or the dropped ones too much.
     fn excess_large(&self, rules: &Rules) -> Option<TaskId> {
-        let is_over = rules.blobs_bytes > 0 && self.large_bytes > rules.blobs_bytes / 2;
+        let is_over = (rules.blobs_bytes > 0 && self.large_bytes > rules.blobs_bytes / 2)
+            || (rules.dropped_bytes > 0 && self.dropped_bytes > rules.dropped_bytes);
         self.large.first().filter(|_| is_over).map(|(.., task)| *task)
     }
 
     fn is_crowded(&self, rules: &Rules) -> bool {
         // Below feature level 3, voters of an older release do not count large results.
         let large = if rules.blobs_bytes > 0 { self.large_bytes } else { 0 };
-        self.by_age.len() as u64 > rules.outcomes || self.bytes + large > rules.outcome_bytes
+        self.evictable() as u64 > rules.outcomes || self.bytes + large > rules.outcome_bytes
     }
 
     fn forget_outcome(&mut self, task: TaskId, now_ms: u64, blobs: &mut ValueTable) {
         let Some(done) = self.remove(task) else { return };
         if let Some((blob, kind)) = done.blob() {
             blobs.release(blob, kind);
+        }
+        if done.is_reserved {
+            self.reservations.end_one(done.session);
         }
         let end = End::of(&done.finished.outcome);
         self.remember(task, (done.fingerprint, end), now_ms);

@@ -1,5 +1,7 @@
 //! Journals, tested one log command at a time. `Log` also checks the snapshot of every state.
 
+mod workflows;
+
 use super::Journal;
 use super::entry::{Blame, Entry, EntryState, JournalChange, Key, NEVER_MS, Signal};
 use crate::feature::Feature;
@@ -25,7 +27,7 @@ fn running(retries: u32, journal_bytes: u64) -> Log {
         log.say(Command::Admit(Member {
             id,
             slots: 1,
-            level: Feature::Journal.level(),
+            level: Feature::Workflows.level(),
             ..Member::default()
         }));
     }
@@ -66,7 +68,7 @@ impl Log {
     }
 
     fn signal(&mut self, id: u128, text: &'static str) -> Vec<Change> {
-        let signal = Signal { id: Key(id), name: "f".into(), value: payload(text) };
+        let signal = Signal::new(Key(id), "f", payload(text));
         self.say(Command::journal(TASK, JournalChange::Signal(signal)))
     }
 
@@ -98,7 +100,7 @@ impl Log {
     /// Submits the child. Returns the task that runs now because of that, if any.
     fn submit_child(&mut self) -> Result<Option<TaskId>, Refusal> {
         let key = Some(Key(CHILD.0));
-        let parent = Parent { task: TASK, depth: 1, journal: TASK, key, survives: false };
+        let parent = Parent { task: TASK, depth: 1, journal: TASK, key, ..Parent::default() };
         let child = TaskSpec {
             parent: Some(Box::new(parent)),
             given_id: Some(Box::new(GivenId { renew: true, ..GivenId::default() })),

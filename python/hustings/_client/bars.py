@@ -1,0 +1,166 @@
+"""Progress bars: tqdm's, rich's, or plain lines."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Iterable
+from typing import Any, Protocol, cast
+
+from .._core import Future
+
+REDRAW_S = 0.1
+"""How often a bar of calls is brought up to date."""
+
+
+class CallsBar:
+    """Counts calls as they finish, whichever the script waits for. It is shown in its ``with``."""
+
+    def __init__(
+        self, is_on: bool, futures: Iterable[Future[Any]] = (), total: int | None = 0
+    ) -> None:
+        """``total``: the expected calls, ``None`` if unknown. It grows if more are added."""
+        self._is_on = is_on
+        if not is_on:
+            return
+        self._total, self._added, self._finished, self._shown = total, 0, 0, 0
+        self._open: dict[Future[Any], int] = {}
+        self._lock = threading.RLock()
+        self._closed = threading.Event()
+        for future in futures:
+            self.add(future)
+
+    def add(self, future: Future[Any], calls: int = 1) -> None:
+        """Count a task of so many calls when it is done."""
+        if self._is_on:
+            with self._lock:
+                self._added += calls
+                self._open[future] = self._open.get(future, 0) + calls
+            future._on_done(self._count)
+
+    def _count(self, future: Future[Any]) -> None:
+        with self._lock:
+            self._finished += self._open.pop(future, 0)
+
+    def __enter__(self) -> None:
+        if self._is_on:
+            self._bar = start_bar(self._expected(), True)
+            self._draw()
+            threading.Thread(target=self._redraw, name="hustings-bar", daemon=True).start()
+
+    def __exit__(self, *_: object) -> None:
+        if self._is_on:
+            with self._lock:
+                # Their callbacks may still be queued.
+                for future in [x for x in self._open if x._is_settled()]:
+                    self._count(future)
+                self._draw()
+                self._closed.set()
+                self._open.clear()
+            self._bar.close()
+
+    def _expected(self) -> int | None:
+        return None if self._total is None else max(self._total, self._added)
+
+    def _redraw(self) -> None:
+        # At exit a daemon thread is stopped anywhere, also with the lock that closing needs.
+        while not self._closed.wait(REDRAW_S) and threading.main_thread().is_alive():
+            self._draw()
+
+    def _draw(self) -> None:
+        with self._lock:
+            now = self._finished, self._expected()
+            if now != (self._shown, self._bar.total) and not self._closed.is_set():
+                self._bar.total = now[1]
+                self._bar.update(now[0] - self._shown)
+                self._bar.refresh()
+                self._shown = now[0]
+
+
+class Bar(Protocol):
+    """What shows progress."""
+
+    total: int | None
+
+    def refresh(self) -> object:
+        """Shows the present count; tqdm leaves out updates that follow each other quickly."""
+
+    def update(self, n: int = 1) -> object:
+        """Counts ``n`` more."""
+
+    def close(self) -> object:
+        """Leaves what is shown as it is."""
+
+
+class _NoBar:
+    total: int | None = None
+
+    def refresh(self) -> None:
+        """Has nothing to catch up on."""
+
+    def update(self, n: int = 1) -> None:
+        """Shows nothing."""
+
+    def close(self) -> None:
+        """Shows nothing."""
+
+
+class _LineBar(_NoBar):
+    """Without a library: one line, rewritten on a terminal, a line every tenth elsewhere."""
+
+    def __init__(self, total: int | None, name: str) -> None:
+        self.total, self._name, self._done, self._shown = total, name, 0, -1
+        self._live = sys.stderr.isatty()
+
+    def update(self, n: int = 1) -> None:
+        """Counts ``n`` more."""
+        self._done += n
+        if not self.total:
+            return
+        step = self._done * (100 if self._live else 10) // self.total
+        if step != self._shown:
+            self._shown = step
+            end = "\r" if self._live else "\n"
+            percent = 100 * self._done // self.total
+            text = f"{self._name}{self._done}/{self.total} ({percent} %)"
+            print(text, end=end, file=sys.stderr, flush=True)
+
+    def close(self) -> None:
+        """Ends the line."""
+        if self._live and self._done:
+            print(file=sys.stderr)
+
+
+class _RichBar(_NoBar):
+    def __init__(self, progress: Any, total: int | None, name: str) -> None:
+        self._progress, self.total = progress, total
+        self._progress.start()
+        self._job = progress.add_task(name or "tasks", total=total)
+
+    def update(self, n: int = 1) -> None:
+        """Counts ``n`` more."""
+        self._progress.update(self._job, advance=n, total=self.total)
+
+    def close(self) -> None:
+        """Gives the terminal back."""
+        self._progress.stop()
+
+
+def start_bar(total: int | None, progress: bool, name: str = "") -> Bar:
+    """A bar for ``total`` steps; without ``progress`` one that shows nothing."""
+    if not progress:
+        return _NoBar()
+    try:
+        from tqdm.auto import tqdm  # type: ignore[import-untyped,unused-ignore]
+    except ImportError:
+        return _start_rich(total, name)
+    return cast("Bar", tqdm(total=total, desc=name or None))
+
+
+def _start_rich(total: int | None, name: str) -> Bar:
+    try:
+        from rich.console import Console  # type: ignore[import-not-found,unused-ignore]
+        from rich.progress import Progress  # type: ignore[import-not-found,unused-ignore]
+    except ImportError:
+        return _LineBar(total, f"{name} " if name else "")
+    return _RichBar(Progress(console=Console(stderr=True)), total, name)

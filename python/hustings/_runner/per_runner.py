@@ -1,0 +1,180 @@
+"""``per_runner``: values that are made once in each process that runs tasks.
+
+Pickles of decorated functions name this module and ``value_of``, so both keep their names.
+"""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import inspect
+import logging
+import os
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Generator, Hashable, Iterator
+from dataclasses import dataclass, field
+from types import FunctionType, GeneratorType
+from typing import Any, ParamSpec, TypeVar, overload
+
+from .._client import current
+from .._serialization.capture import changes, digest
+from .._serialization.unpickling import home
+from .limits import NODE, here
+from .reads import Reads, can_be_pickled
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+@overload
+def per_runner(fn: Callable[P, Iterator[R]], /) -> Callable[P, R]: ...
+@overload
+def per_runner(fn: Callable[P, R], /) -> Callable[P, R]: ...
+def per_runner(fn: Callable[..., Any], /) -> Callable[..., Any]:
+    """Evaluate a function once in each runner, at its first call there with these arguments.
+
+    The value never travels, so it need not be picklable. A generator yields the value, and
+    continues when the runner ends. The function is evaluated again after it has raised, and when
+    its code or a global that it reads has changed.
+
+    Raises:
+        TypeError: ``fn`` is not a plain function or generator function.
+    """
+    if not isinstance(fn, FunctionType):
+        raise TypeError(f"per_runner: {fn!r} is not a function; call it from a def or a lambda")
+    if inspect.iscoroutinefunction(fn) or inspect.isasyncgenfunction(fn):
+        raise TypeError(f"per_runner: {fn.__qualname__} is async; give a plain def")
+
+    # It is sent and digested like any function, so it holds nothing but `fn`.
+    @functools.wraps(fn)
+    def once(*args: Any, **kwargs: Any) -> Any:
+        return value_of(fn, args, kwargs)
+
+    return once
+
+
+def value_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    """Return the value of a call in the runner of the calling code."""
+    seat = here.seat
+    return (of_process if seat is None else _values_at(seat)).get(fn, args, kwargs)
+
+
+@dataclass(eq=False)
+class _Made:
+    """One evaluation."""
+
+    value: Any
+    rest: Generator[Any, None, None] | None
+    reads: Reads
+    arguments: object
+    """Kept, since the key may have their ids."""
+    process: int = field(default_factory=os.getpid)
+
+    def clean_up(self) -> None:
+        """Run the rest of the generator, unless a fork has copied it."""
+        if self.rest is None or self.process != os.getpid():
+            return
+        try:
+            for _ in self.rest:
+                self.rest.close()
+                raise RuntimeError(f"{self.rest!r} yields more than once")
+        except Exception:
+            logging.getLogger("hustings").exception("the cleanup of a per_runner function failed")
+
+
+class Values:
+    """The values of one runner."""
+
+    def __init__(self) -> None:
+        self._made: dict[Hashable, _Made] = {}
+        self._locks: dict[Hashable, threading.RLock] = {}
+        self._replaced: list[_Made] = []
+        """Values that tasks in other threads may still use."""
+
+    def get(self, fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Return the value of a call, and make it if necessary."""
+        key = _key_of(fn, args, kwargs)
+        with self._locks.setdefault(key, threading.RLock()):
+            if key not in self._made or not self._made[key].reads.is_current(fn):
+                self._make(key, fn, args, kwargs)
+            return self._made[key].value
+
+    def _make(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> None:
+        reads = Reads(fn)
+        # The old value goes first: there may be no room for two models.
+        if key in self._made:
+            self._replaced.append(self._made.pop(key))
+        threads = sys.modules.get("hustings._runner.threads")
+        if threads is None or not threads.others_run():
+            self._clean_up_replaced()
+        value, rest = fn(*args, **kwargs), None
+        if isinstance(value, GeneratorType) and inspect.isgeneratorfunction(inspect.unwrap(fn)):
+            try:
+                value, rest = next(value), value
+            except StopIteration:
+                raise RuntimeError(f"per_runner: {fn.__qualname__} did not yield") from None
+            # Registered last, it runs before the hooks of the libraries that the value uses.
+            atexit.unregister(self.close)
+            atexit.register(self.close)
+        reads.ignore_own_changes()
+        self._made[key] = _Made(value, rest, reads, (args, kwargs))
+
+    def _clean_up_replaced(self) -> None:
+        while self._replaced:
+            self._replaced.pop().clean_up()
+
+    def close(self) -> None:
+        """Clean up all values, the last one first, since it may use earlier ones."""
+        atexit.unregister(self.close)
+        for key, made in reversed(list(self._made.items())):
+            made.clean_up()
+            self._made.pop(key, None)
+        self._clean_up_replaced()
+
+
+of_process = Values()
+_of_clusters: weakref.WeakKeyDictionary[Any, Values] = weakref.WeakKeyDictionary()
+
+
+def _values_at(seat: Any) -> Values:
+    """Thread tasks of a local or inline cluster share values that end with that cluster."""
+    if (inline := getattr(seat, "values", None)) is not None:
+        return inline  # type: ignore[no-any-return]
+    address = seat.told(NODE)
+    with current.lock:
+        for cluster in current.open_clusters.values():
+            if cluster._is_local and any(node.address == address for node in cluster.nodes):
+                if cluster not in _of_clusters:
+                    _of_clusters[cluster] = Values()
+                    cluster._shutdown.cleanups.append(_of_clusters[cluster].close)
+                return _of_clusters[cluster]
+    return of_process
+
+
+_described: weakref.WeakKeyDictionary[FunctionType, tuple[Hashable, inspect.Signature]]
+_described = weakref.WeakKeyDictionary()
+
+
+def _key_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Hashable:
+    """Return what is equal for equal calls of all copies and definitions of a function."""
+    if fn not in _described:
+        module = home() if fn.__module__ == "__main__" else fn.__module__
+        # Lambdas, and the closures of one factory, share their name.
+        content = changes.content_of(fn).digest if "<" in fn.__qualname__ else b""
+        signature = inspect.signature(fn, follow_wrapped=False)
+        _described[fn] = (module, fn.__qualname__, content), signature
+    name, signature = _described[fn]
+    if not (args or kwargs or signature.parameters):
+        return name
+    bound = signature.bind(*args, **kwargs)
+    bound.apply_defaults()
+    given = [*enumerate(bound.args), *sorted(bound.kwargs.items())]
+    return name, *((at, _key_of_argument(value)) for at, value in given)
+
+
+def _key_of_argument(value: Any) -> Hashable:
+    if type(value) in (str, int, bytes, type(None)):
+        return (value,)
+    return digest.digest(value) if can_be_pickled(value) else id(value)

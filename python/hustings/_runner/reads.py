@@ -1,0 +1,192 @@
+"""Finds what a ``per_runner`` function reads, and tells later whether that has changed."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+from .._serialization.capture import changes, digest
+from .._serialization.capture.reach import globals_behind
+from .._serialization.names import is_installed
+from .._serialization.pickling import dumps, global_names
+from .._serialization.unpickling import script_globals
+from . import messages
+
+_CONSTRUCTORS = ("__new__", "__init__", "__post_init__", "__enter__")
+"""Methods that run without being named."""
+_REFLECTION = frozenset(["getattr", "vars", "__dict__"])
+"""Code with one of these names may read any attribute."""
+
+
+def can_be_pickled(value: Any) -> bool:
+    """Return True if the value could travel. Only then its digest says all about it."""
+    try:
+        return digest.whole(value)[1] is not None or bool(dumps(value))
+    except Exception:
+        return False
+
+
+def _version(value: Any) -> bytes | int:
+    """Return what is equal for equal values: a digest, or else the object's id."""
+    if isinstance(value, ModuleType):
+        return value.__name__.encode()
+    if isinstance(value, FunctionType):
+        return digest.digest((value.__module__, value.__code__))  # its variables are places
+    if isinstance(value, type):
+        return id(value)  # objects of an earlier definition fail `isinstance`
+    if changes.is_code(value):
+        return _version(value.__wrapped__)
+    found = changes.content_of(value)
+    return found.digest if found.is_pickled or can_be_pickled(value) else id(value)
+
+
+def _is_own(module: str | None) -> bool:
+    found = sys.modules.get(module or "")
+    return module == "__main__" or found is None or not is_installed(found)
+
+
+def _words(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _words(inner)
+
+
+class _Places(dict[str, Callable[[], Any]]):
+    """The globals, variables and attributes that a function reaches through the user's own code,
+    each with a function that reads it.
+
+    Of classes and modules only named attributes count. So a model is not loaded again for a
+    global that only its ``predict`` reads.
+    """
+
+    def __init__(self, fn: FunctionType) -> None:
+        self._seen: set[int] = set()
+        self._words = set(_CONSTRUCTORS)
+        self._owners: list[tuple[str, Mapping[str, Any]]] = []
+        self._add("", lambda: fn)
+        if fn.__module__ == "__main__":
+            self._add("sys.argv", lambda: sys.argv)  # argparse reads it for the function
+        count = 0
+        while count != len(self):
+            count = len(self)
+            for owner, attributes in list(self._owners):
+                reads_all = not self._words.isdisjoint(_REFLECTION)
+                for name in list(attributes):
+                    if name in self._words or (reads_all and not name.startswith("_")):
+                        self._add_item(owner, attributes, name)
+
+    def _add_item(self, owner: str, items: Mapping[str, Any], name: str) -> None:
+        self._add(f"{owner}.{name}", functools.partial(items.get, name))
+
+    def _add(self, place: str, read: Callable[[], Any]) -> None:
+        if place not in self:
+            self[place] = read
+            self._follow(place, read())
+
+    def _follow(self, place: str, value: Any) -> None:
+        if id(value) in self._seen or isinstance(value, changes.IMMUTABLE):
+            return
+        self._seen.add(id(value))
+        if isinstance(value, FunctionType):
+            self._follow_function(place, value)
+        elif isinstance(value, ModuleType):
+            if not is_installed(value):
+                self._owners.append((value.__name__, vars(value)))
+        elif isinstance(value, type):
+            own = [cls for cls in value.__mro__ if _is_own(cls.__module__)]
+            self._owners += [(f"{x.__module__}.{x.__qualname__}", vars(x)) for x in own]
+        elif isinstance(value, (staticmethod, classmethod, MethodType)):
+            self._follow(place, value.__func__)
+        elif isinstance(value, property):
+            self._follow(place, value.fget)
+        elif changes.is_code(value):
+            self._follow(place, value.__wrapped__)
+        elif _is_own(type(value).__module__):
+            if callable(value):
+                self._words.add("__call__")
+            self._follow(place, type(value))
+        elif isinstance(value, (dict, list, tuple, functools.partial)):
+            for name in sorted(globals_behind([value])):
+                self._add_item("__main__", script_globals(), name)
+
+    def _follow_function(self, place: str, fn: FunctionType) -> None:
+        module = fn.__globals__.get("__name__", "")
+        is_own = _is_own(module)
+        for name, cell in zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=True):
+            # Of a library's decorator only the wrapped function counts, not its caches.
+            if is_own or changes.is_code(digest.contents_of(cell)):
+                self._add(f"{place}/{name}", functools.partial(digest.contents_of, cell))
+        if not is_own:
+            return
+        # IPython's autoreload replaces these in place.
+        for name in ("__code__", "__defaults__", "__kwdefaults__"):
+            self._add(f"{place}/{name}", functools.partial(getattr, fn, name))
+        for name in global_names(fn.__code__):
+            self._add_item(module, fn.__globals__, name)
+        for word in _words(fn.__code__):
+            self._words.add(word)
+            self._follow(word, sys.modules.get(word))  # an import inside the function
+
+
+@dataclass
+class _Read:
+    """One place, with the value that was last seen there."""
+
+    read: Callable[[], Any]
+    value: Any
+    versions: set[bytes | int]
+    compares_content: bool
+
+    @classmethod
+    def of(cls, read: Callable[[], Any]) -> _Read:
+        value = read()
+        version = _version(value)
+        is_fixed = isinstance(value, (*changes.IMMUTABLE, CodeType)) or changes.is_code(value)
+        # What the script changes in place reaches a runner as a new object.
+        compares = not (is_fixed or isinstance(version, int) or messages.is_runner())
+        return cls(read, value, {version}, compares)
+
+
+class Reads:
+    """What a function is about to read."""
+
+    def __init__(self, fn: FunctionType) -> None:
+        self._fn = fn
+        self._reads = {place: _Read.of(read) for place, read in _Places(fn).items()}
+
+    def ignore_own_changes(self) -> None:
+        """Call it when the function has run. What it changed itself, such as a counter or a log,
+        must not make it run again."""
+        places = _Places(self._fn)
+        imported = places.keys() - self._reads.keys()
+        for place, known in list(self._reads.items()):
+            if known.read() is not known.value:
+                del self._reads[place]
+            elif known.compares_content:
+                known.versions.add(_version(known.value))
+                known.compares_content = len(known.versions) == 1
+        self._reads.update({place: _Read.of(places[place]) for place in imported})
+
+    def is_current(self, fn: FunctionType) -> bool:
+        """Return True if ``fn``, which may be a copy or a new definition, would read the same."""
+        reads = self._reads.values()
+        if fn is self._fn and all(x.read() is x.value for x in reads):
+            return all(_version(x.value) in x.versions for x in reads if x.compares_content)
+        places, now = _Places(fn), {}
+        for place, known in self._reads.items():
+            # If a place is gone, the one that led to it has changed.
+            if (read := places.get(place)) is not None:
+                value = read()
+                may_differ = value is not known.value or known.compares_content
+                if may_differ and _version(value) not in known.versions:
+                    return False
+                # The function's own log may grow in the original while tasks use a copy.
+                kept = value if len(known.versions) == 1 else known.value
+                now[place] = _Read(read, kept, known.versions, known.compares_content)
+        self._fn, self._reads = fn, now
+        return True

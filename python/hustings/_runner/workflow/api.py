@@ -1,0 +1,296 @@
+"""The calls that the context and the client make for a workflow."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import inspect
+import json
+import sys
+import time
+import uuid
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from ..._core import Future
+from ..._serialization.names import is_task, unwrap
+from ...errors import StepError, WaitTimeoutError
+from ...options import TaskOptions
+from ..children import describe_parent
+from ..journal.storage import Suspended
+from . import calls, children, frames, outcomes, steps
+from .log import Change, milliseconds
+from .loop import Loop
+from .places import Place
+from .run import Run
+from .steps import Policy, Step
+
+_CANCEL_POLL_S = 0.25
+"""How often ``ctx.cancelled`` in a step asks the cluster."""
+
+
+def policy_fields(options: TaskOptions, given: Iterable[str] = ()) -> dict[str, Any]:
+    """Return the fields of a ``Policy`` that differ from their defaults, or are ``given``."""
+    own = {k: x for k, x in Policy._field_defaults.items() if k.removesuffix("_ms") in given}
+    return own | {k: x for k, x in json.loads(options.to_json()).items() if k in Policy._fields}
+
+
+class Workflow:
+    """An attempt, as the code of its workflow uses it."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.loop: Loop | None = None
+        self._policy = Policy(*run.log.retries)
+        self._patches: dict[str, bool] = {}
+        self.awaitables: list[tuple[Place, Any]] = []
+        self._submitted: Place | None = None
+
+    def current_step(self) -> Step | None:
+        """Return the step whose function runs here."""
+        return steps.current(self.run)
+
+    # --- for the context
+
+    def step(
+        self,
+        name: str | None,
+        fn: Any,
+        args: tuple[Any, ...],
+        kwargs: Mapping[str, Any],
+        own: Mapping[str, Any] = {},
+    ) -> Any:
+        """Run or replay a step. Return a coroutine if ``fn`` is an ``async def`` function."""
+        if not callable(fn):
+            raise TypeError(
+                f"ctx.step({fn!r}): give a function and its arguments, ctx.step(fn, *args)"
+            )
+        self._require_body("ctx.step")
+        is_async = _is_async(fn)
+        if is_async and self.loop is None:
+            raise TypeError(f"the step {fn!r} is async, so its workflow must be an `async def` too")
+        describe = functools.partial(calls.of_function, "step", fn, args, kwargs)
+        if name is not None:
+            describe = functools.partial(calls.of_values, "named_step", name)
+        declared = policy_fields(fn._options) if is_task(fn) else {}
+        policy = self._policy._replace(**{**declared, **own})
+        step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
+        return (
+            self._to_await(step.place, self.loop.step(step))
+            if self.loop and is_async
+            else step.call()
+        )
+
+    def sleep(self, ms: int) -> Any:
+        """Sleep. Return a coroutine in an ``async def`` workflow."""
+        return self._wait(
+            calls.of_values("sleep", "sleep", seconds=ms / 1000), "sleeping", lambda: ms
+        )
+
+    def sleep_until(self, moment: float) -> Any:
+        """Like ``sleep``, until a time in seconds since 1970."""
+        call = calls.of_values("sleep_until", "sleep_until", time=round(float(moment), 3))
+        return self._wait(call, "sleeping", lambda: milliseconds(moment - self._ask_time()))
+
+    def wait_for(self, name: str, ms: int | None) -> Any:
+        """Like ``sleep``, for a signal."""
+        call = calls.of_values("wait_for", name, timeout=None if ms is None else ms / 1000)
+        return self._wait(call, "waiting", lambda: ms)
+
+    def now(self) -> float:
+        """Return the time at which the first run got here."""
+        if self.current_step() is not None:
+            return self.run.log.now()
+        place = self.run.reach(calls.of_values("now", "now"))
+        if place.key not in self.run.log.entries:
+            self.run.require_end_of_replay("calls now()")
+            self._store(place, self._ask_time())
+        return float(self.run.value_of(place))
+
+    def patched(self, name: str) -> bool:
+        """Return False if the run has got past this place without the patch."""
+        self._require_body("ctx.patched")
+        run = self.run
+        if name not in self._patches:
+            place = run.reach_optional(name, run.main.key_for(f"patch {name}"))
+            if place.key not in run.log.entries and not run.unreached:
+                run.ask(Change([place.record("elapsed")]))
+            self._patches[name] = place.key in run.log.entries
+        return self._patches[name]
+
+    def is_cancelled(self) -> bool:
+        """In a step: whether it should end early. Elsewhere: whether the function was told."""
+        run, step = self.run, self.current_step()
+        if step is None:
+            return run.main.knows_cancel
+        if time.monotonic() - run.log.asked_at > _CANCEL_POLL_S:
+            with contextlib.suppress(Suspended):
+                run.running.call(run.ask, Change())
+        return run.is_stopped or run.running.is_cancelled() or run.cancels(step.place)
+
+    def note_progress(self, progress: tuple[float, float, str]) -> bool:
+        """Keep the progress for the journal. Return False if a replay only repeats it."""
+        is_new = not (self.run.unreached or self.run.is_stopped)
+        if is_new:
+            self.run.log.progress = progress
+        return is_new
+
+    def _require_body(self, what: str) -> None:
+        if (step := self.current_step()) is not None:
+            raise StepError(
+                f"{what} was called while step {step.place.call.name!r} runs. A step has no steps, "
+                "sleeps or waits inside, and a workflow makes none in threads"
+            )
+
+    def _to_await(self, place: Place, coroutine: Any) -> Any:
+        self.awaitables.append((place, coroutine))
+        return coroutine
+
+    def _ask_time(self) -> float:
+        self.run.ask(Change())
+        return self.run.log.answered_ms / 1000
+
+    def _store(self, place: Place, value: float) -> None:
+        stored, _ = outcomes.encode_value("safe", value, place.call.name)
+        self.run.ask(Change([place.record("returned", stored)]))
+
+    def _wait(self, call: calls.Call, state: str, ms: Callable[[], int | None]) -> Any:
+        self._require_body(f"ctx.{call.kind}")
+        place = self.run.reach(call)
+        if self.loop is not None:
+            return self._to_await(
+                place, self._await(self.loop, place, lambda: place.record(state, ms=ms()))
+            )
+        is_new = place.key not in self.run.log.entries
+        self.run.wait(place, [place.key], [place.record(state, ms=ms())] if is_new else [])
+        return self._end_wait(place)
+
+    async def _await(self, loop: Loop, place: Place, opening: Callable[[], Any]) -> Any:
+        await loop.ended(place, opening)
+        # The loser of `asyncio.wait` is open until it is cancelled, which may be a step later.
+        task: Any = asyncio.current_task()
+        is_alone = getattr(
+            task.get_coro(), "cr_frame", None
+        ) is sys._getframe() and not frames.is_awaited(task)
+        if is_alone and self.run.log.state(place.key) == "signalled":
+            task.wait, self.run.unread[place.key] = (self.run, place.key), False
+        return self._end_wait(place)
+
+    def _end_wait(self, place: Place) -> Any:
+        if self.run.log.state(place.key) == "signalled":
+            return self.run.value_of(place)
+        if place.call.kind != "wait_for":
+            return None
+        error = WaitTimeoutError(f"no signal {place.call.name!r} came within its timeout")
+        self.run.failures.note(place.key, error)
+        raise error
+
+    # --- for the client; see `RecordedCalls`
+
+    def submit(
+        self,
+        task: Any,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        send: Callable[[], Future[Any]],
+    ) -> Future[Any]:
+        """Submit a child by ``send``, unless the journal has it."""
+        module, _, name = task.name.rpartition(".")
+        fn = getattr(task, "_function", None) or getattr(sys.modules.get(module), name, None)
+        call, options = calls.of_function("child", fn, args, kwargs, task.name), task._options
+        identity = calls.of_values("", "", **{"**key=": options.key, "**task_id=": options.task_id})
+        self._submitted = place = self.run.reach(
+            call._replace(arguments={**call.arguments, **identity.arguments})
+        )
+        try:
+            info = self.run.running.info
+            if (
+                info.get("cleanup_of")
+                and options.key
+                and options.key == info["key"]
+                and place.key not in self.run.log.entries
+            ):
+                self.run.raise_cancel(place)  # a cancelled workflow has no next round
+            future = children.submit(self.run, place, send, has_id=options.task_id is not None)
+        finally:
+            self._submitted = None
+        return children.Child(future).attach(self.run, self.loop, place, options)
+
+    def follow(self, task_id: bytes) -> Future[Any]:
+        """Return the future of any task, whose answers are recorded like those of a child."""
+        place = self.run.reach(
+            calls.of_values("future", "future", of=str(uuid.UUID(bytes=task_id)))
+        )
+        find = functools.partial(self.run.log.client.future, task_id)
+        future = children.submit(self.run, place, find, has_id=True)
+        return children.Child(future).attach(self.run, self.loop, place, None)
+
+    def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
+        """Return the ``TaskSpec`` fields that make a call a child of the workflow."""
+        info, step = self.run.running.info, self.current_step()
+        if step is not None:
+            info.setdefault("children", {})
+            # A retry must not find the failed child again.
+            key = step.derive_id(digest + str(step.place.call.failures).encode())
+        elif self._submitted is not None:
+            key = self._submitted.key
+        else:
+            self.run.check()
+            raise StepError("a replay cannot repeat a stream or an executor; use it in a step")
+        return describe_parent(
+            info,
+            None if is_stream else key,
+            has_own_id=has_own_id,
+            survives=bool(info.get("cleanup_of"))
+            or bool(self._submitted and self._submitted.is_protected),
+            is_by_value=True,
+        )
+
+    def send_signal(
+        self, name: str, receiver: str, value: Any, send: Callable[[bytes], bool]
+    ) -> bool:
+        """Send a signal once. If an earlier attempt may have, its receiver may have ended since."""
+
+        def once() -> bool:
+            step = self.current_step()
+            assert step is not None
+            return (
+                send(step.derive_id(f"signal {name} {receiver}".encode()))
+                or step.place.call.attempts > 1
+            )
+
+        is_in_step = self.current_step() is not None
+        return bool(
+            once() if is_in_step else self.once("signal", name, once, to=receiver, value=value)
+        )
+
+    def once(self, kind: str, name: str, fn: Callable[[], Any], /, **compared: Any) -> Any:
+        """Run a request to the cluster as a step."""
+        call = calls.of_values(kind, name, **compared)
+        return Step(self.run, lambda: call, fn, Policy()).call()
+
+    def seconds_left(self, timeout: float) -> float:
+        """Return what is left of a timeout that began when the first run got here."""
+        run = self.run
+        place = run.reach_optional("deadline")
+        run.failures.note(place.key)  # a resumed run has the whole time again
+        if place.key in run.log.entries:
+            return max(0.0, float(run.value_of(place)) - run.log.now())
+        if not run.unreached:
+            self._store(place, run.log.now() + timeout)
+        return timeout
+
+    completions = children.Completions
+    arrivals = children.Arrivals
+
+
+def _is_async(fn: Any) -> bool:
+    while isinstance(fn := unwrap(fn), functools.partial):
+        fn = fn.func
+    is_marked = getattr(fn, "_is_coroutine", 0) is getattr(asyncio.coroutines, "_is_coroutine", 1)
+    return (
+        is_marked
+        or inspect.iscoroutinefunction(fn)
+        or inspect.iscoroutinefunction(type(fn).__call__)
+    )

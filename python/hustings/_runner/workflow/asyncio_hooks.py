@@ -1,0 +1,216 @@
+"""Makes the tasks and timers that a workflow creates with asyncio the same in each replay."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import functools
+import socket
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from . import frames, steps
+from .arguments import name_of
+from .places import Branch, Place
+from .run import Run
+
+_SETTLING_S = 2.0
+"""How long the next end waits for a coroutine that does I/O outside of steps."""
+
+
+class BranchTask(asyncio.Task[Any]):
+    """A task of the workflow's own code."""
+
+    def __init__(self, branch: Branch, coroutine: Any, **options: Any) -> None:
+        self.branch, self.was_cancelled = branch, False
+        self.wait: tuple[Run, bytes] | None = None
+        """Set if it consists of a ``ctx.wait_for`` whose signal is in ``Run.unread``."""
+        self._hash = int.from_bytes(branch.identity[:6], "big")
+        super().__init__(coroutine, **options)
+
+    def __hash__(self) -> int:
+        # `asyncio.wait` returns sets, whose order must not depend on addresses.
+        return self._hash
+
+    def cancel(self, msg: Any = None) -> bool:
+        """Like ``cancelling()``, which Python 3.10 lacks, this notes the request."""
+        self.was_cancelled = True
+        if self.wait is not None:
+            self.wait[0].unread[self.wait[1]] = True
+        return super().cancel(msg)
+
+    def result(self) -> Any:
+        """Return its value."""
+        self._note_read()
+        return super().result()
+
+    def __await__(self) -> Any:
+        self._note_read()
+        return super().__await__()
+
+    def _note_read(self) -> None:
+        if self.wait is not None:
+            self.wait[0].unread.pop(self.wait[1], None)
+        self.wait = None
+
+    def is_cancelling(self) -> bool:
+        """Return True if it is handling its cancellation."""
+        return bool(getattr(self, "cancelling", lambda: self.was_cancelled)())
+
+
+class Timer(asyncio.TimerHandle):
+    """A timer that only the journal fires. It is recorded when due, or before a suspension."""
+
+    place: Place
+    is_sleep: bool
+    timers: dict[bytes, Timer]
+
+    def cancel(self) -> None:
+        """Forget it."""
+        self.timers.pop(self.place.key, None)
+        super().cancel()
+
+    def fire(self) -> None:
+        """Call its callback."""
+        del self.timers[self.place.key]
+        # anyio reads the clock again, and that of a replay has only just started.
+        loop = asyncio.get_running_loop()
+        vars(loop)["time"] = functools.partial(max, loop.time(), self.when())
+        try:
+            self._run()
+        finally:
+            del vars(loop)["time"]
+
+
+class Hooks:
+    """The tasks and timers of one attempt. Those of steps and libraries stay as they are."""
+
+    def __init__(self, run: Run, package: str, wake: Callable[..., None]) -> None:
+        self._run, self._package, self._wake = run, package, wake
+        self._loop = asyncio.get_running_loop()
+        self._call_at, self._run_in_executor = self._loop.call_at, self._loop.run_in_executor
+        self.tasks: dict[BranchTask, None] = {}
+        self.timers: dict[bytes, Timer] = {}
+        self._call_soon = self._loop.call_soon
+        self._active: dict[BranchTask, float] = {}
+        """Tasks that have run since they last waited for the workflow, and since when."""
+
+    @contextlib.contextmanager
+    def installed(self) -> Iterator[None]:
+        """Have the running loop use them."""
+        _order_as_completed()
+        before = self._loop.get_task_factory()
+        self._loop.set_task_factory(self._create_task)
+        own = {
+            "call_at": self._create_timer,
+            "call_soon": self._note_active,
+            "run_in_executor": self._start_thread,
+        }
+        vars(self._loop).update(own)
+        try:
+            yield
+        finally:
+            for name in own:
+                del vars(self._loop)[name]
+            self._loop.set_task_factory(before)
+
+    def start(self, branch: Branch, coroutine: Any, **options: Any) -> BranchTask:
+        """Create a task of the workflow."""
+        task = BranchTask(branch, coroutine, loop=self._loop, **options)
+        self.tasks[task] = None
+        task.add_done_callback(self._forget)
+        return task
+
+    def _forget(self, task: BranchTask) -> None:
+        del self.tasks[task]
+        if self._run.is_stopped and not task.cancelled():
+            task.exception()  # or asyncio logs the suspension as an error that nobody has seen
+
+    def _start_thread(self, executor: Any, fn: Callable[..., Any], *args: Any) -> Any:
+        step = steps.current(self._run)
+        # A lookup of a name has no effect that could come late.
+        is_watched = (
+            isinstance(executor, ThreadPoolExecutor | None) and fn is not socket.getaddrinfo
+        )
+        if step is None or not is_watched:
+            return self._run_in_executor(executor, fn, *args)
+
+        def call() -> Any:
+            step.threads.add(call)
+            try:
+                return fn(*args)
+            finally:
+                step.threads.discard(call)
+
+        return self._run_in_executor(executor, contextvars.copy_context().run, call)
+
+    def are_idle(self) -> bool:
+        """Return True if only the journal can make the workflow continue."""
+        return all(frames.waits_for_workflow(task, self._package) for task in self.tasks)
+
+    def have_settled(self) -> bool:
+        """Return False while a task is on its way to its next call, as when it opens a connection.
+        Other tasks would overtake it in a replay, where their steps take no time."""
+        for task in list(self._active):
+            if task.done() or frames.waits_for_workflow(task, self._package):
+                del self._active[task]
+        return all(self._loop.time() - since > _SETTLING_S for since in self._active.values())
+
+    def _note_active(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:
+        if isinstance(task := getattr(callback, "__self__", None), BranchTask):
+            self._active.setdefault(task, self._loop.time())
+        return self._call_soon(callback, *args, context=context)
+
+    def _branch(self) -> Branch | None:
+        task = asyncio.current_task(self._loop)
+        is_own = task in self.tasks and steps.current(self._run) is None
+        return task.branch if is_own and isinstance(task, BranchTask) else None
+
+    def _create_task(self, loop: Any, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
+        if (parent := self._branch()) is None:
+            return asyncio.Task(coroutine, loop=loop, **options)
+        # The names of our own coroutines and of asyncio's may change with a release.
+        frame = getattr(coroutine, "cr_frame", None)
+        is_ours = frame is None or str(frame.f_globals.get("__name__")).startswith(
+            ("hustings.", "asyncio.")
+        )
+        branch = parent.fork("" if is_ours else name_of(coroutine))
+        branch.handled = self._run.handled(parent)
+        branch.is_cleaning_up = parent.is_cleaning_up or frames.is_cleaning_up()
+        options.pop("eager_start", None)
+        return self.start(branch, coroutine, **options)
+
+    def _create_timer(
+        self, when: float, callback: Any, *args: Any, context: Any = None
+    ) -> asyncio.TimerHandle:
+        if (
+            self._branch() is None
+            or self._run.is_stopped
+            or frames.is_library(frames.stack(), self._package)
+        ):
+            return self._call_at(when, callback, *args, context=context)
+        timer = Timer(when, callback, args, self._loop, context)
+        timer.is_sleep = name_of(callback) == "_set_result_unless_cancelled"
+        timer.place = self._run.reach_optional("asyncio.sleep" if timer.is_sleep else "timer")
+        timer.place.is_protected = timer.is_sleep and self._run.protects(
+            timer.place.branch, "sleep"
+        )
+        timer.timers, self.timers[timer.place.key] = self.timers, timer
+        self._wake()
+        return timer
+
+
+@functools.cache
+def _order_as_completed() -> None:
+    """``asyncio.as_completed`` makes its tasks in the order of their coroutines' addresses."""
+    original = asyncio.as_completed
+
+    @functools.wraps(original)
+    def as_completed(fs: Any, **options: Any) -> Any:
+        if asyncio._get_running_loop() and isinstance(asyncio.current_task(), BranchTask):
+            fs = [asyncio.ensure_future(x) for x in dict.fromkeys(fs)]
+        return original(fs, **options)
+
+    vars(asyncio)["as_completed"] = as_completed

@@ -1,0 +1,199 @@
+"""Describes the calls of a workflow, and compares a call with its record."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import itertools
+import re
+import reprlib
+import sys
+from collections.abc import Iterator, Mapping
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from typing import Any, NamedTuple
+
+from ... import _core
+from ..._serialization.capture.digest import hash_of
+from ..._serialization.names import in_one_line, unwrap
+from ..._serialization.plain_errors import SECRET
+from ...errors import StepError, TaskTimeoutError
+from .arguments import Digester, fields_of, name_of, variables_of
+
+MAX_TEXT = 300
+"""Characters of a call that are kept for people."""
+MAX_NAME = 60
+_MAX_ARGUMENTS = 40
+"""Further ones are compared together."""
+_DIGEST_BYTES = 12
+GIVEN, AS_DEFAULT, OMITTED = range(3)
+
+
+class Call(NamedTuple):
+    """A call as the journal stores it. Later releases must read these fields."""
+
+    kind: str
+    name: str
+    text: str
+    module: str = ""
+    arguments: Mapping[str, tuple[bytes, int]] = {}
+    """The digest of each, and how it relates to its default."""
+    attempts: int = 0
+    failures: int = 0
+    changed: str = ""
+    """The arguments that the step has changed."""
+    task_key: str = ""
+    """Its idempotency key, if it may have run under the rules of tasks before."""
+
+    def encode(self) -> bytes:
+        """Return it as the field ``call`` of an entry."""
+        return _core.safe_dumps(tuple(self), "a call", 1 << 20)
+
+    @classmethod
+    def decode(cls, body: bytes) -> Call:
+        """The reverse of ``encode``."""
+        return cls(*_core.safe_loads(body)[: len(cls._fields)])
+
+    def identity(self) -> bytes:
+        """Return a digest that a new parameter with a default does not change."""
+        return hash_of(self.name, [x for x, how in self.arguments.values() if how == GIVEN])
+
+    def difference(self, recorded: Call) -> str | None:
+        """Return how this call differs from a recorded one, if it does."""
+        if (self.kind, recorded.kind, self.name) == ("named_step", "step", recorded.name):
+            return None  # the remedy for a run that has paused at the arguments of a step
+        both = f"the journal has {recorded.text}, and the code calls {self.text}"
+        if (self.kind, self.name) != (recorded.kind, recorded.name):
+            return both
+        if self.module != recorded.module and not self._has_moved_from(recorded.module):
+            return f"{both}, of {self.module} instead of {recorded.module}"
+        names = ", ".join(self.other_arguments(recorded))
+        return f"{both}, with another value of {names}"[: 3 * MAX_TEXT] if names else None
+
+    def other_arguments(self, recorded: Call) -> list[str]:
+        """Return the names of the arguments that differ."""
+        now, then = dict(self.arguments), dict(recorded.arguments)
+        for new, old in zip(self.arguments, recorded.arguments, strict=False):
+            is_renamed = new not in recorded.arguments and old not in self.arguments
+            if is_renamed and "**" not in new + old and now[new][0] == then[old][0]:
+                del now[new], then[old]
+        return [name.lstrip("*") for name in now | then if _differ(now.get(name), then.get(name))]
+
+    def _has_moved_from(self, module: str) -> bool:
+        first = self.name.partition(".")[0]
+        there = getattr(sys.modules.get(module), first, None)
+        return there is None or there is getattr(sys.modules.get(self.module), first, None)
+
+
+def _differ(one: tuple[bytes, int] | None, other: tuple[bytes, int] | None) -> bool:
+    if one and other:
+        return one[0] != other[0] and not one[1] == other[1] == OMITTED
+    return any(x and x[1] == GIVEN for x in (one, other))
+
+
+def of_function(
+    kind: str, fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any], name: str = ""
+) -> Call:
+    """Describe a step, or a child with this name. Raises ``StepError``."""
+    fn = unwrap(fn)
+    while isinstance(fn, functools.partial):
+        fn, args, kwargs = unwrap(fn.func), (*fn.args, *args), {**fn.keywords, **kwargs}
+    held: dict[str, Any] = {}
+    if isinstance(fn, (MethodType, BuiltinFunctionType)):
+        if not isinstance(fn.__self__, (ModuleType, type(None))):
+            held["self"] = _owner(fn.__self__)
+    elif type(inner := inspect.unwrap(fn)) is FunctionType:
+        held = variables_of(inner)
+    elif not (fn is None or isinstance(fn, type)):
+        held["self"] = _owner(inner)
+    bound = [*_bind(fn, args, kwargs), *((f"**{k}", x, _NONE) for k, x in held.items())]
+    module = "" if name else str(getattr(fn, "__module__", None) or "")
+    return _describe(kind, name or name_of(fn)[-MAX_NAME:], bound)._replace(module=module)
+
+
+def _owner(value: Any) -> Any:
+    """Return the object of a method, or its name if its class's module has made it, as that of
+    ``random.random`` does. Its state then counts as little as the globals of a function."""
+    names = vars(sys.modules.get(type(value).__module__, inspect))
+    return min((name for name, x in list(names.items()) if x is value), default=value)
+
+
+def of_values(kind: str, name: str, /, **values: Any) -> Call:
+    """Describe a call without a function."""
+    return _describe(kind, name, [(key, x, _NONE) for key, x in values.items() if x is not None])
+
+
+_NONE = inspect.Parameter.empty
+_Bound = tuple[str, Any, Any]
+"""Name, value and default of an argument; either of the last two may be ``_NONE``."""
+
+
+def _bind(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Iterator[_Bound]:
+    try:
+        signature = inspect.signature(fn)
+        given = signature.bind(*args, **kwargs).arguments
+    except (TypeError, ValueError):  # it has no signature, or the call itself raises this
+        yield from ((str(at + 1), x, _NONE) for at, x in enumerate(args))
+        yield from ((f"**{name}", kwargs[name], _NONE) for name in sorted(kwargs))
+        return
+    for name, parameter in signature.parameters.items():
+        if parameter.kind is parameter.VAR_KEYWORD:
+            yield from ((f"**{k}", kwargs[k], _NONE) for k in sorted(given.get(name, ())))
+        elif name in given or parameter.kind is not parameter.VAR_POSITIONAL:
+            yield name, given.get(name, _NONE), parameter.default
+
+
+def _describe(kind: str, name: str, bound: list[_Bound]) -> Call:
+    if len(bound) > _MAX_ARGUMENTS or any(len(x[0]) > MAX_NAME for x in bound):
+        bound = [("arguments", {key: x for key, x, _ in bound if x is not _NONE}, _NONE)]
+    arguments, shown = {}, []
+    for key, value, default in bound:
+        usual = b""
+        with contextlib.suppress(TypeError, RuntimeError):
+            usual = b"" if default is _NONE else Digester().of(default)[:_DIGEST_BYTES]
+        if value is _NONE:
+            arguments[key] = usual, OMITTED
+            continue
+        try:
+            found = Digester().of(value)[:_DIGEST_BYTES]
+        except TaskTimeoutError:
+            raise
+        except Exception as error:
+            raise StepError(
+                f"{kind} {name}: its argument {key.lstrip('*')} cannot be compared in a replay "
+                f"({error}); give plain data, or use ctx.named_step"
+            ) from error
+        arguments[key] = found, AS_DEFAULT if found == usual else GIVEN
+        shown.append(_brief.named(key.lstrip("*"), value, 2))
+    text = in_one_line(f"{kind} {name}({', '.join(shown)})".removeprefix(f"{name} "))
+    return Call(kind, name, text[:MAX_TEXT], arguments=arguments)
+
+
+class _Brief(reprlib.Repr):
+    """Shows the beginning of data. The ``repr`` of other objects may be slow or secret."""
+
+    def named(self, name: Any, value: Any, level: int) -> str:
+        """Show an argument, a field or an item."""
+        name = name[:MAX_NAME] if isinstance(name, str) else self.repr1(name, 0)
+        return f"{name}={'...' if SECRET.search(name) else self.repr1(value, level)}"
+
+    def repr_dict(self, x: Any, level: int) -> str:
+        items = itertools.islice(x.items(), self.maxdict if level > 0 else 0)
+        shown = [self.named(name, value, level - 1) for name, value in items]
+        return "{" + ", ".join(shown + ["..."] * (len(shown) < len(x))) + "}"
+
+    def repr_int(self, x: int, level: int) -> str:
+        return str(x) if x.bit_length() < 128 else "<int>"
+
+    def repr_str(self, x: str, level: int) -> str:
+        return super().repr_str(re.sub(r"://[^/@]+@", "://...@", x[:MAX_TEXT]), level)
+
+    def repr_instance(self, x: Any, level: int) -> str:
+        kind = type(x)
+        if x is None or kind in (bool, float) or kind.__module__ in ("datetime", "decimal", "uuid"):
+            return str(x)
+        public = {k: v for k, v in (fields_of(x) or {}).items() if not k.startswith("_")}
+        return kind.__name__ + self.repr_dict(public, level) if public else f"<{kind.__name__}>"
+
+
+_brief = _Brief()

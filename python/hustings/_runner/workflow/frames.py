@@ -1,0 +1,127 @@
+"""Reads from its frames what the code of a workflow is doing."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import functools
+import gc
+import linecache
+import sys
+import traceback
+from collections.abc import Iterable
+from types import CodeType, FrameType
+from typing import Any
+
+from ..._base.syntax import quiet_file
+from ..._serialization.names import is_installed_path
+
+_TRANSPARENT = ("asyncio", "hustings", "contextlib", "anyio", "async_timeout", "tenacity")
+"""Packages that wait and set timers only on behalf of their callers."""
+_WRAPPERS = ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper")
+_WAITS_FOR_TASKS = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.locks", "asyncio.queues")
+
+
+def stack() -> Iterable[FrameType]:
+    """Yield the frames of the calling coroutine or function, the innermost first."""
+    for frame, _ in traceback.walk_stack(sys._getframe(1)):
+        if _module_of(frame) in ("asyncio.events", "hustings._runner.workflow.attempt"):
+            return
+        yield frame
+
+
+def is_library(frames: Iterable[FrameType], package: str) -> bool:
+    """Return True if the first frame that acts on its own is of a library. ``package`` is that of
+    the workflow, which may be installed too."""
+    for frame in frames:
+        top = _module_of(frame).partition(".")[0]
+        if top not in _TRANSPARENT:
+            return top not in (package, "__main__") and is_installed_path(frame.f_code.co_filename)
+    return False
+
+
+def is_cleaning_up() -> bool:
+    """Return True in a ``finally`` block or an ``__exit__``, even if no exception led there."""
+    return any(
+        frame.f_code.co_name in ("__exit__", "__aexit__")
+        or frame.f_lineno in _cleanup_lines_of(frame.f_code)
+        for frame in stack()
+        if not _module_of(frame).startswith(("hustings.", "asyncio."))
+    )
+
+
+@functools.lru_cache(maxsize=1_024)
+def _cleanup_lines_of(code: CodeType) -> set[int]:
+    return _cleanup_lines("".join(linecache.getlines(code.co_filename)))
+
+
+@functools.lru_cache(maxsize=16)
+def _cleanup_lines(source: str) -> set[int]:
+    try:
+        nodes = list(ast.walk(ast.parse(source, quiet_file())))
+    except (SyntaxError, ValueError):
+        return set()
+    parts: list[Any] = [x for node in nodes for x in getattr(node, "finalbody", ())]
+    return {line for x in parts for line in range(x.lineno, x.end_lineno + 1)}
+
+
+class Recorded(asyncio.Future[None]):
+    """Is done when the workflow sees the end of a call."""
+
+
+def waits_for_workflow(task: Any, package: str) -> bool:
+    """Return True if only the journal or another task of the workflow can make a task continue."""
+    awaited = task._fut_waiter
+    if awaited is None or awaited.done():
+        return False
+    if isinstance(awaited, Recorded):
+        return True
+    if not (frames := list(_frames_of(task.get_coro()))):
+        return False
+    if is_library(reversed(frames), package):
+        # Nobody waits for the background task of a connection pool.
+        return is_library(frames, package) and not is_awaited(task)
+    if _is_of_tasks(awaited):
+        return True
+    module, given = _module_of(frames[-1]), frames[-1].f_locals
+    if module.startswith("anyio.") and frames[-1].f_code.co_name == "__aexit__":
+        return True
+    others = (
+        [given["fut"]]
+        if frames[-1].f_code.co_name == "wait_for" and "fut" in given
+        else given.get("fs", ())
+    )
+    return module in _WAITS_FOR_TASKS and all(map(_is_of_tasks, others))
+
+
+def _frames_of(awaitable: Any) -> Iterable[FrameType]:
+    """Yield the frames of a waiting coroutine, the outermost first."""
+    if type(awaitable).__name__ in _WRAPPERS:  # they have no attribute for what they wrap
+        awaitable = gc.get_referents(awaitable)[0]
+    for frame, inner in (
+        ("cr_frame", "cr_await"),
+        ("gi_frame", "gi_yieldfrom"),
+        ("ag_frame", "ag_await"),
+    ):
+        if found := getattr(awaitable, frame, None):
+            yield found
+            yield from _frames_of(getattr(awaitable, inner))
+
+
+def is_awaited(task: Any) -> bool:
+    """Return True if a task of the workflow has a callback that does more than forget it."""
+    names = (getattr(callback, "__name__", "") for callback, _ in task._callbacks or ())
+    return any(name not in ("_forget", "discard", "remove") for name in names)
+
+
+def _is_of_tasks(future: Any) -> bool:
+    """Return False if a future stands for work outside of the loop."""
+    if not asyncio.isfuture(future) or future.done() or isinstance(future, asyncio.Task):
+        return True
+    if hasattr(future, "_children"):  # of `gather`
+        return all(map(_is_of_tasks, future._children))
+    return any("shield" in getattr(x, "__qualname__", "") for x, _ in future._callbacks or ())
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))

@@ -1,0 +1,105 @@
+"""The journal of a workflow as its attempt knows it, and the requests that change it."""
+
+from __future__ import annotations
+
+import math
+import time
+import uuid
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ..._base.durations import MAX_S
+from ..._client.room import RoomInTask
+from ..._core import JournalEntry
+from ...errors import QueueFullError
+from .. import preemption
+from ..journal.storage import find_client
+
+if TYPE_CHECKING:
+    from ..._core import _Retries, _Written
+
+    Record = tuple[_Written, bytes]
+    """An entry, and the description of its call."""
+
+OPEN = ("running", "sleeping", "waiting", "child")
+"""The states of a call that has not ended."""
+
+
+def milliseconds(seconds: float) -> int:
+    """Return the length of a wait as the journal takes it."""
+    return math.ceil(min(max(seconds, 0), MAX_S) * 1000)
+
+
+@dataclass
+class Change:
+    """``WorkflowChange`` in ``peer.proto`` explains the fields."""
+
+    entries: Sequence[Record] = ()
+    awaited: bytes = b""
+    suspends: bool = False
+    is_busy: bool = False
+    before_cancel: bool = False
+    difference: str = ""
+    repeated: bytes = b""
+    has_compensated: bool = False
+    begin: _Retries | None = None
+    joined: bytes = b""
+    unread: bytes = b""
+    seen: int = 0
+    progress: tuple[float, float, str] | None = None
+
+
+class Log:
+    """Only its attempt changes the entries of a workflow, so this copy stays complete."""
+
+    def __init__(self, attempt: dict[str, Any]) -> None:
+        self.client = find_client()
+        self._attempt = uuid.UUID(attempt["task_id"]).bytes, attempt["fencing_token"]
+        self.entries: dict[bytes, JournalEntry] = {}
+        self.ended: deque[JournalEntry] = deque()
+        """The ends that coroutines have not seen, in their order."""
+        self.standing = "live"
+        """Or ``replaced``; or ``cleans_up`` if it is cancelled, and its steps may finish."""
+        self.progress: tuple[float, float, str] | None = None
+        """Goes with the next request."""
+        self.run_id = b""
+        """Empty if the run follows the rules of tasks."""
+        self.asked_at = 0.0
+        self._seen = self.answered_ms = 0
+
+    def ask(self, change: Change) -> int:
+        """Make a request, and return the number of entries that it changed."""
+        preemption.check()
+        change.seen, change.progress, self.progress = self._seen, self.progress, None
+        room = RoomInTask()
+        while True:
+            try:
+                self.standing, news, status = self.client.workflow(*self._attempt, change)
+                break
+            except QueueFullError as full:
+                room.wait(full, full.retry_after_s)
+        self.asked_at = time.monotonic()
+        if status is not None:
+            self.run_id, self._seen, self.answered_ms, self.retries, self.is_sent, self.grace_ms = (
+                status
+            )
+        for entry in sorted(news, key=lambda entry: entry.order):
+            self.entries[entry.key] = entry
+            if entry.state not in OPEN:
+                self.ended.append(entry)
+        return len(news)
+
+    def state(self, key: bytes) -> str | None:
+        """Return the state of a call; ``None`` if it is not recorded."""
+        entry = self.entries.get(key)
+        return None if entry is None else entry.state
+
+    def has_ended(self, key: bytes) -> bool:
+        """Return True if the end of a call is recorded."""
+        return self.state(key) not in (None, *OPEN)
+
+    def now(self) -> float:
+        """Return the time of the cluster, in seconds since 1970."""
+        return self.answered_ms / 1000 + time.monotonic() - self.asked_at

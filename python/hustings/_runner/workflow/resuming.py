@@ -1,0 +1,63 @@
+"""Decides how a failed workflow can be resumed.
+
+What has failed since its last recorded call is repeated. If the failure that ended it came before
+that call, the call may have undone something, and the workflow cannot be resumed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+
+from .log import Change
+from .places import Place
+
+
+class Failures:
+    """The calls of one attempt, and which of them it has seen to fail."""
+
+    def __init__(self) -> None:
+        self.calls: list[Place] = []
+        self.calls_at_end: int | None = None
+        """The number of calls when the function ended. Its other coroutines may make more."""
+        self.unsuccessful: dict[bytes, float] = {}
+        """Each with the number of calls when the function learnt that; infinite for a child whose
+        end it has not seen."""
+        self._errors: dict[int, tuple[BaseException, float]] = {}
+
+    def note(self, key: bytes, error: BaseException | None = None, at: int | None = None) -> None:
+        """The function sees that a call has failed, timed out or been cancelled."""
+        self.unsuccessful[key] = len(self.calls) if at is None else at
+        if error is not None:
+            self._errors.setdefault(id(error), (error, self.unsuccessful[key]))
+
+    def plan(self, error: BaseException, recorded: Container[bytes]) -> Change:
+        """Return what the journal must know of an attempt that ``error`` has ended."""
+        made = [
+            (at, x)
+            for at, x in enumerate(self.calls, 1)
+            if x.key in recorded and x.call.kind != "now"
+        ]
+        last = made[-1][0] if made else 0
+        causes = set(self._causes(error))
+        seen_at = [self._errors[x][1] for x in causes if x in self._errors]
+        seen_at += [] if self.calls_at_end is None else [self.calls_at_end]
+        if min(seen_at, default=last) < last or any(id(x.handled) in causes for _, x in made):
+            return Change(has_compensated=True)
+        repeated = (key for key, at in self.unsuccessful.items() if at >= last and key in recorded)
+        # Reading the clock undoes nothing, and the resumed run may not get there.
+        return Change(repeated=b"".join([*repeated, *(x.key for x in self.calls[last:])]))
+
+    def _causes(self, error: BaseException) -> Iterator[int]:
+        """Yield the ``id`` of an exception and of its causes. That of a call has none: a failed
+        compensation is repeated, whatever it was for."""
+        ahead: list[object] = [error]
+        seen = set()
+        while ahead:
+            found = ahead.pop()
+            if isinstance(found, BaseException) and id(found) not in seen:
+                seen.add(id(found))
+                yield id(found)
+                if id(found) not in self._errors:
+                    members = getattr(found, "exceptions", ())
+                    ahead += [found.__cause__, found.__context__]
+                    ahead += members if isinstance(members, tuple) else ()

@@ -1,0 +1,77 @@
+"""Ends a step that is a plain function at its timeout."""
+
+from __future__ import annotations
+
+import ctypes
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from ... import _core
+from ..._platform import HAS_PROCESSES, signals
+from ...errors import TaskTimeoutError
+
+KILL_AFTER_S = 2.0
+"""A step that still runs so long after its timeout is in native code, or has caught it."""
+
+
+def call_within(
+    seconds: float,
+    fn: Callable[[], Any],
+    error: TaskTimeoutError,
+    give_up: Callable[[], None] | None,
+) -> Any:
+    """Call ``fn``, which gets ``error`` after so many seconds. In a runner, ``give_up`` is called
+    by another thread if that does not end it."""
+    thread, began = threading.get_ident(), time.monotonic()
+    is_over, has_fired, lock = threading.Event(), False, threading.Lock()
+    by_signal = HAS_PROCESSES and threading.current_thread() is threading.main_thread()
+    programs: list[tuple[int, int]] = []
+    runs = True
+
+    def on_signal(*_: object) -> None:
+        if runs:
+            raise error
+
+    def watch() -> None:
+        nonlocal has_fired
+        is_over.wait(seconds)
+        with lock:
+            if not runs:
+                return
+            has_fired = True
+            programs.extend(_core.find_programs(time.monotonic() - began) if give_up else ())
+            _interrupt(thread, by_signal=by_signal)
+        if give_up is not None and not is_over.wait(KILL_AFTER_S):
+            with lock:
+                if runs:
+                    give_up()
+
+    restore = signals.on_step_timeout(on_signal) if by_signal else None
+    try:
+        try:
+            threading.Thread(target=watch, name="hustings-step-timeout", daemon=True).start()
+            return fn()
+        finally:
+            runs = False
+    except TaskTimeoutError as raised:
+        if has_fired and not raised.args:  # another thread can raise only a class
+            raised.args = error.args
+        raise
+    finally:
+        with lock:
+            is_over.set()
+        if restore is not None:
+            restore()
+        if programs:
+            _core.end_programs(time.monotonic() - began, programs)
+
+
+def _interrupt(thread: int, *, by_signal: bool) -> None:
+    if by_signal:
+        signals.send_step_timeout(thread)
+    else:
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(
+            ctypes.c_ulong(thread), ctypes.py_object(TaskTimeoutError)
+        )

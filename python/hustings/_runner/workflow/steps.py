@@ -1,0 +1,263 @@
+"""Runs the attempts of a step, and records each before it begins and when it has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import os
+import random
+import threading
+import time
+import traceback
+import uuid
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ..._serialization.capture.digest import hash_of
+from ..._serialization.names import class_names
+from ...errors import Retry, StepError, TaskTimeoutError
+from .. import execution, marks
+from ..children import as_task_id
+from ..journal.storage import Suspended
+from . import outcomes
+from .calls import Call
+from .log import Change
+from .places import Place
+from .run import Run
+from .step_timeout import KILL_AFTER_S, call_within
+
+if TYPE_CHECKING:
+    from .log import Record
+
+FINAL = ("returned", "raised", "cancelled")
+_DEFAULT_MAX_BACKOFF_MS = 30_000
+_NOT_READ = object()
+_log = logging.getLogger("hustings")
+_jitter = random.SystemRandom()
+_current: ContextVar[Step | None] = ContextVar("hustings_workflow_step", default=None)
+
+
+class Policy(NamedTuple):
+    """How a step is retried. The names are those of ``TaskSpec``."""
+
+    retries: int = 0
+    backoff_ms: int = 0
+    max_backoff_ms: int = 0
+    retry_on: Sequence[str] = ()
+    no_retry_on: Sequence[str] = ()
+    timeout_ms: int = 0
+
+    def delay_ms(self, error: BaseException, failures: int) -> int | None:
+        """Return the time until the next attempt, as for tasks; ``None`` if there is none."""
+        classes = set(class_names(type(error)))
+        is_listed = not self.retry_on or not classes.isdisjoint(self.retry_on)
+        is_wanted = is_listed and classes.isdisjoint(self.no_retry_on)
+        if failures > self.retries or not (is_wanted or isinstance(error, Retry)):
+            return None
+        if isinstance(error, Retry) and error.in_ms is not None:
+            return error.in_ms
+        most = self.max_backoff_ms or max(self.backoff_ms, _DEFAULT_MAX_BACKOFF_MS)
+        return int(
+            min(most, self.backoff_ms << min(failures - 1, 32)) * _jitter.uniform(0.75, 1.25)
+        )
+
+
+def current(run: Run) -> Step | None:
+    """Return the step whose function runs here."""
+    step = _current.get()
+    if step is not None and step.run is run:
+        return step
+    # A thread does not inherit the context in which it was started.
+    steps = list(run.steps) if threading.get_ident() != run.thread else []
+    return steps[0] if len(steps) == 1 else None
+
+
+class Step:
+    """A step in one attempt of its workflow."""
+
+    def __init__(
+        self, run: Run, describe: Callable[[], Call], fn: Callable[[], Any], policy: Policy
+    ) -> None:
+        self.run, self._describe, self._fn, self._policy = run, describe, fn, policy
+        self._call = describe()
+        self.place: Place = run.reach(self._call)
+        if task_key := run.running.info.pop("task_key", ""):
+            self.place.call = self.place.call._replace(task_key=task_key)
+        self.is_withdrawn = False
+        """The coroutine that awaited it was cancelled."""
+        self.timeout_s: float | None = None
+        self.began_at = 0.0
+        self.threads: set[object] = set()
+        """Its calls of ``asyncio.to_thread`` that run."""
+        self._value: Any = _NOT_READ
+        self._counts: Counter[bytes] = Counter()
+
+    @functools.cached_property
+    def idempotency_key(self) -> str:
+        """The same in all attempts, and after a resume if the call is."""
+        found = hash_of("step", [self.place.key, self.place.call.identity()])
+        return self.place.call.task_key or str(uuid.UUID(bytes=as_task_id(found)))
+
+    @functools.cached_property
+    def random(self) -> random.Random:
+        """Its own generator, since a replay does not draw its numbers."""
+        return random.Random(self.place.key)
+
+    def derive_id(self, digest: bytes) -> bytes:
+        """Return the id of a child or a signal of its function."""
+        self._counts[digest] += 1
+        return as_task_id(hash_of(f"{self.idempotency_key} {self._counts[digest]}", [digest]))
+
+    def begin(self) -> Record:
+        """Return the entry that must be stored before the next attempt."""
+        self.place.call = self.place.call._replace(attempts=self.place.call.attempts + 1)
+        limits = self._policy.timeout_ms, self.run.log.grace_ms * self.run.is_cancel_due()
+        self.timeout_s = min((ms / 1000 for ms in limits if ms), default=None)
+        self.began_at, self._counts = time.time(), Counter()
+        vars(self).pop("random", None)
+        return self.place.record("running")
+
+    def call(self) -> Any:
+        """Run or replay a plain function, with its retries."""
+        run, place = self.run, self.place
+        while (state := run.log.state(place.key)) not in FINAL:
+            run.require_end_of_replay(f"calls {place.call.text}")
+            if state == "sleeping":
+                run.wait(place, [place.key])
+            elif state != "running" and run.cancels(place):
+                run.ask(Change([place.record("cancelled")]))
+            else:
+                run.ask(Change([self.begin()]))
+                self._end(*self._attempt())
+                if run.is_timed_out():  # its next attempt has the whole time again
+                    run.stop()
+        if state == "cancelled":
+            run.raise_cancel(place)
+        return self.outcome()
+
+    def _attempt(self) -> tuple[Any, BaseException | None]:
+        token = _current.set(self)
+        self.run.steps.add(self)
+        try:
+            if self.timeout_s is None:
+                return self._fn(), None
+            give_up = self._give_up if self.run.running.seat is None else None
+            return call_within(self.timeout_s, self._fn, self._timeout_error(), give_up), None
+        except BaseException as error:
+            return None, error
+        finally:
+            self.run.steps.discard(self)
+            _current.reset(token)
+
+    async def _end_threads(self, error: BaseException) -> None:
+        """asyncio leaves the threads of a cancelled coroutine running, beside its retry."""
+        end = time.monotonic() + KILL_AFTER_S
+        while self.threads and time.monotonic() < end and not self.run.running.is_interrupted():
+            await asyncio.sleep(0.01)
+        if self.threads and self.run.running.seat is None:
+            self._give_up(error)
+
+    def _give_up(self, error: BaseException | None = None) -> None:
+        try:
+            if self.is_withdrawn:
+                self.run.ask(Change([self.place.record("cancelled")]), ends_step=True)
+            else:
+                self._end(None, error or self._timeout_error())
+        finally:
+            os._exit(1)
+
+    async def attempt_async(self) -> None:
+        """Run one attempt of an ``async def`` function, in a task of its own."""
+        _current.set(self)
+        self.run.steps.add(self)
+        task, timer = asyncio.current_task(), None
+        assert task is not None
+        if self.timeout_s is not None:
+            timer = task.get_loop().call_later(self.timeout_s, task.cancel)
+        ended: tuple[Any, BaseException | None]
+        try:
+            ended = await self._fn(), None
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            ended = None, error
+        finally:
+            self.run.steps.discard(self)
+            if timer is not None:
+                timer.cancel()
+        is_late = timer is not None and task.get_loop().time() >= timer.when() - 0.02
+        if isinstance(ended[1], asyncio.CancelledError) and (is_late or self.run.is_timed_out()):
+            ended = None, self._timeout_error().with_traceback(ended[1].__traceback__)
+        if isinstance(ended[1], (asyncio.CancelledError, TaskTimeoutError)):
+            await self._end_threads(ended[1])
+        if ended[1] is None or not self.is_withdrawn:
+            with contextlib.suppress(Suspended):
+                self._end(*ended)
+
+    def _timeout_error(self) -> TaskTimeoutError:
+        seconds = self.timeout_s or self.run.running.info["timeout_s"]
+        return TaskTimeoutError(
+            f"step {self.place.call.name!r} ran longer than the timeout of {seconds:g} s"
+        )
+
+    def _end(self, value: Any, error: BaseException | None) -> None:
+        run = self.run
+        if error is not None and not isinstance(error, Exception):
+            if not run.is_timed_out():
+                run.check()
+            if not isinstance(error, (asyncio.CancelledError, SystemExit)):
+                run.stop(error)
+        record = self._returned(value) if error is None else self._failed(error)
+        run.ask(Change([record]), ends_step=True)
+
+    def _returned(self, value: Any) -> Record:
+        place, info = self.place, self.run.running.info
+        try:
+            if isinstance(value, CoroutineType):
+                value.close()
+                raise TypeError(
+                    f"step {place.call.name!r} returned a coroutine; give the async function "
+                    "itself: await ctx.step(fetch, url)"
+                )
+            if self._counts:
+                execution.finish_children(info)
+            stored, self._value = outcomes.encode_value(info["codec"], value, place.call.name)
+        except Exception as error:  # its work is done, so no retry helps
+            return place.record("raised", outcomes.encode_error(error))
+        with contextlib.suppress(StepError):
+            changed = self._describe().other_arguments(self._call)
+            place.call = place.call._replace(changed=", ".join(changed))
+        return place.record("returned", stored)
+
+    def _failed(self, error: BaseException) -> Record:
+        place = self.place
+        place.call = call = place.call._replace(failures=place.call.failures + 1)
+        ms = None if isinstance(error, StepError) else self._policy.delay_ms(error, call.failures)
+        if ms is None:
+            return place.record("raised", outcomes.encode_error(error))
+        words = traceback.format_exception_only(error)[0].strip()
+        # `why()` shows this name; see `core/scheduler/suspension.rs`.
+        name = f"retry {call.failures} of {self._policy.retries} of step {call.name} ({words:.120})"
+        _log.info("in %.1f s comes %s", ms / 1000, name)
+        return place.record("sleeping", ms=ms, name=name) if ms else place.record("elapsed")
+
+    def outcome(self) -> Any:
+        """Return or raise what is stored."""
+        run, place = self.run, self.place
+        if place.call.changed and marks.add(run.running.info, marks.CHANGED_ARGUMENT):
+            _log.warning(
+                "step %s changed %s, which a replay does not repeat",
+                place.call.name,
+                place.call.changed,
+            )
+        value, self._value = self._value, _NOT_READ
+        if run.log.state(place.key) == "returned":
+            return run.value_of(place) if value is _NOT_READ else value
+        error = run.error_of(place)
+        run.failures.note(place.key, error)
+        raise error

@@ -1,0 +1,243 @@
+"""Digests all of a value that a task could notice, equally in every process.
+
+``capture.digest`` may take different values for equal, which a cache must not. Here the digest is
+that of a pickle which is never loaded, and which has nothing that varies between processes.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import hashlib
+import io
+import pickle
+import re
+import sys
+import threading
+import typing
+import weakref
+from collections.abc import Iterable, Iterator, Mapping
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from ... import _core
+from .. import parts, typing_objects
+from ..capture.layout import contents_of
+from ..names import can_be_imported, is_installed, is_task, named, sentinel_name, unwrap
+from ..pickling import Pickler, global_names
+from ..state.bytecode import globals_in_texts
+from ..unpickling import script_globals
+
+SCALARS = frozenset({type(None), bool, int, float, str, bytes})
+_AS_PICKLED = frozenset({type(None), bool, int, float, list, dict})
+_LOCKS = (type(threading.Lock()), type(threading.RLock()))
+_CACHED = type(functools.lru_cache(lambda: None))
+_DERIVED = re.compile(
+    r"__(dict|weakref|slotnames|firstlineno|static_attributes|signature|doc|annotat\w+)__|_abc_impl"
+    r"|_value2member_map_|__attrs_props__"
+    r"|__pydantic_(core_schema|validator|serializer|parent_namespace|setattr_handlers|complete)__"
+)
+"""Attributes of classes that follow from the others, or from the place in the script."""
+_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
+READS_ARGUMENTS = ("argv", "parse_args", "parse_known_args")
+"""Code with one of these words depends on the script's command line."""
+
+
+class Code(enum.Enum):
+    """How functions and classes count that are globals of the script."""
+
+    WHOLE = enum.auto()
+    """By their definitions, with the globals that these use."""
+    SENT = enum.auto()
+    """By their names, because the digest of the call's globals has them."""
+    NAMED = enum.auto()
+    """By their names, and other functions by their variables: the user names the code."""
+
+
+def content_digest(value: Any, code: Code) -> bytes:
+    """Return 16 bytes. Raises what pickle raises for a value that it refuses."""
+    return _digest(value, code, {})
+
+
+def _digest(value: Any, code: Code, sets: dict[int, tuple[Any, Any]]) -> bytes:
+    sink = _Sink()
+    _KeyPickler(sink, code, sets).dump(value)
+    return sink.hash.digest()
+
+
+class _Sink(io.BytesIO):
+    """A file that only keeps a digest."""
+
+    def __init__(self) -> None:
+        self.hash = hashlib.blake2b(digest_size=16)
+
+    def write(self, data: Any) -> int:
+        view = data.raw() if isinstance(data, pickle.PickleBuffer) else memoryview(data)
+        if view.nbytes:
+            self.hash.update(_core.fingerprint(view).to_bytes(16, "little"))
+        return view.nbytes
+
+
+def _described(*description: Any) -> tuple[Any, ...]:
+    """Return a reduction. As its state, the description may refer to the object itself."""
+    return object, (), list(description)
+
+
+_refs: weakref.WeakKeyDictionary[parts.Ref[Any], dict[Code, bytes]] = weakref.WeakKeyDictionary()
+
+
+class _KeyPickler(Pickler):
+    def __init__(self, sink: _Sink, code: Code, sets: dict[int, tuple[Any, Any]]) -> None:
+        super().__init__(sink)
+        self._code, self._sets = code, sets
+        self._texts: dict[str | bytes, str | bytes] = {}
+
+    def persistent_id(self, obj: Any) -> Any:
+        """Pickle calls it for every object. It replaces those whose identity must not count."""
+        kind = type(obj)
+        if kind in _AS_PICKLED:
+            return None
+        if kind is str or kind is bytes:
+            return self._texts.setdefault(obj, obj)
+        if kind is tuple:
+            return [0, *obj]
+        if kind is set or kind is frozenset:
+            return [kind.__name__, self._members(obj)]
+        return contents_of(obj)
+
+    def _members(self, members: Any) -> Any:
+        kinds = set(map(type, members))
+        if kinds in ({str}, {int}):
+            return sorted(members)
+        if id(members) not in self._sets:
+            self._sets[id(members)] = members, None
+            found = b"".join(sorted(_digest(x, self._code, self._sets) for x in members))
+            self._sets[id(members)] = members, found
+        if (known := self._sets[id(members)][1]) is None:
+            raise ValueError("a member of a set refers to that set, which has no fixed order")
+        return known
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Pickle calls it for each object that is not plain data."""
+        kind = type(obj)
+        if obj is object:
+            return NotImplemented
+        if is_task(obj):
+            return _described("task", unwrap(obj))
+        if kind is FunctionType or kind is _CACHED or isinstance(obj, type):
+            return self._of_definition(obj)
+        if kind is CodeType:
+            return _of_code(obj)
+        if isinstance(obj, ModuleType):
+            is_found = self._code is Code.NAMED or can_be_imported(obj.__name__)
+            held = {} if is_found else {k: x for k, x in vars(obj).items() if k[:2] != "__"}
+            return _described("module", obj.__name__, held)
+        if kind is parts.Ref or kind is parts.Unopened:
+            return _described("ref", self._of_ref(obj if kind is parts.Ref else obj._ref))
+        if isinstance(obj, enum.Enum):
+            own = {name: x for name, x in vars(obj).items() if not name[0] == name[-1] == "_"}
+            return _described(kind, obj.name, obj.value, own)
+        if isinstance(obj, (set, frozenset)):
+            return _described(kind, set(obj), obj.__reduce__()[2:], getattr(obj, "__dict__", None))
+        if kind is object:
+            return _described("sentinel", sentinel_name(obj))
+        if kind in (typing.TypeVar, typing.ParamSpec):
+            return _described(repr(obj))
+        if kind in _LOCKS or str(kind.__module__).startswith("hustings.cluster"):
+            return _described(kind.__name__)
+        return self._of_object(obj)
+
+    def _of_object(self, obj: Any) -> Any:
+        if type(obj).__module__ == "pydantic._internal._decorators" and hasattr(obj, "cls_ref"):
+            return _described(obj.func, obj.info)  # `cls_ref` has the address of the class
+        if type(obj).__module__ == "sklearn.feature_extraction.text":
+            state = {k: x for k, x in vars(obj).items() if k != "_stop_words_id"}  # an address
+            return _described(type(obj), state)
+        reduced = super().reducer_override(obj)
+        if isinstance(reduced, str):  # a singleton of the script travels with its attributes
+            return _described(type(obj), reduced, getattr(obj, "__dict__", None))
+        return reduced
+
+    def _of_ref(self, ref: parts.Ref[Any]) -> bytes:
+        known = _refs.setdefault(ref, {})
+        if self._code not in known or self._code is Code.WHOLE:
+            value = parts.rebuild(ref._body, list(ref._views))
+            known[self._code] = _digest(value, self._code, self._sets)
+        return known[self._code]
+
+    def _of_definition(self, obj: Any) -> Any:
+        module, is_found = obj.__module__, unwrap(named(obj)) is obj
+        name = f"{module}:{obj.__qualname__}"
+        if module == "__main__":
+            is_enough = is_found and self._code is not Code.WHOLE
+        else:
+            is_enough = is_found and (self._code is Code.NAMED or can_be_imported(module))
+        if is_enough or module == "builtins":
+            return _described(name)
+        if isinstance(obj, type):
+            return _described(name, *_of_class(obj))
+        if type(obj) is _CACHED:
+            return _described(
+                name, {k: x for k, x in vars(obj).items() if not _DERIVED.fullmatch(k)}
+            )
+        return _described(name, *self._of_function(obj))
+
+    def _of_function(self, fn: FunctionType) -> list[Any]:
+        held = [fn.__defaults__, fn.__kwdefaults__, fn.__closure__]
+        if self._code is Code.NAMED:
+            # All lambdas of a scope have one name.
+            return [*held, fn.__code__ if fn.__name__ == "<lambda>" else None]
+        hints = _as_text(typing_objects.annotations_of(fn))
+        arguments = sys.argv[1:] if _reads_arguments(fn.__code__) else None
+        return [*held, fn.__code__, vars(fn), fn.__doc__, hints, arguments, self._globals_for(fn)]
+
+    def _globals_for(self, fn: FunctionType) -> dict[str, Any]:
+        names = fn.__globals__
+        module = sys.modules.get(names.get("__name__", ""))
+        if names.get("__name__") == "__main__":
+            if self._code is Code.SENT and names is script_globals():
+                return {}
+        elif module is not None and vars(module) is names and is_installed(module):
+            return {}
+        used = [*global_names(fn.__code__), *globals_in_texts(fn.__code__, names)]
+        return {name: names[name] for name in sorted(used) if name in names}
+
+
+def _of_class(cls: type) -> list[Any]:
+    own = {name: x for name, x in vars(cls).items() if not _DERIVED.fullmatch(name)}
+    hints = getattr(cls, "__annotations__", {})
+    names = script_globals() if cls.__module__ == "__main__" else {}
+    used = list(_used_by(hints.values(), names)) if isinstance(hints, dict) else []
+    # A generated docstring shows defaults, and sets among them in any order.
+    is_generated = "__dataclass_fields__" in own and str(cls.__doc__).startswith(f"{cls.__name__}(")
+    doc = None if is_generated else _as_text(cls.__doc__)
+    return [type(cls), cls.__bases__, own, _as_text(hints), used, doc]
+
+
+def _used_by(hints: Iterable[Any], names: Mapping[str, Any]) -> Iterator[Any]:
+    """Yield the classes and the metadata in annotations, from which libraries build values."""
+    for hint in hints:
+        if isinstance(text := getattr(hint, "__forward_arg__", hint), str):
+            found = (names.get(word) for word in re.findall(r"\w+", text))
+            yield from _used_by((x for x in found if isinstance(x, type) or typing.get_args(x)), {})
+        elif origin := typing.get_origin(hint):
+            yield from getattr(hint, "__metadata__", ())
+            yield from _used_by((origin, *typing.get_args(hint)), names)
+        elif isinstance(hint, type):
+            yield hint
+
+
+def _of_code(code: CodeType) -> tuple[Any, ...]:
+    names = code.co_name, code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars
+    counts = code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags
+    handlers = getattr(code, "co_exceptiontable", b"")
+    return _described(repr((names, counts)), code.co_code, handlers, code.co_consts)
+
+
+def _reads_arguments(code: CodeType) -> bool:
+    inner = (x for x in code.co_consts if isinstance(x, CodeType))
+    return any(x in code.co_names for x in READS_ARGUMENTS) or any(map(_reads_arguments, inner))
+
+
+def _as_text(value: Any) -> str:
+    return _ADDRESS.sub("", repr(value))

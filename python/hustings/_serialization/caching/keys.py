@@ -1,0 +1,192 @@
+"""Computes the keys of cached calls."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import pickle
+import re
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from types import CodeType, FunctionType
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ...errors import NotSerializableError
+from .. import initializers
+from ..capture.digest import hash_of
+from ..capture.watch import ABSENT
+from ..names import is_named, unwrap
+from ..state.bytecode import Path, name_of
+from ..state.source import Source, source_of
+from ..state.suspects import MAX_WATCHED, Watched
+from ..state.values import Summary, look_up
+from . import loaded
+from .contents import READS_ARGUMENTS, SCALARS, Code, content_digest
+
+if TYPE_CHECKING:
+    from ..capture.script import FunctionSnapshot
+
+_READS = re.compile(rb"open|read|load|genfromtxt|dotenv")
+"""Modules without these words load no file, and are not parsed."""
+_REMEDY = (
+    "make it inside the task or in a function with @hs.per_runner, or name the code yourself, as "
+    'in cache="v1"'
+)
+
+
+class Modules(NamedTuple):
+    """The modules of the project."""
+
+    digest: bytes
+    listed: bytes
+    """For runners; see ``loaded``."""
+
+    @classmethod
+    def of(cls, sources: Mapping[str, bytes], initializer: bytes, *, is_complete: bool) -> Modules:
+        """Describe these modules, given by name, with the digest of the initializer."""
+        named = sorted(sources.items())
+        parts = [part for name, source in named for part in (name.encode(), source)]
+        if any(word.encode() in source for _, source in named for word in READS_ARGUMENTS):
+            parts.append(ascii(sys.argv[1:]).encode())
+        reading = (name for name, text in named if name in sys.modules and _READS.search(text))
+        parts += [x for name in reading for x in _loaded_values(source_of(name), name)]
+        entries = b"".join(loaded.entry_of(name, source) for name, source in named)
+        kind = loaded.COMPLETE if is_complete else loaded.PARTIAL
+        digest = hash_of("modules", [initializer, *parts])
+        return cls(digest, kind + digest + entries)
+
+
+@functools.lru_cache(maxsize=MAX_WATCHED)
+def _loaded_values(source: Source, module: str) -> list[bytes]:
+    """Digest what an import has read from files. It counts like the source, since it may have gone
+    anywhere, such as into a default argument."""
+    return [
+        ascii(Summary(look_up((module, x))).digest).encode() for x in source.loaded_from_files()
+    ]
+
+
+def keyed(what: str, value: Any, code: Code) -> bytes:
+    """Return the digest of a part of a call. Raises ``NotSerializableError``."""
+    try:
+        return content_digest(value, code)
+    except Exception as error:
+        raise NotSerializableError(
+            f"cache: {what} cannot be part of a key: {type(error).__name__}: {error}; {_REMEDY}"
+        ) from error
+
+
+def of_module_state(
+    changed: Iterable[Watched], written: Iterable[Path], defaults: Iterable[str]
+) -> bytes:
+    """Return the digest of globals of modules, which a runner may have from the script's import."""
+    parts = [_first_digest(source_of(name_of(place[0])), place) for place in written]
+    for watched in changed:
+        parts.append(ascii((watched.place, watched.digest)).encode())
+        # Its summary is all there is of a value that cannot be pickled.
+        with suppress(Exception):
+            parts.append(content_digest(look_up(watched.place), Code.WHOLE))
+    return hash_of("state", [*parts, *map(str.encode, defaults)])
+
+
+@functools.lru_cache(maxsize=MAX_WATCHED)
+def _first_digest(_source: Source, place: Path) -> bytes:
+    """Digest a global that tasks write, once for each import of its module. Later values come from
+    calls in this process, which no runner begins with."""
+    try:
+        return content_digest(look_up(place), Code.WHOLE)
+    except Exception:
+        return ascii(Summary(look_up(place)).digest).encode()
+
+
+class CallKeys:
+    """Digests the calls of one callable, with the globals of the script that they use."""
+
+    def __init__(self, fn: Callable[..., Any] | None, version: str | None) -> None:
+        """``version`` is the user's name for the code."""
+        self._fn, self._version = fn, version
+        self._is_fixed = fn is None or (isinstance(fn, (FunctionType, type)) and is_named(fn))
+        self._sent: tuple[object, bytes] = self, b""
+        """The identity of the last snapshot, and the digest of what it determines."""
+
+    def of(
+        self,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        snapshot: FunctionSnapshot | None,
+        known: dict[Any, tuple[Any, bytes]] | None,
+    ) -> bytes:
+        """Return the digest of a call. ``known`` keeps digests between calls, for as long as the
+        script cannot change anything."""
+        if self._version is not None:
+            code, snapshot = Code.NAMED, None
+        elif snapshot is None or not snapshot.watch.values:
+            # Whether a call without globals has a snapshot depends on what its process did before.
+            code, snapshot = Code.WHOLE, None
+        else:
+            code = Code.SENT
+        identity, sent = snapshot and snapshot.identity, self._sent
+        if sent[0] is not identity:
+            sent = self._sent = identity, self._of_code(snapshot)
+        made = hashlib.blake2b(sent[1], digest_size=16)
+        if code is Code.WHOLE or not self._is_fixed:
+            made.update(_part("the function", self._fn, code, known, -1))
+        if kwargs:
+            made.update(ascii(list(kwargs)).encode())
+            args = *args, *map(_without_executor, kwargs.items())
+        places: dict[int, int] = {}
+        for at, value in enumerate(args):
+            if type(value) in SCALARS and sys.getsizeof(value) < 1024:
+                made.update(pickle.dumps(value, 3))
+            else:
+                made.update(_part(f"argument {at + 1}", value, code, known, at))
+                # A task can tell one list in two places from two equal lists.
+                if isinstance(value, (list, dict, set)):
+                    made.update(b"%d" % places.setdefault(id(value), at))
+        return made.digest()
+
+    def code(self) -> bytes:
+        """Return the digest of the code and the globals of the last call, without what its callable
+        holds."""
+        inner = unwrap(self._fn.func if isinstance(self._fn, functools.partial) else self._fn)
+        own = getattr(inner, "__code__", None)
+        return self._sent[1] + content_digest(own if type(own) is CodeType else None, Code.NAMED)
+
+    def _of_code(self, snapshot: FunctionSnapshot | None) -> bytes:
+        fn = self._fn if self._is_fixed else None
+        if self._version is not None:
+            return keyed("the function", (self._version, fn), Code.NAMED)
+        # The function's own code counts also if it is in an installed package.
+        own = keyed("the function", (fn, getattr(fn, "__code__", None)), Code.NAMED)
+        return own if snapshot is None else own + _of_globals(snapshot)
+
+
+def _without_executor(argument: tuple[str, Any]) -> Any:
+    name, value = argument
+    return value[1:] if name == initializers.ARGUMENT else value
+
+
+def _part(
+    what: str, value: Any, code: Code, known: dict[Any, tuple[Any, bytes]] | None, at: int
+) -> bytes:
+    if known is None:
+        return keyed(what, value, code)
+    if (last := known.get((at, code))) is None or last[0] is not value:
+        last = known[at, code] = value, keyed(what, value, code)
+    return last[1]
+
+
+def _of_globals(snapshot: FunctionSnapshot) -> bytes:
+    if snapshot.cache_digest is None:
+        held = sorted((name, x) for name, x in snapshot.watch.values.items() if x is not ABSENT)
+        try:
+            snapshot.cache_digest = keyed("a global", held, Code.WHOLE)
+        except NotSerializableError:
+            _name_culprit(held)
+            raise
+    return snapshot.cache_digest
+
+
+def _name_culprit(held: Iterable[tuple[str, Any]]) -> None:
+    for name, value in held:
+        keyed(f"the global {name!r}", value, Code.SENT)

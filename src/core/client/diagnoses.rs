@@ -1,0 +1,61 @@
+//! Turns the leader's diagnoses into warnings and errors, where the program is affected.
+
+use super::{Effect, Future, Session, Settled};
+use crate::error::Error;
+use crate::ids::TaskId;
+use crate::proto::{Diagnosis, DiagnosisKind};
+use std::collections::VecDeque;
+
+/// Futures at each end of the table that are examined to see whether the program waits.
+const EXAMINED: usize = 1_024;
+/// Warnings that are remembered, so that each is given once.
+const REMEMBERED: usize = 256;
+
+/// The last warnings about stalled tasks.
+#[derive(Default)]
+pub(super) struct Warnings(VecDeque<(TaskId, String)>);
+
+impl<F: Future> Session<F> {
+    /// True if the program waits for an unfinished task.
+    pub fn is_waiting(&self) -> bool {
+        self.table.ends(EXAMINED).any(|entry| entry.future.is_awaited())
+    }
+
+    pub(super) fn on_diagnosis(&mut self, diagnosis: Diagnosis) {
+        let Some(task) = TaskId::from_bytes(&diagnosis.task_id) else { return };
+        let is_awaited = self.table.with_joined(task).any(|entry| entry.future.is_awaited());
+        match (diagnosis.kind(), diagnosis.text) {
+            (DiagnosisKind::OtherCall, text) => {
+                let future = self.future(task).cloned();
+                self.output.extend(future.map(|future| Effect::Warn(Some(future), text)));
+            }
+            (DiagnosisKind::Deadlock, problem) if is_awaited => {
+                let error = Settled::Failed(Error::Deadlock { problem });
+                for entry in self.finish(task) {
+                    self.output.push_back(Effect::Settle(entry.future, error.clone()));
+                }
+            }
+            (DiagnosisKind::Stalled, text) if is_awaited || self.is_waiting() => {
+                self.warn_once(task, text)
+            }
+            (DiagnosisKind::CacheFull, text) => self.output.push_back(Effect::Warn(None, text)),
+            _ => {}
+        }
+    }
+
+    fn warn_once(&mut self, task: TaskId, text: String) {
+        let Session { table, warnings: Warnings(given), output, .. } = self;
+        given.retain(|(earlier, _)| table.with_joined(*earlier).next().is_some());
+        let is_known = table.with_joined(task).next().is_some();
+        if !is_known
+            || given.len() >= REMEMBERED
+            || given.iter().any(|(earlier, _)| *earlier == task)
+        {
+            return;
+        }
+        if given.iter().all(|(_, earlier)| *earlier != text) {
+            output.push_back(Effect::Warn(None, text.clone()));
+        }
+        given.push_back((task, text));
+    }
+}

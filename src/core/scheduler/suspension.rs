@@ -1,0 +1,69 @@
+//! Explains what a suspended task waits for.
+
+use super::explanation::{Explanation, Fact, seconds};
+use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
+use crate::state::journal::entry::{EntryState, NEVER_MS};
+
+/// Signals or children that are named.
+const MAX_NAMED: usize = 5;
+/// Runners name the entry of a step so while it waits for its next attempt, and add its last error.
+const RETRY: &str = "retry ";
+
+/// `None` unless the task is suspended or paused. `log_ms` is the time of the log's clock.
+pub fn suspension(state: &ClusterState, live: &ActiveTask, log_ms: u64) -> Option<Explanation> {
+    let journal = state.journal_of(&live.spec)?;
+    let explained = |kind, sentence, facts| {
+        Some(Explanation { kind, sentence, facts, ..Explanation::default() })
+    };
+    if let Some(difference) = journal.difference() {
+        return explained(
+            "paused",
+            paused_sentence(difference),
+            vec![("difference", Fact::Text(difference.to_owned()))],
+        );
+    }
+    let left = (live.ready_ms != NEVER_MS).then(|| seconds(live.ready_ms.saturating_sub(log_ms)));
+    let mut facts: Vec<_> = left.map(|left| ("left_s", Fact::Number(left))).into_iter().collect();
+    let until = left.map_or_else(String::new, |left| format!(", at most for another {left:.1} s"));
+    if live.ready_ms <= log_ms || live.holder.is_some() {
+        return None;
+    }
+    if !live.is_suspended {
+        journal.workflow().filter(|_| live.spec.is_cleanup() && live.attempt == 0)?;
+        return explained(
+            "delayed",
+            format!("it waits until the running step has finished{until}"),
+            facts,
+        );
+    }
+    let waits = || journal.open().filter(|open| matches!(open.state, EntryState::Waiting { .. }));
+    if let Some(first) = waits().next() {
+        facts.push(("signal", Fact::Text(first.name.clone())));
+        let names = listed(waits().map(|wait| format!("{:?}", wait.name)));
+        return explained("waiting", format!("it waits for the signal {names}{until}"), facts);
+    }
+    let children = journal
+        .open()
+        .filter_map(|open| Some(format!("{} ({})", journal.child(open.key)?, open.name)));
+    let (children, left) = (listed(children), left.unwrap_or_default());
+    if !children.is_empty() {
+        return explained("waiting", format!("it waits for its child {children}{until}"), facts);
+    }
+    match journal.open().find(|open| open.name.starts_with(RETRY)) {
+        Some(step) => {
+            explained("delayed", format!("it waits another {left:.1} s for {}", step.name), facts)
+        }
+        None => explained("sleeping", format!("it sleeps for another {left:.1} s"), facts),
+    }
+}
+
+pub(super) fn paused_sentence(difference: &str) -> String {
+    format!("it is paused until a node has code that fits its journal: {difference}")
+}
+
+fn listed(mut names: impl Iterator<Item = String>) -> String {
+    let mut shown: Vec<_> = names.by_ref().take(MAX_NAMED).collect();
+    shown.extend(names.next().map(|_| "others".to_owned()));
+    shown.join(" or ")
+}

@@ -1,0 +1,134 @@
+//! Cached calls. Each is a task of its own, so ids, inputs, journals and cancellation keep their rules.
+//!
+//! Once a task has all its inputs, it ends with the stored result of its key, or waits for a task that computes that
+//! result, or computes it itself. A task that waited computes it if the other one was cancelled or lost.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use table::{CacheEntry, CacheTable};
+
+use super::ClusterState;
+use super::active::ActiveTask;
+use super::history::{Step, StepKind};
+use crate::ids::{NodeId, TaskId};
+use crate::task::{Input, Marks, Outcome, TaskSpec};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Equal tasks that are examined to find one to wait for.
+const MAX_EXAMINED: usize = 16;
+
+/// The key of a cached call with the inputs that it has so far; `None` for other tasks.
+pub fn key_of(spec: &TaskSpec) -> Option<u128> {
+    let call = spec.cache.as_ref().filter(|_| !spec.is_cleanup())?;
+    let add = |key: u128, part: &[u8]| {
+        let both = [key.to_le_bytes(), xxhash_rust::xxh3::xxh3_128(part).to_le_bytes()];
+        xxhash_rust::xxh3::xxh3_128(both.as_flattened())
+    };
+    let named = add(add(call.digest, spec.function.name.as_bytes()), &[spec.codec as u8]);
+    let values = spec.inputs.iter().filter_map(|input| input.value.as_ref());
+    Some(values.fold(named, |key, value| {
+        // The first half of an id may be random; the second always follows from the content.
+        let content = value.blob.as_ref().map_or(&value.body[..], |blob| &blob.id.0[16..]);
+        add(add(key, &[value.codec as u8]), content)
+    }))
+}
+
+impl ClusterState {
+    /// Called when a task has all its inputs. Returns its stored outcome. Without one, the task may be blocked again.
+    pub(super) fn consult_cache(&mut self, task: TaskId) -> Option<Outcome> {
+        let live = self.live.get(&task)?;
+        let key = key_of(&live.spec)?;
+        if let Some(value) = self.cache.hit(key, self.clock_ms, &self.blobs) {
+            self.note_cached(task);
+            return Some(Outcome::Value(value));
+        }
+        // A task with other needs may never find a node, and a user who has corrected them must not wait for it.
+        let is_as_soon = |other: &ActiveTask| {
+            other.spec.needs == live.spec.needs
+                && other.spec.timing.delay_ms <= live.spec.timing.delay_ms
+        };
+        let equal = self.cache.computing.range((key, TaskId(0))..).take(MAX_EXAMINED);
+        let equal = equal.take_while(|((other, _), ())| *other == key).map(|((_, id), ())| *id);
+        let first = { equal }.find(|id| self.live.get(id).is_some_and(|other| is_as_soon(other)));
+        match first {
+            Some(first) => {
+                self.change_inputs(task, |inputs| inputs.push(Input::of(first)));
+                self.awaited_by.entry(first).or_default().insert(task);
+            }
+            None => self.cache.computing.insert((key, task), ()),
+        }
+        None
+    }
+
+    /// Stores the result of a task that has computed one.
+    pub(super) fn leave_cache(&mut self, spec: &TaskSpec, outcome: &Outcome) {
+        let Some(key) = key_of(spec) else { return };
+        if self.cache.computing.remove(&(key, spec.id)).is_some()
+            && let (Outcome::Value(value), Some(rules)) = (outcome, &self.rules)
+            && value.marks == Marks::NONE
+        {
+            let (function, now_ms) = (spec.function.name.as_str().into(), self.clock_ms);
+            let entry =
+                CacheEntry { function, value: value.clone(), stored_ms: now_ms, used_ms: now_ms };
+            self.cache.store(key, entry, rules, &mut self.blobs);
+        }
+    }
+
+    /// Ends the wait of the tasks with the same key as `spec`, which has finished. Those that end with it are added to
+    /// `ending`; the others are returned.
+    pub(super) fn release_equal_calls(
+        &mut self,
+        spec: &TaskSpec,
+        outcome: &Outcome,
+        ending: &mut VecDeque<(TaskId, Outcome)>,
+    ) -> Vec<TaskId> {
+        let Some(key) = key_of(spec) else { return Vec::new() };
+        let is_equal = |live: &&Arc<ActiveTask>| {
+            live.spec.inputs.last() == Some(&Input::of(spec.id))
+                && live.waits_for().count() == 1
+                && key_of(&live.spec) == Some(key)
+        };
+        // With more time or more attempts a call may end otherwise.
+        let shares = |other: &TaskSpec| match outcome {
+            Outcome::Value(value) if value.marks == Marks::NONE => true,
+            Outcome::Value(_) | Outcome::Failure(_) | Outcome::TimedOut(_) => {
+                (other.timeout_ms, other.retries, other.memory)
+                    == (spec.timeout_ms, spec.retries, spec.memory)
+            }
+            _ => false,
+        };
+        let equal =
+            self.dependents(spec.id).filter_map(|task| self.live.get(&task)).filter(is_equal);
+        let equal: Vec<_> = equal.map(|live| (live.spec.id, shares(&live.spec))).collect();
+        let mut released = Vec::new();
+        // The newest computes next. Otherwise, cancelling all in their order would move the rest each time.
+        for (task, shares) in equal.into_iter().rev() {
+            self.change_inputs(task, |inputs| drop(inputs.pop()));
+            self.awaited_by.entry(spec.id).or_default().remove(&task);
+            if shares {
+                self.note_cached(task);
+                ending.push_back((task, outcome.clone()));
+            } else {
+                released.push(task);
+            }
+        }
+        released
+    }
+
+    fn change_inputs(&mut self, task: TaskId, change: impl FnOnce(&mut Vec<Input>)) {
+        let Some(live) = self.live.get_mut(&task) else { return };
+        self.live_bytes -= live.bytes();
+        change(&mut Arc::make_mut(&mut live.spec).inputs);
+        self.live_bytes += live.bytes();
+    }
+
+    fn note_cached(&mut self, task: TaskId) {
+        if let Some(live) = self.live.get_mut(&task) {
+            let (at_ms, kind) = (self.clock_ms, StepKind::Cached);
+            live.story.note(Step { at_ms, node: NodeId(0), attempt: 0, kind });
+        }
+    }
+}

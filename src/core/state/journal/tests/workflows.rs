@@ -1,0 +1,194 @@
+//! The journals of workflows.
+
+use super::*;
+use crate::registry::OwnOptions;
+use crate::state::journal::cleanup::cleanup_id;
+use crate::state::journal::workflow_change::WorkflowChange;
+
+const WAITING: EntryState = EntryState::Waiting { until_ms: NEVER_MS };
+
+fn begun(mut log: Log) -> Log {
+    log.say(Command::Raise { level: Feature::Workflows.level() });
+    log.change(WorkflowChange {
+        begin: Some(OwnOptions { retries: 3, ..Default::default() }),
+        ..Default::default()
+    });
+    log
+}
+
+fn workflow() -> Log {
+    begun(running(0, 1 << 20))
+}
+
+fn recording(key: Key, name: &str, state: EntryState) -> WorkflowChange {
+    WorkflowChange { entries: vec![Entry::new(key, name, state)], ..Default::default() }
+}
+
+fn awaiting(keys: &[Key]) -> WorkflowChange {
+    WorkflowChange { awaited: keys.to_vec(), ..Default::default() }
+}
+
+impl Log {
+    fn change_as(&mut self, token: FencingToken, change: WorkflowChange) {
+        let seen = self.state.journals().get(TASK).map_or(0, Journal::next_order);
+        self.say(Command::journal(
+            TASK,
+            JournalChange::Workflow(token, WorkflowChange { seen, ..change }),
+        ));
+    }
+
+    fn change(&mut self, change: WorkflowChange) {
+        self.change_as(self.token(1), change);
+    }
+
+    fn send(&mut self, id: u128, name: &'static str) {
+        self.say(Command::journal(
+            TASK,
+            JournalChange::Signal(Signal::new(Key(id), name, payload(name))),
+        ));
+    }
+
+    fn suspend_with(&mut self, change: WorkflowChange) {
+        self.change(change);
+        self.end(
+            TASK,
+            Report::Failure(Failure {
+                retry: Retry::Suspended,
+                ..Failure::final_error("", String::new())
+            }),
+        );
+    }
+
+    fn is_ready(&self, task: TaskId) -> bool {
+        self.state.live()[&task].ready_ms <= self.state.clock_ms()
+    }
+}
+
+#[test]
+fn a_run_keeps_the_rules_that_it_began_with() {
+    let log = workflow();
+    let spec = &log.state.live()[&TASK].spec;
+    assert_eq!((spec.workflow, spec.retries), (true, 3));
+    let mut task = running(0, 1 << 20);
+    task.store(0, returned("1"));
+    assert!(!begun(task).state.live()[&TASK].spec.workflow);
+}
+
+#[test]
+fn a_change_that_is_sent_again_counts_once() {
+    let mut log = workflow();
+    let start = JournalChange::Workflow(log.token(1), recording(key(0), "f", EntryState::Running));
+    log.say(Command::journal(TASK, start.clone()));
+    log.change(recording(key(0), "f", EntryState::Elapsed));
+    log.say(Command::journal(TASK, start));
+    assert_eq!(log.states(), [EntryState::Elapsed]);
+}
+
+#[test]
+fn a_signal_wins_only_if_it_came_before_the_timeout_however_late_the_replay_is() {
+    for (after_ms, expected) in
+        [(1_000, EntryState::Signalled(payload("a"))), (1_001, EntryState::Elapsed)]
+    {
+        let mut log = workflow();
+        log.change(recording(key(0), "a", EntryState::Waiting { until_ms: log.now_ms + 1_000 }));
+        log.now_ms += after_ms;
+        log.send(1, "a");
+        log.now_ms += DAY_MS;
+        log.change(awaiting(&[key(0)]));
+        assert_eq!(log.states(), [expected]);
+    }
+}
+
+#[test]
+fn signals_end_one_wait_at_a_time_and_none_overtakes_during_a_step() {
+    let mut log = workflow();
+    log.change(recording(key(0), "checkout", WAITING));
+    log.change(recording(key(1), "add", WAITING));
+    (1..).zip(["add", "add", "checkout"]).for_each(|(id, name)| log.send(id, name));
+    log.change(awaiting(&[key(0), key(1)]));
+    log.change(WorkflowChange { is_busy: true, ..awaiting(&[key(0)]) });
+    assert_eq!(log.states(), [WAITING, EntryState::Signalled(payload("add"))]);
+    log.change(awaiting(&[key(0)]));
+    assert_eq!(log.states()[0], EntryState::Signalled(payload("checkout")));
+}
+
+#[test]
+fn only_what_it_waits_for_wakes_a_workflow() {
+    let mut log = workflow();
+    log.change(recording(key(0), "given up", WAITING));
+    log.change(recording(Key(CHILD.0), "child", EntryState::Child));
+    log.submit_child().unwrap();
+    log.suspend_with(awaiting(&[Key(CHILD.0)]));
+    log.send(1, "given up");
+    assert!(!log.is_ready(TASK));
+    log.end(CHILD, value("1"));
+    assert!(log.is_ready(TASK));
+}
+
+#[test]
+fn a_paused_workflow_takes_signals_and_is_tried_when_a_node_joins() {
+    let mut log = workflow();
+    log.suspend_with(WorkflowChange { difference: "other code".into(), ..Default::default() });
+    log.send(1, "a");
+    assert!(!log.is_ready(TASK) && log.state.paused_workflows().count() == 1);
+    log.say(Command::Admit(log.state.members()[&B].clone()));
+    assert!(log.is_ready(TASK));
+    log.assign(TASK);
+    log.change(WorkflowChange { awaited: vec![key(0)], ..recording(key(0), "a", WAITING) });
+    assert_eq!(log.states(), [EntryState::Signalled(payload("a"))]);
+    assert_eq!(log.state.paused_workflows().count(), 0);
+}
+
+#[test]
+fn a_cleanup_waits_until_the_running_step_or_its_process_or_the_grace_has_ended() {
+    let check = |then: fn(&mut Log, FencingToken), expected: EntryState| {
+        let mut log = workflow();
+        let token = log.token(1);
+        log.change(recording(key(0), "f", EntryState::Running));
+        log.say(Command::Cancel { task: TASK });
+        log.change_as(token, recording(key(1), "g", EntryState::Running));
+        assert!(!log.is_ready(cleanup_id(TASK)));
+        then(&mut log, token);
+        log.assign(cleanup_id(TASK));
+        assert!(log.is_ready(cleanup_id(TASK)));
+        log.change_as(token, recording(key(0), "f", returned("too late")));
+        assert_eq!(log.states(), [expected]);
+    };
+    check(|log, token| log.change_as(token, recording(key(0), "f", returned("1"))), returned("1"));
+    check(|log, token| drop(log.complete(1, token, A, Report::Stopped)), EntryState::Running);
+    check(
+        |log, _| {
+            let member = log.state.members()[&A].clone();
+            log.say(Command::Remove { node: A });
+            log.say(Command::Admit(member));
+        },
+        EntryState::Running,
+    );
+    check(|log, _| log.now_ms += 600_000, EntryState::Sleeping { until_ms: 0 });
+}
+
+#[test]
+fn the_next_round_gets_the_signals_that_are_left_and_later_ones_once() {
+    let mut log = workflow();
+    log.send(1, "a");
+    log.submit_child().unwrap();
+    log.end(TASK, value("1"));
+    log.send(1, "a");
+    log.send(2, "b");
+    let signals = &log.state.journals().get(CHILD).unwrap().signals;
+    assert_eq!(signals.iter().map(|signal| &*signal.name).collect::<Vec<_>>(), ["a", "b"]);
+    log.end(CHILD, value("1"));
+    assert!(log.state.journals().is_empty());
+}
+
+#[test]
+fn an_unread_signal_is_given_back_once() {
+    let mut log = workflow();
+    log.send(1, "a");
+    for number in 0..3 {
+        let (awaited, unread) = (vec![key(number)], vec![key(0)]);
+        log.change(WorkflowChange { awaited, unread, ..recording(key(number), "a", WAITING) });
+    }
+    let taken = EntryState::Signalled(payload("a"));
+    assert_eq!(log.states(), [taken.clone(), taken, WAITING]);
+}

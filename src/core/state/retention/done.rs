@@ -1,0 +1,171 @@
+//! The record of a finished task.
+
+use super::OWN_TIME;
+use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
+use crate::messages::Finished;
+use crate::proto as pb;
+use crate::state::history::TaskHistory;
+use crate::state::messages::{Keep, ids_from_proto, ids_to_proto, session_id};
+use crate::task::{Outcome, id_bytes};
+use crate::values::table::Use;
+use std::sync::Arc;
+
+/// How a task ended, without its outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    Succeeded,
+    Failed,
+    Cancelled,
+}
+
+impl End {
+    pub fn of(outcome: &Outcome) -> Self {
+        match outcome {
+            Outcome::Value(_) => End::Succeeded,
+            Outcome::Cancelled => End::Cancelled,
+            _ => End::Failed,
+        }
+    }
+
+    pub(in crate::state) fn to_proto(self) -> i32 {
+        let end = match self {
+            End::Succeeded => pb::End::Succeeded,
+            End::Failed => pb::End::Failed,
+            End::Cancelled => pb::End::Cancelled,
+        };
+        end as i32
+    }
+
+    pub(in crate::state) fn from_proto(number: i32) -> Option<Self> {
+        let all = [End::Succeeded, End::Failed, End::Cancelled];
+        all.into_iter().find(|end| end.to_proto() == number)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Done {
+    pub finished: Arc<Finished>,
+    /// Shared with neighbouring outcomes of the same function.
+    pub function: Arc<str>,
+    /// The client session that submitted the task.
+    pub session: SessionId,
+    /// The attempt that was live at the end; 0: the task was queued.
+    pub token: FencingToken,
+    /// Number of that attempt, from 1; the last one if the task was queued.
+    pub attempt: u32,
+    /// The last attempt whose report was applied. The same report may arrive again.
+    pub reported: FencingToken,
+    /// By the clock of the log.
+    pub finished_ms: u64,
+    /// What happened before the outcome.
+    pub story: TaskHistory,
+    pub(super) joined: Box<[TaskId]>,
+    pub(super) fingerprint: u64,
+    pub(super) acknowledged: bool,
+    pub(super) undelivered: bool,
+    /// How long the outcome is kept, even if it was received; 0: as the rules say.
+    pub(super) keep_ms: u64,
+    /// See [`super::reservations`].
+    pub(super) is_reserved: bool,
+    /// Its usual time is over, and only the reservation keeps it.
+    pub(super) is_extended: bool,
+    /// Its client cannot use its large result any more.
+    pub(super) is_dropped: bool,
+    pub(in crate::state) code_version: u32,
+}
+
+/// How much a large result is needed; the least comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    Dropped,
+    Extended,
+    Read,
+    Unread,
+}
+
+impl Done {
+    /// Sort key for forgetting. Outcomes without `keep_ms` come first, by the time of the outcome. The others follow,
+    /// by the end of their own time.
+    pub(super) fn place(&self) -> u64 {
+        match self.keep_ms {
+            0 => self.finished_ms,
+            keep_ms => OWN_TIME + self.finished_ms.saturating_add(keep_ms),
+        }
+    }
+
+    /// Sort key for evicting large results.
+    pub(super) fn large_place(&self) -> (Need, u64, TaskId) {
+        let need = match self {
+            Done { is_dropped: true, .. } => Need::Dropped,
+            Done { is_extended: true, .. } => Need::Extended,
+            Done { acknowledged: true, .. } => Need::Read,
+            Done { .. } => Need::Unread,
+        };
+        (need, self.place(), self.finished.task)
+    }
+
+    /// The large result, if there is one, and the kind of this reference to it.
+    pub(in crate::state) fn blob(&self) -> Option<(BlobRef, Use)> {
+        let Outcome::Value(value) = &self.finished.outcome else { return None };
+        let kind = match (self.undelivered, self.acknowledged || self.is_extended) {
+            (true, _) => Use::Transit,
+            (false, false) => Use::Unread,
+            (false, true) => Use::Spare,
+        };
+        Some((value.blob?, kind))
+    }
+
+    /// Bytes besides the outcome.
+    pub(in crate::state) fn story_bytes(&self) -> u64 {
+        (self.story.steps.len() * 32 + self.joined.len() * 16 + 128) as u64
+    }
+
+    pub(in crate::state) fn to_proto(&self) -> pb::FinishedTask {
+        pb::FinishedTask {
+            outcome: Some(self.finished.to_proto()),
+            function_name: self.function.to_string(),
+            session_id: id_bytes(self.session.to_bytes()),
+            token: self.token.0,
+            attempt: self.attempt,
+            reported: self.reported.0,
+            finished_ms: self.finished_ms,
+            history: Some(self.story.to_proto()),
+            joined: ids_to_proto(&self.joined),
+            fingerprint: self.fingerprint,
+            acknowledged: self.acknowledged,
+            undelivered: self.undelivered,
+            keep_ms: self.keep_ms,
+            is_reserved: self.is_reserved,
+            is_extended: self.is_extended,
+            is_dropped: self.is_dropped,
+            code_version: self.code_version,
+        }
+    }
+
+    pub(in crate::state) fn from_proto(
+        task: pb::FinishedTask,
+        keep: Keep<'_>,
+    ) -> Result<Self, String> {
+        Ok(Done {
+            finished: Arc::new(
+                Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?.kept(keep),
+            ),
+            function: task.function_name.into(),
+            session: session_id(&task.session_id)?,
+            token: FencingToken(task.token),
+            attempt: task.attempt,
+            reported: FencingToken(task.reported),
+            finished_ms: task.finished_ms,
+            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
+            joined: ids_from_proto(&task.joined)?.into(),
+            fingerprint: task.fingerprint,
+            acknowledged: task.acknowledged,
+            undelivered: task.undelivered,
+            keep_ms: task.keep_ms,
+            is_reserved: task.is_reserved,
+            is_extended: task.is_extended,
+            is_dropped: task.is_dropped,
+            code_version: task.code_version,
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! The requests of a workflow to its journal, for Python.
+
+use super::client::Home;
+use super::journal::{self, JournalEntry, Written};
+use bytes::Bytes;
+use hustings_core::ids::TaskId;
+use hustings_core::messages::Progress;
+use hustings_core::proto as pb;
+use hustings_core::task::id_bytes;
+use pyo3::prelude::*;
+use std::sync::Arc;
+
+/// `retries`, `backoff_ms`, `max_backoff_ms`, `retry_on` and `no_retry_on`.
+type Retries = (u32, u64, u64, Vec<String>, Vec<String>);
+/// The fields of `WorkflowStatus` in `proto/`.
+type Status = (Bytes, u32, u64, Retries, bool, u64);
+pub(super) type Answer = (&'static str, Vec<JournalEntry>, Option<Status>);
+
+/// The fields of `WorkflowChange` in `proto/`, and `suspends` of its request.
+#[derive(FromPyObject)]
+pub(super) struct Change<'py> {
+    begin: Option<Retries>,
+    seen: u32,
+    /// Each with the description of its call.
+    entries: Vec<(Written<'py>, Bytes)>,
+    awaited: Bytes,
+    is_busy: bool,
+    before_cancel: bool,
+    progress: Option<(f64, f64, String)>,
+    difference: String,
+    repeated: Bytes,
+    has_compensated: bool,
+    unread: Bytes,
+    joined: Bytes,
+    suspends: bool,
+}
+
+pub(super) fn ask(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    (task, token): (TaskId, u64),
+    change: Change<'_>,
+) -> PyResult<Answer> {
+    let (mut entries, mut upload) = (Vec::new(), None);
+    for (written, call) in change.entries {
+        let (entry, large) = journal::to_proto(py, home, written)?;
+        entries.push(pb::StepResult { call, ..entry });
+        upload = upload.or(large);
+    }
+    let workflow = Some(pb::WorkflowChange {
+        begin: change.begin.map(|(retries, backoff_ms, max_backoff_ms, retry_on, no_retry_on)| {
+            pb::Registered {
+                retries,
+                backoff_ms,
+                max_backoff_ms,
+                retry_on,
+                no_retry_on,
+                ..Default::default()
+            }
+        }),
+        seen: change.seen,
+        entries,
+        awaited: change.awaited,
+        is_busy: change.is_busy,
+        before_cancel: change.before_cancel,
+        progress: change
+            .progress
+            .map(|(done, total, note)| Progress { done, total, note }.into_proto()),
+        difference: change.difference,
+        repeated: change.repeated,
+        has_compensated: change.has_compensated,
+        unread: change.unread,
+        joined: change.joined,
+    });
+    let (task_id, suspends) = (id_bytes(task.to_bytes()), change.suspends);
+    let request = pb::StepsRequest { task_id, token, workflow, suspends, ..Default::default() };
+    let (standing, entries, last) = journal::send(py, home, task, request, upload.as_ref())?;
+    let status = last.workflow.map(|status| {
+        let own = status.retries.unwrap_or_default();
+        let retries =
+            (own.retries, own.backoff_ms, own.max_backoff_ms, own.retry_on, own.no_retry_on);
+        (
+            status.run,
+            status.next_order,
+            status.now_ms,
+            retries,
+            status.is_sent,
+            status.cleanup_grace_ms,
+        )
+    });
+    Ok((standing, entries, status))
+}
