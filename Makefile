@@ -105,6 +105,7 @@ programs: $(TOOLS)/.installed  ## install the programs that some tests need, fro
 	$(call debian,valgrind,valgrind)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
+	$(call debian,pg_ctlcluster,postgresql)
 	$(PYTHON) -c 'import test.test_concurrent_futures' 2>/dev/null || compgen -G '/usr/lib/$(PYTHON_NAME)/test/test_concurrent_futures*' || \
 	$(call apt_install,lib$(PYTHON_NAME)-testsuite)
 

@@ -35,7 +35,7 @@ app = FastAPI(lifespan=connect)
 
 @app.post("/thumbnails", status_code=202)
 async def begin(request: Request, size: int = 128) -> dict[str, str]:
-    future = request.app.state.cluster.submit(thumbnail, await request.body(), size)
+    future = await request.app.state.cluster.submit_async(thumbnail, await request.body(), size)
     # From here on no crash of this process or of a node loses it.
     await future.accepted_async(timeout=10)
     return {"id": future.task_id}

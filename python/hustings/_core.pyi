@@ -2,7 +2,7 @@
 
 import os
 from asyncio import Future as AsyncioFuture
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from concurrent.futures import Future as StdFuture
 from mmap import mmap
 from types import GenericAlias
@@ -32,9 +32,11 @@ __all__ = [
     "ItemReader",
     "JournalEntry",
     "Node",
+    "NodeLine",
     "PageRequest",
     "PageServer",
     "SharedPart",
+    "SharedRun",
     "TaskList",
     "__version__",
     "_drain",
@@ -50,6 +52,7 @@ __all__ = [
     "certs_tokens",
     "certs_worker_token",
     "check_history",
+    "end_descendants",
     "end_programs",
     "event_fields",
     "find_programs",
@@ -58,6 +61,7 @@ __all__ = [
     "is_in_task",
     "knobs",
     "mentions",
+    "on_shared_wait",
     "read_traceparent",
     "resolve_config",
     "restore",
@@ -234,7 +238,39 @@ def resolve_config(
             contradiction.
     """
 
-def safe_dumps(value: Any, name: str, limit: int) -> bytes:
+@final
+class NodeLine:
+    """The connection of a runner to its node, for its main thread."""
+
+    def __new__(cls) -> NodeLine: ...
+    @staticmethod
+    def while_idle(wait: Callable[[int], None]) -> None:
+        """From now on ``wait(descriptor)`` runs between frames, until that is readable."""
+    def flush(self) -> bool:
+        """Send the queued frames. True: frames wait that the descriptor will not signal."""
+    def beat(self) -> None:
+        """Say that the event loop is not blocked."""
+    def spend(self, must_die: bool) -> None:
+        """Take no more attempts. ``must_die``: the next answers count once this process is dead."""
+
+@final
+class SharedRun:
+    """One call in a shared runner. Its frames leave with the next ``NodeLine.flush``."""
+
+    @property
+    def seq(self) -> int: ...
+    def pause(self, paused: bool) -> None: ...
+    def end(self, answer: tuple[Any, ...]) -> None: ...
+
+def on_shared_wait(begin: Callable[[], Callable[..., None] | None]) -> None:
+    """``begin()`` frees the caller's part of a slot, and returns what takes it again."""
+
+def end_descendants(process: int) -> None:
+    """Kill the programs that a process has started, with all their descendants."""
+
+def safe_dumps(
+    value: Any, name: str, limit: int, describe: Callable[[Any, bool], Any] | None = None
+) -> bytes:
     """``value`` in the codec ``"safe"``, in at most ``limit`` bytes; errors call it ``name``.
 
     Raises:
@@ -242,10 +278,15 @@ def safe_dumps(value: Any, name: str, limit: int) -> bytes:
         PayloadTooLargeError: It is over the limit.
     """
 
-def safe_dumps_call(args: tuple[Any, ...], kwargs: dict[str, Any], limit: int) -> bytes:
+def safe_dumps_call(
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+    limit: int,
+    describe: Callable[[Any, bool], Any] | None = None,
+) -> bytes:
     """The arguments of a call, as ``safe_dumps``."""
 
-def safe_loads(body: bytes | mmap) -> Any:
+def safe_loads(body: bytes | mmap, make: Callable[[Any, Any], Any] | None = None) -> Any:
     """The value in ``body``; executes nothing, whatever that is.
 
     Raises:
@@ -697,6 +738,8 @@ class Client:
         of ``WorkflowStatus``."""
     def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:
         """Sends a signal: its id, its name and its value. False if the task has ended."""
+    def reopen(self, addresses: Sequence[str]) -> Client:
+        """A client with the same options, which connects in the background, also after a fork."""
     def ignore_cancels(self, ignores: bool) -> None:
         """While this is set, no task is cancelled through this client or its futures."""
     def status(self, address: str | None = None, timeout: float = 5.0) -> dict[str, Any]:
@@ -916,6 +959,21 @@ class Future(Generic[_R]):
 
         Raises what the task was refused for, or ``WaitTimeoutError``. Obeys Ctrl-C.
         """
+    def result_async(self, timeout: Duration | None = None) -> Coroutine[Any, Any, _R]:
+        """``result`` for a coroutine. Unlike with ``await future``, a wait that is cancelled or
+        times out leaves the task alone, and the result is decoded in a thread."""
+    def state_async(self) -> Coroutine[Any, Any, str]:
+        """``state``, without blocking the event loop."""
+    def progress_async(self) -> Coroutine[Any, Any, Progress | None]:
+        """``progress``, without blocking the event loop."""
+    def cancel_async(self, kill: bool = False) -> Coroutine[Any, Any, bool]:
+        """``cancel``, without blocking the event loop."""
+    def why_async(self, timeout: Duration = 5.0) -> Coroutine[Any, Any, Explanation]:
+        """``why``, without blocking the event loop."""
+    def history_async(self, timeout: Duration = 5.0) -> Coroutine[Any, Any, list[TaskEvent]]:
+        """``history``, without blocking the event loop."""
+    @property
+    def _is_inline(self) -> bool: ...
     def accepted_async(self, timeout: Duration | None = None) -> AsyncioFuture[bool]:
         """``accepted`` for a coroutine; cancelling it only ends the wait."""
     @property

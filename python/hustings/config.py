@@ -48,6 +48,7 @@ _INTERNAL = (
     "ALLOW_PICKLE",
     "PAYLOAD_LIMIT",
     "STREAM_LIMITS",
+    "BLOCKED_LOOP",
     "NODE_PID",
     "NODE_NAME",
     "TASKS",
@@ -153,6 +154,7 @@ class Limits(_Section):
     events: int | None = None
     node_queue: int | None = None
     waiting_parents: int | None = None
+    blocked_loop_s: float | None = None
     crash_budget: int | None = None
     ready_runners: int | None = None
     max_tasks_per_runner: int | None = None

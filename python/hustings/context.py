@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 
 from ._base.durations import MAX_S, Duration, as_seconds, show
 from ._client.option_types import StepOptions, Unpack
+from ._serialization import typed
 from .errors import NoTaskError, StepError
 from .options import TaskOptions, check_key
 
@@ -152,7 +153,8 @@ class TaskContext:
 
         Before this returns, a majority of the voters has the result. A replay, on whatever node,
         gets that result at once. In a workflow the step is retried, and only its last exception is
-        raised here. Of an ``async def`` function: ``await ctx.step(fetch, url)``.
+        raised here. Of an ``async def`` function: ``await ctx.step(fetch, url)``; in a workflow
+        also of any function that returns an awaitable.
 
         Raises:
             StepError: It was called inside of a step, or the steps of a task are not those of its
@@ -226,20 +228,24 @@ class TaskContext:
         _check_name("ctx.patched", name, "a patch")
         return "began_as_task" not in self._info and self._require_workflow("patched").patched(name)
 
-    def wait_for(self, name: str, timeout: Duration | None = None) -> Any:
+    def wait_for(self, name: str, timeout: Duration | None = None, *, type: Any = None) -> Any:
         """Waits as :meth:`sleep` does until the task has a signal of this name, and returns its
         value; in a coroutine, ``await`` it. Each call takes one signal, the oldest.
 
+        Without pickle, ``type`` says how to build a dataclass, an enum or a model in the value.
+
         Raises:
             WaitTimeoutError: None came within ``timeout``.
+            NotSerializableError: The value does not fit ``type``.
         """
         from ._runner.journal import api
 
         _check_name("ctx.wait_for", name, "a signal")
         ms = None if timeout is None else _milliseconds("timeout", timeout)
+        expected = typed.of_signal(name, type)
         if self._workflow is not None:
-            return self._workflow.wait_for(name, ms)
-        return api.wait_for(self._running, name, ms)
+            return self._workflow.wait_for(name, ms, expected)
+        return api.wait_for(self._running, name, ms, expected)
 
     def progress(self, done: float, total: float | None = 1.0, note: str = "") -> None:
         """Says how far this attempt is; whoever submitted the task sees it as ``future.progress``.

@@ -30,6 +30,8 @@ _OF_ONE_CALL = frozenset({"task_id", "traceparent"})
 """Options that differ with every call."""
 MAX_TIMEOUT_S = MAX_S
 """The longest of all times of a task."""
+MAX_CONCURRENCY = 100_000
+"""The most calls that share a slot."""
 MAX_RETRIES = 1_000_000
 MAX_AFTER = 10_000
 """Tasks that one task may wait for."""
@@ -225,6 +227,10 @@ def _limit_travels(name: str, value: Limit) -> Mapping[str, Any]:
     return {name: dict(zip(names, value.as_numbers(), strict=True))}
 
 
+def _check_concurrency(name: str, value: object) -> object:
+    return None if value is None else _whole(1, 1, MAX_CONCURRENCY).metadata["check"](name, value)
+
+
 def _check_cache(name: str, value: object) -> object:
     text = f'{name}={value!r}: give True, False, or a text that names the code, such as "v2"'
     if not isinstance(value, (bool, str)):
@@ -399,6 +405,8 @@ class TaskOptions:
     """
     workflow: bool = _flag()
     """It follows the rules of workflows. ``@workflow`` sets this."""
+    concurrency: int | None = _option(None, _check_concurrency, _as_it_is)
+    """So many calls of an ``async def`` function share a slot, a runner and its event loop."""
 
     def __post_init__(self) -> None:
         """Checks every field; raises ``ValueError`` or ``TypeError`` naming it."""
@@ -461,9 +469,15 @@ def _keep(options: TaskOptions, given: Mapping[str, Any]) -> None:
     checked = {name: _DECLARED[name][1](name, value) for name, value in given.items()}
     vars(options).update(checked)
     # Tasks are pickled with their options, and earlier releases refuse one that they lack.
-    for name in ("cache", "workflow"):
+    for name in ("cache", "workflow", "concurrency"):
         if not getattr(options, name):
             vars(options).pop(name, None)
+    if options.concurrency:
+        needs = options.resources or {}
+        if options.run_in == "thread" or "gpu" in needs or needs.get("cpu", 1) > 1:
+            raise ConfigError(
+                "concurrency=: calls share one slot of a runner, so leave out run_in, cpu and gpu"
+            )
     if options.workflow and options.idempotent:
         raise ConfigError("idempotent=True: a workflow never runs twice at once; its children may")
 

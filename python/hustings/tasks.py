@@ -31,6 +31,7 @@ from ._base.imports import asyncio
 from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
+from ._serialization import typed
 from ._serialization.names import WORKFLOW_MARK, find, is_one_line, named, reference_of, unwrap
 from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
@@ -142,6 +143,7 @@ class Task(Generic[P, R]):
         self.pace = self._key = self._keyless = None
         self._forget()
         self._check_place()
+        typed.declare(self._name, fn)
 
     def _forget(self) -> None:
         """Forgets what was prepared for calls."""
@@ -199,6 +201,16 @@ class Task(Generic[P, R]):
     def submit(self, *args: Any, **kwargs: Any) -> Future[Any]:
         """Queues a call on the current cluster and returns its future at once."""
         return current_cluster()._submit(self, args, kwargs)
+
+    @overload
+    async def submit_async(
+        self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
+    ) -> Future[T]: ...
+    @overload
+    async def submit_async(self, *args: P.args, **kwargs: P.kwargs) -> Future[R]: ...
+    async def submit_async(self, *args: Any, **kwargs: Any) -> Future[Any]:
+        """Like :meth:`submit`, but never blocks the event loop."""
+        return await current_cluster().submit_async(self, *args, **kwargs)
 
     @overload
     def stream(self: Task[P, Iterator[T]], *args: P.args, **kwargs: P.kwargs) -> Stream[T]: ...
@@ -284,7 +296,30 @@ class Task(Generic[P, R]):
             self._packer = CallPacker(self._travels_as or self._function, self._name)
         return self._packer
 
+    def _is_coroutine(self) -> bool:
+        fn: Any = self._function
+        if isinstance(fn, ChunkCall):
+            return fn.inner._is_coroutine()
+        wrapped = (
+            inspect.unwrap(self._function)
+            if isinstance(fn, (FunctionType, classmethod, staticmethod))
+            else type(fn).__call__
+        )
+        return (
+            inspect.iscoroutinefunction(fn)
+            or inspect.iscoroutinefunction(wrapped)
+            or getattr(fn, "_returns_coroutine", None) is True
+        )
+
+    def _hints(self) -> dict[str, Any]:
+        """The fields of ``TaskSpec`` that describe its function."""
+        return {"is_coroutine": True} if self._is_coroutine() else {}
+
     def _check_place(self) -> None:
+        if self._options.concurrency and not self._is_coroutine():
+            raise TypeError(
+                f"task {self._name!r}: concurrency= needs an `async def` that returns its result"
+            )
         if self._options.workflow and self.yields:
             raise TypeError(
                 f"workflow {self._name!r} yields, which no journal records; return a list"

@@ -68,6 +68,8 @@ def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineClu
 class InlineCluster(BaseCluster):
     """What :func:`inline` makes: the part of ``Cluster`` that takes work, and a clock."""
 
+    _is_inline = True
+
     def __init__(self, *, tasks: Sequence[str] = (), allow_pickle: bool = True) -> None:
         if not isinstance(allow_pickle, bool):
             raise TypeError(f"allow_pickle={allow_pickle!r}: give True or False")

@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::Workflows.level();
+pub const LATEST_LEVEL: u32 = Feature::SharedRunners.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -42,6 +42,8 @@ pub enum Feature {
     Reservations,
     /// Journals with strict rules, and children that are identified by value.
     Workflows,
+    /// Calls that share a slot and a runner.
+    SharedRunners,
 }
 
 impl Feature {
@@ -58,6 +60,7 @@ impl Feature {
             ClockTokens => 8,
             Cache | Reservations => 9,
             Workflows => 10,
+            SharedRunners => 11,
         }
     }
 

@@ -39,6 +39,10 @@ pub struct OwnOptions {
     pub limit: Option<Arc<Limit>>,
     /// Set for a workflow: a task with all options of its declaration.
     pub workflow: Option<Arc<TaskSpec>>,
+    /// See [`TaskSpec::concurrency`].
+    pub concurrency: u32,
+    /// See [`TaskSpec::is_coroutine`].
+    pub is_coroutine: bool,
 }
 
 impl OwnOptions {
@@ -52,13 +56,23 @@ impl OwnOptions {
         .boxed();
         limit.as_ref().map_or(Ok(()), |limit| limit.check())?;
         retry_rules.as_ref().map_or(Ok(()), |rules| rules.check())?;
-        let pb::Registered { retries, timeout_ms, backoff_ms, .. } = declared;
+        let pb::Registered { retries, timeout_ms, backoff_ms, concurrency, is_coroutine, .. } =
+            declared;
         let declaration = |options| {
             let (task_id, codec) = (id_bytes([1; 16]), Codec::Json.to_proto());
             TaskSpec::from_proto(pb::TaskSpec { task_id, codec, ..options }).map(Arc::new)
         };
         let workflow = declared.workflow.map(declaration).transpose().map_err(|(_, why)| why)?;
-        Ok(OwnOptions { retries, timeout_ms, backoff_ms, retry_rules, limit, workflow })
+        Ok(OwnOptions {
+            retries,
+            timeout_ms,
+            backoff_ms,
+            retry_rules,
+            limit,
+            workflow,
+            concurrency,
+            is_coroutine,
+        })
     }
 
     /// The retries of a task, without its other options.
@@ -82,6 +96,8 @@ impl OwnOptions {
             no_retry_on: rules.not_on,
             max_backoff_ms: rules.max_backoff_ms,
             workflow: self.workflow.as_deref().map(TaskSpec::to_proto),
+            concurrency: self.concurrency,
+            is_coroutine: self.is_coroutine,
         }
     }
 
@@ -169,7 +185,8 @@ impl Registry {
         hasher.update(&self.id.to_le_bytes());
         for (name, own) in &own_options {
             hasher.update(name.as_bytes());
-            let numbers = [own.retries.into(), own.timeout_ms, own.backoff_ms];
+            let numbers =
+                [own.retries.into(), own.timeout_ms, own.backoff_ms, own.concurrency.into()];
             numbers.iter().for_each(|number| hasher.update(&number.to_le_bytes()));
             if let Some(rules) = &own.retry_rules {
                 hasher.update(format!("{rules:?}").as_bytes());
@@ -185,8 +202,9 @@ impl Registry {
         Registry { own_options, id, ..self }
     }
 
-    pub fn is_workflow(&self, name: &str) -> bool {
-        self.own_options.get(name).is_some_and(|own| own.workflow.is_some())
+    /// `None` if the function has only default options.
+    pub(crate) fn declared(&self, name: &str) -> Option<&OwnOptions> {
+        self.own_options.get(name)
     }
 
     pub fn own_options(&self, name: &str) -> OwnOptions {

@@ -562,6 +562,7 @@ fn start_pool(
             gpus: me.resources.get("gpu").copied().unwrap_or(0),
             threads,
             waiting_parents: config.limits.waiting_parents,
+            blocked_loop: config.limits.blocked_loop,
             pauses,
         },
         ended,

@@ -39,7 +39,7 @@ use pyo3::types::{PyBytes, PyDict, PySet};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 /// How long `Future.cancel` tries to reach a leader.
@@ -51,8 +51,8 @@ pub(super) struct Home {
     pub allow_pickle: bool,
     /// The cluster, if it belongs to `hustings.testing`.
     pub inline: Option<Arc<Inline>>,
-    /// True while a task that is being suspended leaves its `finally` blocks, which must not cancel its children.
-    ignores_cancels: AtomicBool,
+    /// The number of tasks that are being suspended. Their `finally` blocks must not cancel their children.
+    ignores_cancels: AtomicIsize,
 }
 
 /// Key, function, size, and the times of storing and of the last use.
@@ -64,11 +64,14 @@ impl Home {
         allow_pickle: bool,
         inline: Option<Arc<Inline>>,
     ) -> Arc<Self> {
-        Arc::new(Home { client, allow_pickle, inline, ignores_cancels: AtomicBool::new(false) })
+        Arc::new(Home { client, allow_pickle, inline, ignores_cancels: AtomicIsize::new(0) })
     }
 
-    pub(super) fn may_cancel(&self) -> bool {
-        !self.ignores_cancels.load(Ordering::Relaxed)
+    pub(super) fn may_cancel(&self, py: Python<'_>) -> bool {
+        // The calls of a shared runner have one client, so Python knows whose cancel this is.
+        let is_suspended =
+            || py.import("hustings._client.parent")?.call_method0("is_suspended")?.is_truthy();
+        self.ignores_cancels.load(Ordering::Relaxed) == 0 || !is_suspended().unwrap_or(true)
     }
 }
 
@@ -117,6 +120,21 @@ impl Client {
     /// A client for a cluster in this process.
     pub(super) fn of(home: Arc<Home>) -> Self {
         Client { home }
+    }
+
+    fn with_home(py: Python<'_>, client: client::Client, allow_pickle: bool) -> PyResult<Self> {
+        let process = process(py)?;
+        let resolver = process.resolver.clone();
+        client.on_warning(move |text| {
+            resolver.push(Job::Warn(text));
+            // Without a thread, the warning waits for the next callback's attempt to start one.
+            drop(resolver.start());
+        });
+        let client = Resident::new(client);
+        let home = Home::new(client, allow_pickle, None);
+        let live: Arc<dyn Live> = home.clone();
+        process.register(Arc::downgrade(&live));
+        Ok(Client { home })
     }
 
     fn check(&self, py: Python<'_>) -> PyResult<()> {
@@ -183,17 +201,15 @@ impl Client {
         let options = ClientOptions { pinned, timeout, watch, tls, door };
         let client = process
             .block_on(py, async move { client::Client::connect(&addresses, options).await })?;
-        let resolver = process.resolver.clone();
-        client.on_warning(move |text| {
-            resolver.push(Job::Warn(text));
-            // Without a thread, the warning waits for the next callback's attempt to start one.
-            drop(resolver.start());
-        });
-        let client = Resident::new(client);
-        let home = Home::new(client, allow_pickle, None);
-        let live: Arc<dyn Live> = home.clone();
-        process.register(Arc::downgrade(&live));
-        Ok(Client { home })
+        Client::with_home(py, client, allow_pickle)
+    }
+
+    /// A new client with the same options, which connects in the background. Works in a forked child too.
+    fn reopen(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<Self> {
+        let _inside = process(py)?.handle().enter();
+        let client =
+            self.home.client.reopen(&addresses).map_err(|error| errors::raise(py, error))?;
+        Client::with_home(py, client, self.home.allow_pickle)
     }
 
     /// Registers a function and returns the hash that tasks refer to.
@@ -327,7 +343,7 @@ impl Client {
             task_ids.iter().map(|bytes| parse_id(py, bytes)).collect::<PyResult<_>>()?;
         let timeout = parse_seconds(py, "timeout", timeout)?;
         let cancelled = match &self.home.inline {
-            _ if !self.home.may_cancel() => Vec::new(),
+            _ if !self.home.may_cancel(py) => Vec::new(),
             Some(inline) => {
                 let cancelled = inline.cancel(&self.home.client, &ids, kill);
                 // The tasks may have cleanups.
@@ -341,9 +357,9 @@ impl Client {
         Ok(cancelled.iter().map(|id| PyBytes::new(py, &id.to_bytes())).collect())
     }
 
-    /// While this is set, no task is cancelled through this client or its futures.
+    /// Counts a task that is being suspended, or has been. It cancels nothing through this client or its futures.
     fn ignore_cancels(&self, ignores: bool) {
-        self.home.ignores_cancels.store(ignores, Ordering::Relaxed);
+        self.home.ignores_cancels.fetch_add(if ignores { 1 } else { -1 }, Ordering::Relaxed);
     }
 
     /// `what` is `"remove"`, `"pause"` or `"resume"`. With a `task_id`, the schedule runs now, under that id.

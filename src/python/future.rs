@@ -4,7 +4,7 @@ use super::arguments::{optional_seconds, seconds};
 use super::client::{CANCEL_TIMEOUT, Home};
 use super::errors;
 use super::outcome::{self, Decoded};
-use super::pauses::{Awaited, is_in_task};
+use super::pauses::{Awaited, begin_shared_wait, is_in_task};
 use super::records::explanation_dict;
 use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
@@ -205,6 +205,14 @@ impl Future {
         Ok(())
     }
 
+    /// The coroutine function of this name, bound to the future.
+    fn in_python<'py>(slf: &Bound<'py, Self>, name: &str) -> PyResult<Bound<'py, PyAny>> {
+        slf.py()
+            .import("hustings._client.async_future")?
+            .getattr(name)?
+            .call_method1("__get__", (slf,))
+    }
+
     fn is_cancelled(&self) -> bool {
         self.handle.phase() == Phase::Cancelled
     }
@@ -268,7 +276,7 @@ impl Future {
             let py = args.py();
             let copy = args.get_item(0)?;
             let cancelled = copy.call_method0(intern!(py, "cancelled"))?.is_truthy()?;
-            if cancelled && !by_id && handle.settled().is_none() && home.may_cancel() {
+            if cancelled && !by_id && handle.settled().is_none() && home.may_cancel(py) {
                 let (home, id) = (home.clone(), handle.id());
                 if let Some(inline) = &home.inline {
                     drop(inline.cancel(&home.client, &[handle.task()], false));
@@ -518,7 +526,7 @@ impl Future {
     #[pyo3(signature = (kill=false))]
     fn cancel(&self, py: Python<'_>, kill: bool) -> PyResult<bool> {
         self.check(py)?;
-        if self.handle.settled().is_none() && self.home.may_cancel() {
+        if self.handle.settled().is_none() && self.home.may_cancel(py) {
             let (home, id) = (self.home.clone(), self.handle.id());
             if let Some(inline) = &home.inline {
                 drop(inline.cancel(&home.client, &[self.handle.task()], kill));
@@ -593,8 +601,14 @@ impl Future {
         if this.handle.settled().is_some() {
             this.fill_asyncio(py, &waiter)?;
         } else {
+            let awaited = match begin_shared_wait(py)? {
+                Some(end) => {
+                    waiter.call_method1(intern!(py, "add_done_callback"), (end,)).map(|_| None)?
+                }
+                None => Awaited::begin(),
+            };
             // Cancelling the wait cancels the task.
-            let (forward, awaited) = (this.cancelling(), Awaited::begin());
+            let forward = this.cancelling();
             let forward = PyCFunction::new_closure(py, None, None, move |args, by_name| {
                 let _until_here = &awaited;
                 forward(args, by_name)
@@ -608,6 +622,66 @@ impl Future {
             this.on_settled(py, job)?;
         }
         waiter.call_method0(intern!(py, "__await__"))
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn result_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "result")?.call(args, kwargs)
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn state_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "state")?.call(args, kwargs)
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn progress_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "progress")?.call(args, kwargs)
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn cancel_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "cancel")?.call(args, kwargs)
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn why_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "why")?.call(args, kwargs)
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn history_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "history")?.call(args, kwargs)
+    }
+
+    /// True if its cluster runs in the calling thread.
+    #[getter]
+    fn _is_inline(&self) -> bool {
+        self.home.inline.is_some()
     }
 
     /// The display in notebooks.

@@ -28,6 +28,7 @@ mod runner_values;
 mod runtime;
 mod safe;
 mod scheduler_simulation;
+mod shared_runner;
 mod simulation;
 mod stream;
 mod task_history;
@@ -70,7 +71,7 @@ mod _core {
     #[pymodule_export]
     use super::parts::Part;
     #[pymodule_export]
-    use super::pauses::{FreedSlot, awaited_futures, call_paused, is_in_task};
+    use super::pauses::{FreedSlot, awaited_futures, call_paused, is_in_task, on_shared_wait};
     #[pymodule_export]
     use super::records::event_fields;
     #[pymodule_export]
@@ -83,6 +84,8 @@ mod _core {
     use super::runner::{end_programs, find_programs, run_runner};
     #[pymodule_export]
     use super::safe::{safe_dumps, safe_dumps_call, safe_loads};
+    #[pymodule_export]
+    use super::shared_runner::{NodeLine, SharedRun, end_descendants};
     #[pymodule_export]
     use super::simulation::{run_hours, run_simulation, run_sweep};
     #[pymodule_export]

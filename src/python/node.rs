@@ -180,6 +180,8 @@ impl Node {
         let own = OwnOptions::from_proto(Registered {
             workflow: own.workflow.then(|| own.clone()),
             retries: own.retries,
+            concurrency: own.concurrency,
+            is_coroutine: own.is_coroutine,
             timeout_ms: own.timeout_ms,
             backoff_ms: own.backoff_ms,
             retry_on: own.retry_on,

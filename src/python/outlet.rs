@@ -10,6 +10,7 @@ use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::prelude::*;
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,10 +25,14 @@ const DEFAULT_LIMITS: StreamLimits =
 pub(super) struct Line {
     socket: Channel,
     pub(super) frames: Mutex<FrameReader<Channel>>,
+    /// Frames for other calls that came while one waited for an answer.
+    pub(super) backlog: Mutex<VecDeque<Vec<u8>>>,
+    /// Frames that are not sent yet.
     out: Mutex<Vec<u8>>,
-    payload_limit: usize,
+    pub(super) payload_limit: usize,
     limits: StreamLimits,
     pid: u32,
+    pub(super) is_spent: AtomicBool,
 }
 
 impl Line {
@@ -38,27 +43,51 @@ impl Line {
             socket,
             frames: Mutex::new(FrameReader::new(heard, frame::TO_RUNNER_LIMIT)),
             out: Mutex::default(),
+            backlog: Mutex::default(),
             payload_limit,
             limits: told.and_then(|text| StreamLimits::from_text(&text)).unwrap_or(DEFAULT_LIMITS),
             pid: std::process::id(),
+            is_spent: AtomicBool::new(false),
         })
     }
 
     pub(super) fn send(&self, py: Python<'_>, frame: &Frame<'_>) -> PyResult<()> {
-        let mut out = lock(&self.out);
-        out.clear();
+        self.queue(frame)?;
+        self.flush(py)
+    }
+
+    /// Keeps a frame until the next one is sent.
+    pub(super) fn queue(&self, frame: &Frame<'_>) -> PyResult<()> {
         let limit = frame::to_node_limit(self.payload_limit);
-        frame::encode(frame, limit, &mut out)
-            .map_err(|error: FrameError| PyRuntimeError::new_err(error.to_string()))?;
+        frame::encode(frame, limit, &mut lock(&self.out))
+            .map_err(|error: FrameError| PyRuntimeError::new_err(error.to_string()))
+    }
+
+    pub(super) fn flush(&self, py: Python<'_>) -> PyResult<()> {
+        let mut out = lock(&self.out);
         let (mut socket, bytes) = (&self.socket, &out[..]);
         if bytes.len() <= SHORT_FRAME {
             socket.write_all(bytes)?;
+            out.clear();
         } else {
             py.detach(|| socket.write_all(bytes))?;
             out.clear();
             out.shrink_to(SHORT_FRAME);
         }
         Ok(())
+    }
+
+    /// True if frames were read from the socket, but not handled.
+    pub(super) fn has_frames(&self) -> bool {
+        !lock(&self.backlog).is_empty() || lock(&self.frames).has_frame()
+    }
+
+    pub(super) fn is_readable(&self) -> bool {
+        self.has_frames() || runners::wait_readable(&self.socket, Duration::ZERO)
+    }
+
+    pub(super) fn descriptor(&self) -> i32 {
+        runners::descriptor(&self.socket)
     }
 
     /// Ends this process if it is a forked child of the runner. Only the runner itself may send.
@@ -214,7 +243,7 @@ impl Outlet {
                     came = true;
                 }
                 // Meant for an earlier run.
-                Frame::Taken { .. } => {}
+                Frame::Taken { .. } | Frame::Interrupt { .. } => {}
                 _ => return Err(PyRuntimeError::new_err("the node sent more while a task runs")),
             }
             // Also process buffered frames, since the descriptor does not signal them again.
@@ -226,6 +255,6 @@ impl Outlet {
 
     /// The file descriptor that signals data from the reader.
     fn fileno(&self) -> i32 {
-        runners::descriptor(&self.line.socket)
+        self.line.descriptor()
     }
 }

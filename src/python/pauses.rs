@@ -22,6 +22,10 @@ static RUNNER: OnceLock<Mutex<Line>> = OnceLock::new();
 /// Number of futures that coroutines in this process wait for.
 static AWAITED: AtomicUsize = AtomicUsize::new(0);
 
+/// Frees the part of a slot that the calling code has. Returns the function that takes it again; `None` unless the
+/// runner is shared now.
+static SHARED_WAIT: OnceLock<Py<PyAny>> = OnceLock::new();
+
 thread_local! {
     /// Set in a thread that runs tasks inside the node's process.
     static SEAT: RefCell<Option<Arc<TaskThread>>> = const { RefCell::new(None) };
@@ -48,6 +52,16 @@ pub(super) fn begin_runner() {
         let line = Line { door, socket: None, waiters: 0, owed: false };
         let _ = RUNNER.set(Mutex::new(line));
     }
+}
+
+#[pyfunction]
+pub(super) fn on_shared_wait(begin: Py<PyAny>) {
+    SHARED_WAIT.get_or_init(|| begin);
+}
+
+pub(super) fn begin_shared_wait(py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
+    let end = SHARED_WAIT.get().map(|begin| begin.call0(py)).transpose()?;
+    Ok(end.filter(|end| !end.is_none(py)))
 }
 
 /// Marks this thread as one that runs tasks.
@@ -132,6 +146,7 @@ impl Line {
 pub(super) enum Pause {
     Runner(&'static Mutex<Line>),
     Thread(Arc<TaskThread>),
+    Shared(Py<PyAny>),
 }
 
 fn lost(py: Python<'_>, error: &io::Error) -> PyErr {
@@ -153,6 +168,9 @@ impl Pause {
             paused.map_err(|most| too_many(py, most))?;
             return Ok(Some(Pause::Thread(seat)));
         }
+        if let Some(end) = begin_shared_wait(py)? {
+            return Ok(Some(Pause::Shared(end)));
+        }
         let Some(line) = RUNNER.get() else { return Ok(None) };
         // First read the permission that an earlier, interrupted wait did not read.
         while !py.detach(|| lock(line).settle()).map_err(|error| lost(py, &error))? {
@@ -167,6 +185,7 @@ impl Pause {
     /// interrupted.
     pub(super) fn end(self, py: Python<'_>, patient: bool) -> PyResult<()> {
         match self {
+            Pause::Shared(end) => drop(end.call0(py)?),
             Pause::Runner(line) => {
                 py.detach(|| lock(line).resume()).map_err(|error| lost(py, &error))?;
                 while patient

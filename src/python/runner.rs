@@ -8,6 +8,7 @@ use super::arguments::parse_codec;
 use super::buffers::{Buffer, memory};
 use super::outlet::{Line, Outlet};
 use super::runner_values;
+use super::shared_runner::{LINE, SharedRun, WHILE_IDLE};
 use bytes::Bytes;
 use hustings_core::config::Config;
 use hustings_core::ids::{BlobRef, FunctionHash};
@@ -27,6 +28,7 @@ use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyString, PyTuple};
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -58,12 +60,11 @@ pub(crate) fn run_runner(
     let batch = runners::own_output().and_then(RunnerEnd::new).ok();
     // An error here appears again when a function is loaded, and is reported then.
     drop(set_up.call0());
-    let payload_limit = payload_limit();
     let mut runner = RunnerLoop {
         load_function,
         call,
-        line: Arc::new(Line::new(socket, payload_limit)?),
-        payload_limit,
+        line: Arc::new(Line::new(socket, payload_limit())?),
+        shared: None,
         functions: HashMap::new(),
         kept: Kept::default(),
         batch,
@@ -74,7 +75,7 @@ pub(crate) fn run_runner(
         home: Home::here(),
     };
     // The socket stays open while the interpreter exits: the node and the watchdog kill a runner that has closed it.
-    std::mem::forget(runner.line.clone());
+    LINE.get_or_init(|| runner.line.clone());
     match serve(py, &mut runner) {
         // The node disappeared during an answer, so there is nothing to report.
         Err(error) if error.is_instance_of::<PyConnectionError>(py) => Ok(()),
@@ -114,10 +115,18 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
         {
             runner.receive(py, run.hash, Received::new(py, &run)?)?;
         }
+        while let Some(wait) = WHILE_IDLE.get().filter(|_| !line.is_readable()) {
+            wait.call1(py, (line.descriptor(),))?;
+        }
+        let earlier = lock(&line.backlog).pop_front();
         let (hash, received) = {
-            let mut frames = lock(&line.frames);
-            let frames = &mut *frames;
-            let Some(body) = py.detach(|| frames.read_body())? else { return Ok(()) };
+            let mut guard = lock(&line.frames);
+            let frames = &mut *guard;
+            let body = match &earlier {
+                Some(body) => Some(&body[..]),
+                None => py.detach(|| frames.read_body())?,
+            };
+            let Some(body) = body else { return Ok(()) };
             match frame::decode(body).map_err(io::Error::from)? {
                 Frame::Load(load) => {
                     runner.load(&load);
@@ -126,7 +135,15 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 Frame::Run(run) => (run.hash, Received::new(py, &run)?),
                 // For a reader of an earlier run.
                 Frame::Taken { .. } => continue,
+                Frame::Interrupt { seq, may_not_wait } => {
+                    drop(guard);
+                    runner.shared(py)?.call_method1("interrupt", (seq, may_not_wait))?;
+                    continue;
+                }
                 Frame::Ready { .. }
+                | Frame::Beat
+                | Frame::Paused { .. }
+                | Frame::Spent { .. }
                 | Frame::Want { .. }
                 | Frame::Place { .. }
                 | Frame::Piece { .. }
@@ -269,6 +286,18 @@ impl<'py> Attempt<'py> {
             info.set_item(intern!(py, "gpus"), gpus)?;
         }
         info.set_item(intern!(py, "depth"), spec.depth())?;
+        if spec.codec == Codec::Safe {
+            info.set_item(intern!(py, "name"), &spec.function.name)?;
+        }
+        if let Some(priority) = spec.django_priority {
+            info.set_item(intern!(py, "django_priority"), priority)?;
+        }
+        if spec.retries > 0 {
+            info.set_item(intern!(py, "has_retries"), true)?;
+        }
+        if spec.concurrency > 0 {
+            info.set_item(intern!(py, "concurrency"), spec.concurrency)?;
+        }
         if spec.workflow {
             info.set_item(intern!(py, "is_workflow"), true)?;
         }
@@ -316,8 +345,9 @@ enum Function {
 struct RunnerLoop<'py> {
     load_function: Bound<'py, PyAny>,
     call: Bound<'py, PyAny>,
+    /// The module that runs calls with `concurrency`, once there was one.
+    shared: Option<Bound<'py, PyModule>>,
     line: Arc<Line>,
-    payload_limit: usize,
     functions: HashMap<FunctionHash, Function>,
     kept: Kept,
     batch: Option<RunnerEnd>,
@@ -373,6 +403,11 @@ impl<'py> RunnerLoop<'py> {
             self.slots = attempt.slots;
         }
         let (answer, loaded) = match self.function(py, seq, hash, spec) {
+            Ok(function) if spec.share().is_some() => {
+                let run = SharedRun { line: self.line.clone(), seq, spec: spec.clone() };
+                let call = (function, codec, &attempt.payload, &attempt.info, run);
+                return self.shared(py)?.call_method1(intern!(py, "start"), call).map(drop);
+            }
             Ok(function) => (self.call(py, function, seq, attempt), true),
             Err(error) => (Err(error), false),
         };
@@ -397,6 +432,12 @@ impl<'py> RunnerLoop<'py> {
                 }
             }
         }
+    }
+
+    fn shared(&mut self, py: Python<'py>) -> PyResult<&Bound<'py, PyModule>> {
+        let module =
+            self.shared.take().map_or_else(|| py.import("hustings._runner.shared.runner"), Ok)?;
+        Ok(self.shared.insert(module))
     }
 
     fn call(
@@ -429,8 +470,8 @@ impl<'py> RunnerLoop<'py> {
         if let (Function::Callable(callable), None) = (&*function, unprepared) {
             return Ok(callable.clone_ref(py));
         }
-        let has_timeout = spec.timeout_ms > 0;
-        if has_timeout {
+        let is_timed = spec.timeout_ms > 0 || spec.concurrency > 0;
+        if is_timed {
             self.line.send(py, &Frame::Loading { seq, is_over: false })?;
         }
         if let Some((name, content)) = unprepared {
@@ -447,7 +488,7 @@ impl<'py> RunnerLoop<'py> {
         };
         // Keep changes that modules made during import, since they are imported only once.
         self.home = Home::here();
-        if has_timeout {
+        if is_timed {
             self.line.send(py, &Frame::Loading { seq, is_over: true })?;
         }
         *function = Function::Callable(callable.clone_ref(py));
@@ -462,34 +503,47 @@ impl<'py> RunnerLoop<'py> {
         spec: &TaskSpec,
         loaded: bool,
     ) -> PyResult<()> {
-        let (body, marks) = (answer.get_item(2)?, marks_of(answer)?);
-        if marks != Marks::NONE {
-            self.line.send(py, &Frame::Marked { seq, marks })?;
-        }
-        let is_small = body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST);
-        if !is_small && answer.get_item(0)?.is_truthy()? {
-            let pieces = runner_values::pieces_of(&body)?;
-            if pieces.iter().map(|piece| piece.len_bytes()).sum::<usize>() <= self.payload_limit {
-                let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
-                return runner_values::deliver(
-                    py,
-                    &self.line,
-                    (seq, codec),
-                    &pieces,
-                    spec.checksummed_result,
-                );
-            }
-        }
-        read_answer(py, answer, spec, self.payload_limit, loaded, |result| {
-            // The result must follow its marks through the socket.
-            let batch = self.batch.as_mut().filter(|_| marks == Marks::NONE);
-            self.next = batch.and_then(|batch| batch.advance(seq, result));
-            match self.next {
-                Some(_) => Ok(()),
-                None => self.line.send(py, &Frame::Done { seq, result }),
-            }
-        })?
+        send_answer(&self.line, (seq, spec), answer, loaded, |result| {
+            self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, result));
+            self.next.is_some()
+        })?;
+        if self.next.is_some() { Ok(()) } else { self.line.flush(py) }
     }
+}
+
+/// Queues the answer of a run for the node, unless `is_stored` takes it.
+pub(super) fn send_answer(
+    line: &Line,
+    (seq, spec): (u64, &TaskSpec),
+    answer: &Bound<'_, PyTuple>,
+    loaded: bool,
+    is_stored: impl FnOnce(RunResult<'_>) -> bool,
+) -> PyResult<()> {
+    let (py, body, marks) = (answer.py(), answer.get_item(2)?, marks_of(answer)?);
+    if marks != Marks::NONE {
+        line.queue(&Frame::Marked { seq, marks })?;
+    }
+    let is_small = body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST);
+    if !is_small && answer.get_item(0)?.is_truthy()? {
+        let pieces = runner_values::pieces_of(&body)?;
+        if pieces.iter().map(|piece| piece.len_bytes()).sum::<usize>() <= line.payload_limit {
+            let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
+            return runner_values::deliver(
+                py,
+                line,
+                (seq, codec),
+                &pieces,
+                spec.checksummed_result,
+            );
+        }
+    }
+    read_answer(py, answer, spec, line.payload_limit, loaded, |result| {
+        // The result must follow its marks, and the notice that the runner is spent, through the socket.
+        match marks == Marks::NONE && !line.is_spent.load(Ordering::Relaxed) && is_stored(result) {
+            true => Ok(()),
+            false => line.queue(&Frame::Done { seq, result }),
+        }
+    })?
 }
 
 /// The marks of a successful answer of `call`, which has them in the place of the time until a retry.

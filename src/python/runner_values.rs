@@ -29,6 +29,9 @@ fn receive<T>(
         match frame::decode(body).map_err(io::Error::from)? {
             // For a reader of an earlier run.
             Frame::Taken { .. } => {}
+            Frame::Load(_) | Frame::Run(_) | Frame::Interrupt { .. } => {
+                lock(&line.backlog).push_back(body.to_vec())
+            }
             frame => {
                 return take(frame)
                     .ok_or_else(|| PyRuntimeError::new_err("the node sent another frame"));

@@ -15,6 +15,7 @@ use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::{EntryState, JournalChange};
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::Input;
+use hustings_core::task::Report;
 use hustings_core::values::ValueCommand;
 use hustings_node::net::raft_transport::{HeartbeatReply, Reply};
 use hustings_node::storage::Stores;
@@ -82,6 +83,12 @@ pub enum Bug {
     FailedInputIgnored,
     /// A task starts although its limit does not allow it.
     LimitIgnored,
+    /// The death of a shared runner counts against the crash budget of all its calls.
+    SharedCrashCounts,
+    /// Large tasks pass earlier ones of their limit.
+    LimitReordered,
+    /// A call starts while the one that it replaced still runs.
+    ReplacedNotAwaited,
     /// The tasks of a paused function are not started again when it is resumed.
     ResumeForgotten,
     /// Cached calls run like others.
@@ -177,6 +184,9 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
 /// Bugs that only the simulation of many hours can show.
 pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
     ("limit_ignored", Bug::LimitIgnored),
+    ("shared_crash_counts", Bug::SharedCrashCounts),
+    ("limit_reordered", Bug::LimitReordered),
+    ("replaced_not_awaited", Bug::ReplacedNotAwaited),
     ("cache_ignored", Bug::CacheIgnored),
     ("arguments_not_keyed", Bug::ArgumentsNotKeyed),
     ("unread_expires", Bug::UnreadExpires),
@@ -250,6 +260,25 @@ pub(super) fn distort(
         }
         (Bug::TimeLeftIgnored, Command::Admit(member)) => {
             vec![Command::Admit(Member { ends_ms: 0, ..member })]
+        }
+        (
+            Bug::SharedCrashCounts,
+            Command::Complete {
+                task,
+                token,
+                node,
+                report: Report::CrashedTogether(text, _),
+                output,
+            },
+        ) => {
+            vec![Command::Complete { task, token, node, report: Report::Crashed(text), output }]
+        }
+        (Bug::LimitReordered, Command::Submit { mut spec, to }) if spec.payload.len() > 100 => {
+            Arc::make_mut(&mut spec).priority += 1;
+            vec![Command::Submit { spec, to }]
+        }
+        (Bug::ReplacedNotAwaited, Command::Submit { spec, .. }) if spec.dedup_key.is_some() => {
+            vec![Command::Submit { spec, to: state.members().keys().next().copied() }]
         }
         (Bug::LimitIgnored, Command::Submit { spec, to }) => {
             let spec = Arc::new(TaskSpec { limit: None, ..(*spec).clone() });

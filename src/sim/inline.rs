@@ -365,11 +365,19 @@ impl InlineCluster {
     fn play_worker(&mut self, message: ToWorker) {
         match message {
             ToWorker::Assign(assignments) => self.waiting.extend(assignments),
-            ToWorker::Revoke(mut tasks) => {
-                tasks.retain(|task| self.waiting.iter().any(|a| a.spec.id == *task));
+            ToWorker::Revoke(asked) => {
+                let (tasks, kept): (Vec<_>, _) = asked
+                    .into_iter()
+                    .partition(|task| self.waiting.iter().any(|a| a.spec.id == *task));
                 self.waiting.retain(|assignment| !tasks.contains(&assignment.spec.id));
-                let message = ToLeader::Released(tasks);
-                self.cluster.step(NODE, Event::FromWorker { node: NODE, message });
+                let status = NodeStatus { running: self.running.clone(), ..NodeStatus::default() };
+                for message in [
+                    ToLeader::Released(tasks),
+                    ToLeader::Kept(kept),
+                    ToLeader::Status(status.into()),
+                ] {
+                    self.cluster.step(NODE, Event::FromWorker { node: NODE, message });
+                }
             }
             // The caller asks `is_wanted` instead, and reports are not kept.
             ToWorker::Kill(_)

@@ -75,6 +75,7 @@ impl Bench {
             gpus: 0,
             threads,
             waiting_parents: 2,
+            blocked_loop: Duration::from_secs(10),
             pauses: tokio::sync::mpsc::unbounded_channel().0,
         };
         Bench { pool: Pool::start(options, sender), ended }

@@ -39,6 +39,7 @@ ONE_PLACE = Rule(
     "steal.reach assign_reach out_of_reach",
 )
 _NOT_SIMULATED = (
+    "limits.blocked_loop_s "
     "limits.events limits.waiting_parents limits.ready_runners limits.max_tasks_per_runner "
     "limits.runner_memory limits.sessions limits.task_output_bytes limits.stream_* "
     "limits.function_bytes limits.functions limits.journal_bytes limits.cleanup_grace_s "

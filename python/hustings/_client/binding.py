@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .. import _core
 from .._base.tracing import carrying
-from .._serialization import input_classes
-from .._serialization.calls import CallEncoder, Series, digest_by_value
+from .._serialization import input_classes, typed
+from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of
 from .._serialization.portable import PortableFunction
 from ..errors import TaskNotRegisteredError
 from ..options import TaskOptions, Variants, task_id_bytes
@@ -42,6 +42,10 @@ class NamedCall:
         self._key: str | None = None
         self._bound: Bound | None = None
         self._bound_stream: Bound | None = None
+        self.django_priority: int | None = None
+
+    def _hints(self) -> dict[str, Any]:
+        return {} if self.django_priority is None else {"django_priority": self.django_priority}
 
     def options(self, **options: Any) -> NamedCall:
         """Return a copy with different options."""
@@ -70,6 +74,9 @@ class Shipping(Protocol):
         self, client: _core.Client
     ) -> Callable[[PortableFunction], PortableFunction] | None:
         """Return what adds the script's packages to a function, if anything does."""
+
+    def send_again(self) -> None:
+        """Forget the bundle of an earlier client."""
 
     def read_again(self) -> None:
         """Take over the edits of all modules."""
@@ -102,17 +109,24 @@ class Bound:
         "_sent",
         "_shipping",
         "_state",
+        "client",
         "cluster",
     )
 
     def __init__(self, cluster: Connection, call: Task[..., Any] | NamedCall) -> None:
         self.cluster = cluster
+        self.client = cluster._client
+        """A forked child has another."""
         self._codec = codec = call._options.codec or ("pickle" if cluster._allow_pickle else "safe")
         function = packer = shipping = None
         if isinstance(call, Task):
             function, shipping = call._function, cluster._shipping
             if cluster._allow_pickle and (codec == "pickle" or call.reference() is None):
                 packer = call.packer
+            if codec == "safe":
+                typed.declare(call.name, function)
+                if (known := registration_of(function)) is not None:
+                    typed.declare(known.name, function)
             if shipping is not None:
                 shipping.note(function)
         self._state = self._cached = None
@@ -179,6 +193,8 @@ class Bound:
             else:
                 lineage = self._describe_id(call, snapshot, (args, kwargs), has_inputs=bool(inputs))
             send = _sender(cluster, call, self._codec, snapshot, bundle, expected, digest, lineage)
+            if is_child:
+                send = parent.task.watching(send)
         else:
             sent, identity = self._sent, None if snapshot is None else snapshot.identity
             if (
@@ -204,7 +220,12 @@ class Bound:
     ) -> dict[str, Any]:
         """Return the further ``TaskSpec`` fields by which calls with one id are compared."""
         function = call._function if isinstance(call, Task) else None
-        by_value = digest_by_value(function, snapshot, arguments, has_inputs=has_inputs)
+        if self._codec == "safe" and (data := typed.without_defaults(*arguments)):
+            arguments = tuple(data[0]), dict(zip(arguments[1], data[1].values(), strict=True))
+            by_value = digest_by_value(function, snapshot, arguments, has_inputs=False)
+            by_value = by_value or digest_of(function, snapshot, *arguments)
+        else:
+            by_value = digest_by_value(function, snapshot, arguments, has_inputs=has_inputs)
         # Without pickle the nodes run their own code, whatever this script has.
         has_code = function is not None and self.cluster._allow_pickle
         version = self.cluster._project_code.version_for(function, snapshot) if has_code else 0
@@ -254,7 +275,7 @@ def _sender(
     """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
     function, plain = _function_hashes(cluster, call, codec, snapshot, expected)
-    fields = options.to_json(digest, lineage)
+    fields = options.to_json(digest, {**lineage, **call._hints()})
     bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
     classes = () if snapshot is None else snapshot.classes
     on_sent = functools.partial(input_classes.note, classes) if classes else None

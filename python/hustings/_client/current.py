@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
@@ -13,8 +14,13 @@ from . import parent
 if TYPE_CHECKING:
     from ..cluster import Cluster
 
-open_clusters: dict[str, Cluster] = {}
+open_clusters: weakref.WeakValueDictionary[str, Cluster] = weakref.WeakValueDictionary()
 """Every open cluster of this process by name, oldest first."""
+kept: set[Cluster] = set()
+"""Those that stay open without a reference; see ``cluster.connections`` for the others."""
+dropped: dict[object, tuple[int, Callable[[], Cluster]]] = {}
+"""For each set of addresses, the serial number of its last dropped connection, and how to open that
+again. It is the current cluster once all newer ones are closed."""
 lock = threading.RLock()
 """Guards ``open_clusters`` and each cluster's count of ``with`` blocks."""
 entered: ContextVar[tuple[Cluster, ...]] = ContextVar("hustings_entered", default=())
@@ -47,6 +53,8 @@ def current_cluster() -> Cluster:
         return stack[-1]
     with lock:
         live = list(open_clusters.values())
+        if dropped:
+            live += _reopen_dropped(live)
     # A task that runs in a thread shares its process with the clusters of the script.
     if (not live or parent.task.runs_in_thread()) and (found := parent.task.cluster()) is not None:
         return found
@@ -69,6 +77,15 @@ def current_cluster() -> Cluster:
                 "Thread(target=contextvars.copy_context().run, args=(fn, ...))"
             )
     return live[-1]
+
+
+def _reopen_dropped(live: list[Cluster]) -> list[Cluster]:
+    key, (serial, reopen) = max(dropped.copy().items(), key=lambda item: item[1][0])
+    if live and getattr(live[-1], "_serial", serial) >= serial:
+        return []
+    made = reopen()
+    del dropped[key]
+    return [made]
 
 
 def has_opened_cluster() -> bool:

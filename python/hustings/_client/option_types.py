@@ -57,6 +57,7 @@ class _SharedOptions(StepOptions, total=False):
     traceparent: str | None
     cache: bool | str
     workflow: bool
+    concurrency: int | None
 
 
 class CallOptions(_SharedOptions, total=False):

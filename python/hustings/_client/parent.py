@@ -70,6 +70,10 @@ class ParentTask:
         """Return the ``TaskSpec`` fields that make a call a child of the task."""
         return {}
 
+    def watching(self, send: Callable[..., Any]) -> Callable[..., Any]:
+        """Return ``send``, such that the task knows the child that it submits."""
+        return send
+
     def send_signal(
         self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]
     ) -> bool:
@@ -87,3 +91,13 @@ def note_marked_result(marks: int) -> None:
     if (attempt := task.attempt()) is not None:
         attempt["has_marked_input"] = True
         attempt["marks"] = attempt.get("marks", 0) | marks
+
+
+def is_suspended() -> bool:
+    """While some task is being suspended: return True unless the caller is another one."""
+    attempt = task.attempt()
+    return (
+        attempt is None
+        or "call" not in attempt
+        or getattr(attempt.get("journal"), "is_suspended", False)
+    )

@@ -105,7 +105,7 @@ def own_options(reference: str) -> str:
     found: Any = sys.modules.get(module)
     for part in qualname.split("."):
         found = getattr(found, part, None)
-    return found._options.to_json() if _is_a(found, Task) else "{}"
+    return found._options.to_json(b"", found._hints()) if _is_a(found, Task) else "{}"
 
 
 def _tasks_behind(name: str) -> list[tuple[str, str]]:

@@ -26,7 +26,7 @@ from ..future import gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
-from . import parent
+from . import offload, parent
 from .binding import CALL_CARRIED as CALL_CARRIED
 from .binding import Bound, NamedCall, Shipping
 from .binding import Send as Send
@@ -60,6 +60,7 @@ class BaseCluster:
     """Returns the digest of the runners' initializer, which cached results depend on."""
     _is_local = False
     """True for ``Cluster.local``."""
+    _is_inline = False
     _has_submitted = False
     """Set by each ``submit``. The end of a ``with`` clears it to learn whether callbacks submit."""
     _streams: weakref.WeakSet[Stream[Any]]
@@ -419,6 +420,67 @@ class BaseCluster:
         """Return the events of a task that any client has submitted."""
         return build_history(self._explain(task))
 
+    @overload
+    async def submit_async(self, fn: str, /, *args: Any, **kwargs: Any) -> _core.Future[Any]: ...
+    @overload
+    async def submit_async(
+        self, fn: Callable[..., Coroutine[Any, Any, R]], /, *args: Any, **kwargs: Any
+    ) -> _core.Future[R]: ...
+    @overload
+    async def submit_async(
+        self, fn: Callable[..., R], /, *args: Any, **kwargs: Any
+    ) -> _core.Future[R]: ...
+    async def submit_async(
+        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
+    ) -> _core.Future[Any]:
+        """Like :meth:`submit`, but never blocks the event loop. Calls under one limit keep their
+        order. The arguments must not change until it returns."""
+        call = task_of(fn)
+        limit = (call._keyless or call)._options.limit
+        # Equal children of a task are numbered in their order.
+        lane = self if self._is_nested else None if limit is None else limit.key
+        submit = functools.partial(self._submit, call, args, kwargs)
+        return await offload.work.run(submit, is_inline=self._is_inline, lane=lane)
+
+    async def signal_async(
+        self,
+        task: _core.Future[Any] | uuid.UUID | str | bytes,
+        name: str,
+        value: Any = None,
+        *,
+        timeout: Duration = 60.0,
+    ) -> None:
+        """Like :meth:`signal`, but never blocks the event loop."""
+        deadline = Deadline(timeout)
+        await self._request(lambda: self.signal(task, name, value, timeout=deadline.left() or 0))
+
+    async def cancel_async(
+        self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False
+    ) -> bool:
+        """Like :meth:`cancel`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.cancel, task, kill=kill))
+
+    async def why_async(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> Explanation:
+        """Like :meth:`why`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.why, task))
+
+    async def history_async(
+        self, task: _core.Future[Any] | uuid.UUID | str | bytes
+    ) -> list[TaskEvent]:
+        """Like :meth:`history`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.history, task))
+
+    async def stream_async(
+        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
+    ) -> Stream[Any]:
+        """Like :meth:`stream`, but never blocks the event loop."""
+        return await offload.work.run(
+            functools.partial(self.stream, fn, *args, **kwargs), is_inline=self._is_inline
+        )
+
+    async def _request(self, call: Callable[[], R]) -> R:
+        return await offload.requests.run(call, is_inline=self._is_inline)
+
     def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
         return self._client.explain(self._id_bytes(task))
 
@@ -440,7 +502,7 @@ class BaseCluster:
         keyless = call._keyless
         plain = keyless or call
         bound = plain._bound
-        if bound is None or bound.cluster is not self:  # saves a call for each task
+        if bound is None or bound.client is not self._client:  # saves a call for each task
             bound = self._bind(plain)
         send, payload = bound.pack(plain, args, kwargs)
         return send(payload) if keyless is None else send(payload, key=call._key)
@@ -448,7 +510,7 @@ class BaseCluster:
     def _bind(self, call: Task[..., Any] | NamedCall) -> Bound:
         """Return the task's binding to this cluster, which the task caches."""
         bound = call._bound
-        if bound is None or bound.cluster is not self:
+        if bound is None or bound.client is not self._client:
             if isinstance(call, Task) and call.yields:
                 raise TypeError(
                     f"{call.name!r} yields, and a future has one result: use stream() instead of "
@@ -461,7 +523,7 @@ class BaseCluster:
     def _bind_stream(self, call: Task[..., Any] | NamedCall) -> Bound:
         """Like ``_bind``. The cache is separate, so that ``submit`` still refuses a generator."""
         bound = call._bound_stream
-        if bound is None or bound.cluster is not self:
+        if bound is None or bound.client is not self._client:
             self._check_open()
             bound = call._bound_stream = Bound(self, call)
         return bound
@@ -511,6 +573,22 @@ class Submission:
     ) -> _core.Future[Any]:
         """As ``Cluster.submit``, with the options."""
         return self._cluster._submit(self.call_of(fn), args, kwargs)
+
+    @overload
+    async def submit_async(self, fn: str, /, *args: Any, **kwargs: Any) -> _core.Future[Any]: ...
+    @overload
+    async def submit_async(
+        self, fn: Callable[..., Coroutine[Any, Any, R]], /, *args: Any, **kwargs: Any
+    ) -> _core.Future[R]: ...
+    @overload
+    async def submit_async(
+        self, fn: Callable[..., R], /, *args: Any, **kwargs: Any
+    ) -> _core.Future[R]: ...
+    async def submit_async(
+        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
+    ) -> _core.Future[Any]:
+        """As ``Cluster.submit_async``, with the options."""
+        return await self._cluster.submit_async(cast("str", self.call_of(fn)), *args, **kwargs)
 
     @overload
     def map(self, fn: str, *iterables: Iterable[Any], **how: Any) -> Results[Any]: ...

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from .._base.imports import asyncio
+from .leftovers import primitives, scope
 
 _ATTRIBUTE = "_hustings_branch"
 _serials = itertools.count()
@@ -56,10 +57,14 @@ class _TaskFactory:
         self._inner = inner
 
     def __call__(self, loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> Any:
+        own = scope.current.get()
         if self._inner is None:
-            task = asyncio.Task(coroutine, loop=loop, **options)
+            kind = scope.tracked_task() if own is not None and own.is_lasting else asyncio.Task
+            task = kind(coroutine, loop=loop, **options)
         else:
             task = self._inner(loop, coroutine, **options)
+        if own is not None:
+            own.add_task(task)
         parent = getattr(asyncio.current_task(loop), _ATTRIBUTE, None)
         # A replayed step creates no tasks, so those of a step are not counted.
         if parent is not None and enclosing_step.get() is None and not hasattr(task, _ATTRIBUTE):
@@ -70,7 +75,9 @@ class _TaskFactory:
 def begin(task: asyncio.Task[Any]) -> None:
     """Mark the task that runs the function of an attempt."""
     setattr(task, _ATTRIBUTE, Branch())
-    _watch(task.get_loop())
+    if (own := scope.current.get()) is not None:
+        own.loop = task.get_loop()
+        own.tasks.add(task)
 
 
 def find(task: asyncio.Task[Any], main: Branch) -> Branch:
@@ -80,8 +87,10 @@ def find(task: asyncio.Task[Any], main: Branch) -> Branch:
     """
     if not hasattr(task, _ATTRIBUTE):
         loop = task.get_loop()
-        _watch(loop)
-        unseen = [other for other in asyncio.all_tasks(loop) if not hasattr(other, _ATTRIBUTE)]
+        watch(loop)
+        unseen = [
+            other for other in {task, *scope.own_work(loop)[0]} if not hasattr(other, _ATTRIBUTE)
+        ]
         # The default names, Task-9 and Task-10, have the order of creation.
         for other in sorted(unseen, key=lambda other: (len(other.get_name()), other.get_name())):
             setattr(other, _ATTRIBUTE, main.fork(other.get_coro()))
@@ -91,10 +100,12 @@ def find(task: asyncio.Task[Any], main: Branch) -> Branch:
 
 def oldest(loop: asyncio.AbstractEventLoop) -> asyncio.Task[Any]:
     """Return the task that the loop was started for."""
-    known = [task for task in asyncio.all_tasks(loop) if hasattr(task, _ATTRIBUTE)]
+    known = [task for task in scope.own_work(loop)[0] if hasattr(task, _ATTRIBUTE)]
     return min(known, key=lambda task: getattr(task, _ATTRIBUTE).serial)
 
 
-def _watch(loop: asyncio.AbstractEventLoop) -> None:
+def watch(loop: asyncio.AbstractEventLoop) -> None:
+    """Track the tasks that are created in this loop."""
     if not isinstance(factory := loop.get_task_factory(), _TaskFactory):
+        primitives.track()
         loop.set_task_factory(_TaskFactory(factory))

@@ -5,13 +5,18 @@ from __future__ import annotations
 
 import atexit
 import functools
+import logging
+import os
 import selectors
 import threading
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from .. import _core
 from .._base.imports import asyncio
-from . import branches
+from .._serialization import names
+from . import branches, messages
+from .leftovers import scope
 
 R = TypeVar("R")
 
@@ -24,8 +29,6 @@ class _Selector(selectors.DefaultSelector):  # type: ignore[misc, valid-type, un
     """Gives back the slot of a task while its loop has nothing to do but to wait for others."""
 
     def select(self, timeout: float | None = None) -> Any:
-        from .. import _core
-
         if (timeout is not None and timeout <= _PATIENCE_S) or not _core.awaited_futures():
             return super().select(timeout)
         ready = super().select(_PATIENCE_S)
@@ -44,21 +47,20 @@ _running: dict[int, tuple[int, asyncio.AbstractEventLoop, asyncio.Task[Any]]] = 
 
 
 def run(coroutine: Coroutine[Any, Any, R], seq: int = 0, *, is_standard: bool = False) -> R:
-    """Runs it to its end, and cancels what it left running. ``is_standard``: it needs a loop of
-    asyncio itself, which then replaces one such as uvloop's."""
-    if is_standard and not isinstance(_open_loop(), asyncio.BaseEventLoop):
-        close()
-        _here.loop = asyncio.SelectorEventLoop(_Selector())
-    loop, thread = _open_loop(), threading.get_ident()
+    """Runs it to its end, and cancels what it left running, except for lasting coroutines."""
+    loop, thread = open_loop(is_standard=is_standard), threading.get_ident()
+    if scope.lasting:
+        scope.lasting.update(asyncio.all_tasks(loop))  # also those that no factory has seen
     task = loop.create_task(coroutine)
     branches.begin(task)
+    branches.watch(loop)
     _running[thread] = seq, loop, task
     try:
         return loop.run_until_complete(task)
     finally:
         _running.pop(thread, None)
         if not loop.is_closed():
-            _cancel_left(loop, task.cancelled())
+            _cancel_left(loop, task, warns=not is_standard)
 
 
 def interrupt(thread: int | None = None, seq: int = 0) -> bool:
@@ -74,28 +76,83 @@ def interrupt(thread: int | None = None, seq: int = 0) -> bool:
 
 
 def close() -> None:
-    """Closes the loop of this thread, if it has one."""
+    """Closes the loop of this thread, if it has one, and cancels its coroutines."""
     loop, _here.loop = _here.loop, None
     if loop is not None and not loop.is_closed():
+        _cancel(loop, asyncio.all_tasks(loop))
         loop.close()
 
 
-def _open_loop() -> asyncio.AbstractEventLoop:
+def open_loop(*, is_standard: bool = False) -> asyncio.AbstractEventLoop:
+    """Return the loop of this thread. ``is_standard``: it must be one of asyncio itself, which then
+    replaces one such as uvloop's."""
+    if is_standard and not isinstance(open_loop(), asyncio.BaseEventLoop):
+        close()
+        _here.loop = asyncio.SelectorEventLoop(_Selector())
     if _here.loop is None or _here.loop.is_closed():
         _here.loop = asyncio.new_event_loop()
         if type(_here.loop) is asyncio.SelectorEventLoop:
             _here.loop.close()
             _here.loop = asyncio.SelectorEventLoop(_Selector())
         if threading.current_thread() is threading.main_thread():
-            atexit.register(_here.loop.close)
+            atexit.register(close)
     return _here.loop
 
 
-def _cancel_left(loop: asyncio.AbstractEventLoop, was_cancelled: bool) -> None:
-    left = asyncio.all_tasks(loop)
-    for task in left:
+def run_until_readable(descriptor: int) -> None:
+    """Runs the loop of a runner until its node has sent something."""
+    loop = open_loop()
+    loop.add_reader(descriptor, loop.stop)
+    try:
+        loop.run_forever()
+    except (SystemExit, KeyboardInterrupt):  # asyncio lets them pass, and they end only their task
+        logging.getLogger("hustings").exception("a coroutine tried to end its runner")
+    finally:
+        loop.remove_reader(descriptor)
+        if not isinstance(loop, asyncio.BaseEventLoop):  # uvloop has changed that
+            os.set_blocking(descriptor, True)
+
+
+_warned: set[str] = set()
+
+
+def _cancel_left(loop: asyncio.AbstractEventLoop, main: asyncio.Task[Any], *, warns: bool) -> None:
+    tasks = asyncio.all_tasks(loop)
+    if not tasks:
+        return
+    left = {task for task in tasks if task is main or task not in scope.lasting}
+    if len(left) < len(tasks) and messages.is_runner():
+        _core.NodeLine.while_idle(run_until_readable)
+    if main.done() and not main.cancelled() and main.exception() is None:
+        for task in sorted(left, key=lambda task: task.get_name()) if warns else ():
+            _warn_of(task)
+    elif (own := scope.current.get()) is not None:
+        left.update(own.awaited_tasks())
+    _cancel(loop, left, spares_cleanups=main.cancelled())
+
+
+def _warn_of(task: asyncio.Task[Any]) -> None:
+    frame = getattr(task.get_coro(), "cr_frame", None)
+    if frame is None or str(frame.f_globals.get("__name__")).startswith(("hustings.", "asyncio.")):
+        return
+    name = getattr(task.get_coro(), "__qualname__", "")
+    if name not in _warned and not scope.is_cancelling(task):
+        _warned.add(name)
+        text = (
+            f"the coroutine {name} was cancelled, since the task that started it has ended. Await "
+            "it; or, for a pool, start it in a @hs.per_runner function or use concurrency="
+        )
+        # A pool has several coroutines, and one warning is enough.
+        if not any("concurrency=" in earlier for earlier in names.here.warnings):
+            names.here.warnings += (text,)
+
+
+def _cancel(
+    loop: asyncio.AbstractEventLoop, tasks: set[asyncio.Task[Any]], *, spares_cleanups: bool = False
+) -> None:
+    for task in tasks:
         # A cancelled `gather` ends with its first branch, while the others still clean up.
-        if not (was_cancelled and getattr(task, "cancelling", int)()):  # Python 3.11
+        if not (spares_cleanups and scope.is_cancelling(task)):
             task.cancel()
-    if left:
-        loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
+    if tasks:
+        loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))

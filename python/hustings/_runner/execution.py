@@ -13,6 +13,7 @@ import functools
 import gc
 import importlib
 import io
+import logging
 import os
 import pickle
 import signal
@@ -34,12 +35,13 @@ from .. import _core
 from .._base import tracing
 from .._base.imports import asyncio
 from .._base.seeds import ignoring_seeds
-from .._serialization import attempts, edits, future_arguments, names
+from .._serialization import attempts, edits, future_arguments, names, typed
 from .._serialization.names import WORKFLOW_MARK, class_names, find, unwrap
 from .._serialization.portable import PortableFunction, load
 from .._serialization.unpickling import check_version
 from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
-from . import alarm, coroutine, garbage, gpus, messages, preemption, process
+from . import alarm, coroutine, gpus, messages, preemption, process
+from .leftovers import garbage, scope, threads, variables
 from .limits import here, payload_limit, pickle_allowed, require_pickle
 from .marks import marks_of
 
@@ -209,15 +211,10 @@ def call(
     ``Retry`` has no classes: no rule is about it. The last one is ``NO_RETRY`` if none can help.
     """
     global info, started_at
+    own, is_unwanted = scope.Scope("concurrency" in attempt), False
     try:
         try:
-            if isinstance(fn, PortableFunction):
-                if fn.packages is not None:
-                    attempt["packages"] = fn.packages
-                fn = fn.enter(attempt.get("shared"))
-            if type(payload) is not bytes:
-                _reuse_large_blocks()
-            args, kwargs = arguments_of(attempt, codec, payload)
+            fn, args, kwargs = open_call(fn, codec, payload, attempt)
             info, started_at = attempt, time.time()
             token, timeout = attempt.get("fencing_token", 0), attempt.get("timeout_s")
             traceparent = attempt.get("traceparent")
@@ -227,13 +224,19 @@ def call(
                 _shipped.copy.begin_attempt()
             if preemption.MARK:
                 preemption.attempt = preemption.Attempt()
-            if "is_workflow" in attempt or hasattr(fn, WORKFLOW_MARK):
-                fn = as_workflow(fn, attempt)
-            run = functools.partial(_run, fn, args, kwargs, codec, outlet, token)
+            run = functools.partial(_run, fn, args, kwargs, attempt, outlet, token)
             if timeout or traceparent:
                 run = functools.partial(_run_within, timeout, tracing.within(traceparent, run))
-            return conclude(attempt, codec, run)
+            is_unwanted = "has_retries" in attempt
+            answer = variables.for_attempt(own).run(conclude, attempt, codec, run)
+            is_unwanted &= not answer[0] and answer[7] != SUSPENDED
+            return answer
         finally:
+            if own.threads and (is_unwanted or alarm.has_fired()) and not threads.end(own):
+                logging.getLogger("hustings").warning(
+                    "threads of the attempt go on, so its runner is replaced"
+                )
+                _core.NodeLine().spend(True)
             alarm.begin({})
             if preemption.MARK:
                 preemption.check()
@@ -243,12 +246,31 @@ def call(
             process.restore()
     # SystemExit and KeyboardInterrupt end the attempt, not the runner.
     except BaseException as exc:
-        explain(exc, attempt.get("packages"))
-        return describe_failure(exc, codec, is_child=bool(attempt.get("depth")))
+        return failure_of(attempt, codec, exc)
     finally:
         if _shipped is not None:
             _shipped.copy.end_attempt()
         garbage.collect_if_grown()
+
+
+def open_call(fn: Any, codec: str, payload: Any, attempt: dict[str, Any]) -> tuple[Any, Any, Any]:
+    """Return what a runner calls for an attempt, with its arguments."""
+    if isinstance(fn, PortableFunction):
+        if fn.packages is not None:
+            attempt["packages"] = fn.packages
+        fn = fn.enter(attempt.get("shared"))
+    if type(payload) is not bytes:
+        _reuse_large_blocks()
+    args, kwargs = arguments_of(attempt, codec, payload, fn)
+    if "is_workflow" in attempt or hasattr(fn, WORKFLOW_MARK):
+        fn = as_workflow(fn, attempt)
+    return fn, args, kwargs
+
+
+def failure_of(attempt: dict[str, Any], codec: str, error: BaseException) -> Answer:
+    """Return the answer of an attempt that has raised."""
+    explain(error, attempt.get("packages"))
+    return describe_failure(error, codec, is_child=bool(attempt.get("depth")))
 
 
 @functools.cache
@@ -305,8 +327,8 @@ def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Ans
         value = differences.with_warnings(value, differences.other_state(), codec)
     if attempt.get("timeout_s") or "keyed_modules" in attempt or "marks" in attempt:
         differs = verification is not None and verification.differs
-        return answer_of(codec, value, marks_of(attempt, has_other_state=differs) or None)
-    return answer_of(codec, value)
+        return answer_of(attempt, codec, value, marks_of(attempt, has_other_state=differs) or None)
+    return answer_of(attempt, codec, value)
 
 
 def _with_warnings(attempt: dict[str, Any], codec: str, value: Any) -> Any:
@@ -325,7 +347,7 @@ def is_cancellation(error: BaseException) -> bool:
     return isinstance(error, (CancelledError, asyncio.CancelledError))
 
 
-def answer_of(codec: str, value: Any, marks: int | None = None) -> Answer:
+def answer_of(attempt: dict[str, Any], codec: str, value: Any, marks: int | None = None) -> Answer:
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
     try:
@@ -337,6 +359,8 @@ def answer_of(codec: str, value: Any, marks: int | None = None) -> Answer:
         if codec == "pickle":
             require_pickle("result")
             body = attempts.pickle_result(value, payload_limit())
+        elif codec == "safe":
+            body = typed.dumps_result(value, "result", payload_limit(), attempt)
         else:
             body = attempts.encode_result(codec, value, payload_limit(), "result")
         return True, codec, body, "", "", "", (), marks
@@ -348,7 +372,9 @@ def answer_of(codec: str, value: Any, marks: int | None = None) -> Answer:
 
 def finish_children(attempt: dict[str, Any]) -> None:
     """Waits until the tasks that an attempt submitted are accepted, if there are any."""
-    if "children" in attempt:
+    if "call" in attempt:
+        attempt["call"].children.flush()
+    elif "children" in attempt:
         own = cluster if here.seat is None else here.cluster
         # In a node's process, the threads that the attempt has started have their own.
         for submitted_to in {own, *attempt.get("clusters", ())}:
@@ -370,7 +396,7 @@ def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:
     return run()
 
 
-def _run(fn: Any, args: Any, kwargs: Any, codec: str, outlet: Any, token: int) -> Any:
+def _run(fn: Any, args: Any, kwargs: Any, attempt: dict[str, Any], outlet: Any, token: int) -> Any:
     value = fn(*args, **kwargs)
     if isinstance(value, CoroutineType):
         return coroutine.run(value)
@@ -380,7 +406,7 @@ def _run(fn: Any, args: Any, kwargs: Any, codec: str, outlet: Any, token: int) -
         yields = type(fn) is not FunctionType or fn.__code__.co_flags & GENERATOR_FLAGS
         if not yields and not generators.finds_reader(outlet, token):
             return value
-        return generators.run(value, functools.partial(encode_result, codec), outlet, token)
+        return generators.run(value, functools.partial(_encode_item, attempt), outlet, token)
     return value
 
 
@@ -393,24 +419,39 @@ def _flush() -> None:
             continue
 
 
-def arguments_of(attempt: dict[str, Any], codec: str, payload: Any) -> tuple[Any, dict[str, Any]]:
+def arguments_of(
+    attempt: dict[str, Any], codec: str, payload: Any, fn: Any
+) -> tuple[Any, dict[str, Any]]:
     """The arguments of an attempt, with the values of the tasks that it waited for. Runs the
     initializer that comes with them."""
     if codec == "pickle":
         require_pickle("arguments")
-    args, kwargs = attempts.decode_arguments(codec, payload, attempt.get("shared"))
+    if codec == "safe":
+        attempt["function"] = fn
+        (args, kwargs), is_typed = typed.loads(payload)
+    else:
+        args, kwargs = attempts.decode_arguments(codec, payload, attempt.get("shared"))
+        is_typed = False
     if inputs := attempt.get("inputs"):
-        values = [(at, name, decode_value(kind, body)) for at, name, kind, body in inputs]
+        values = []
+        for at, name, kind, body in inputs:
+            value, has_types = (
+                typed.loads(body) if kind == "safe" else (decode_value(kind, body), False)
+            )
+            values.append((at, name, value))
+            is_typed |= has_types
         args, kwargs = future_arguments.put_values((tuple(args), kwargs), values)
     if kwargs and _EXECUTOR_INITIALIZER in kwargs:
         from .preparation import prepare_for
 
         prepare_for(kwargs.pop(_EXECUTOR_INITIALIZER))
-    return args, kwargs
+    return typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
 
 
-def decode_value(codec: str, body: Any) -> Any:
-    """Decode the result of another task, if this node allows its codec."""
+def decode_value(codec: str, body: Any, expected: typed.Expected | None = None) -> Any:
+    """Decode a stored value, if this node allows its codec."""
+    if codec == "safe" and expected is not None:
+        return typed.loads_as(body, expected)
     if codec == "pickle":
         require_pickle("an argument")
     return attempts.decode_value(codec, body)
@@ -419,12 +460,23 @@ def decode_value(codec: str, body: Any) -> Any:
 # --- results --------------------------------------------------------------------------------------
 
 
-def encode_result(codec: str, value: Any, what: str = "result") -> bytes:
+def encode_result(
+    codec: str, value: Any, what: str = "result", expected: typed.Expected | None = None
+) -> bytes:
     """Encode a value, if this node allows its codec and its size."""
     preemption.check()
+    if codec == "safe" and expected is not None:
+        return typed.dumps(value, what, payload_limit(), expected)
     if codec not in ("safe", "json"):
         require_pickle(what)
     return attempts.encode_result(codec, value, payload_limit(), what)
+
+
+def _encode_item(attempt: dict[str, Any], value: Any, what: str = "result") -> bytes:
+    if attempt["codec"] != "safe":
+        return encode_result(attempt["codec"], value, what)
+    preemption.check()
+    return typed.dumps_result(value, what, payload_limit(), attempt)
 
 
 # --- failures -------------------------------------------------------------------------------------
@@ -436,6 +488,7 @@ def describe_failure(
     """An exception as it travels; whatever its own methods do, this returns. ``is_final``: no other
     attempt can help."""
     cls = type(exc)
+    is_final = is_final or typed.is_misfit(exc)
     type_name = f"{cls.__module__}.{cls.__qualname__}"
     try:
         message = str(exc)
@@ -447,7 +500,8 @@ def describe_failure(
     except BaseException:
         text = f"{type_name}: {message}"
     body = attempts.encode_exception(exc, payload_limit(), allow_pickle=pickle_allowed())
-    if is_child and not pickle_allowed():
+    # The text of an error of aiohttp, for example, is made from the objects that it holds.
+    if (is_child or hasattr(cls.__str__, "__code__")) and not pickle_allowed():
         from .._serialization.plain_errors import add_fields
 
         body = add_fields(body, exc)
@@ -474,6 +528,7 @@ def _users_part(tb: TracebackType | None) -> TracebackType | None:
         os.path.join(folder, "workflow", "attempt.py"),
         os.path.join(folder, "workflow", "loop.py"),
         os.path.join(folder, "workflow", "steps.py"),
+        os.path.join(folder, "shared", "call.py"),
         attempts.__file__,
         tracing.__file__,
         alarm.__file__,
@@ -529,6 +584,8 @@ def main() -> None:
     signal.signal(signal.SIGUSR1, alarm.on_cancel)
     process.begin()
     gpus.begin()
+    threads.install()
+    variables.install()
     _initializer = os.environ.pop("HUSTINGS_INITIALIZER", "")
     atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
     extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))
@@ -544,3 +601,4 @@ def main() -> None:
     # Before the interpreter waits for threads, which a cleanup may have to stop.
     if (per_runner := sys.modules.get("hustings._runner.per_runner")) is not None:
         per_runner.of_process.close()
+    coroutine.close()

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 from collections.abc import Callable
@@ -75,6 +76,10 @@ class _RunningTask(parent.ParentTask):
 
             api.note_fallback()
         return describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
+
+    def watching(self, send: Callable[..., Any]) -> Callable[..., Any]:
+        call = (self.attempt() or {}).get("call")
+        return send if call is None else functools.partial(call.children.submit, send)
 
     def send_signal(
         self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]

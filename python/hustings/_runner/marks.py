@@ -29,7 +29,8 @@ def marks_of(attempt: dict[str, Any], *, has_other_state: bool) -> int:
     """
     marks = OTHER_CODE if attempt.get("has_marked_input") and "keyed_modules" in attempt else 0
     marks |= int(attempt.get("marks", 0)) & (BY_POSITION | CHANGED_ARGUMENT)
-    if alarm.has_fired() if here.seat is None else here.seat.is_timed_out:
+    host = attempt.get("call") or here.seat
+    if alarm.has_fired() if host is None else host.is_timed_out:
         marks |= TIMED_OUT
         _log.warning("the task timed out, but caught its timeout and returned")
     if (listed := attempt.get("keyed_modules")) is None:

@@ -13,6 +13,9 @@ import os
 import select
 import sys
 import time
+from typing import Any
+
+from .leftovers import scope
 
 MARK, FIELD, BREAK = "\x1e", "\x1f", "\x1d"
 MAX_LINE = 4000
@@ -82,9 +85,19 @@ def report_progress(done: float, total: float, note: str, *, at_once: bool = Fal
     global _progress_at
     now = time.monotonic()
     whole = total > 0 and done >= total
-    if (at_once or whole or now - _progress_at >= PROGRESS_EVERY_S) and has_room():
+    call = shared_call()
+    before = _progress_at if call is None else call.progress_at
+    if (at_once or whole or now - before >= PROGRESS_EVERY_S) and has_room():
         _progress_at = now
+        if call is not None:
+            call.progress_at = now
         say("P", repr(done), repr(total), note.replace(FIELD, " "))
+
+
+def shared_call() -> Any:
+    """The unfinished call of a shared runner that the calling code belongs to, or ``None``."""
+    own = scope.current.get()
+    return None if own is None or own.call is None or own.call.is_over else own.call
 
 
 def has_room() -> bool:
@@ -96,5 +109,7 @@ def say(kind: str, *fields: str) -> None:
     """Writes one line to the node."""
     if _descriptor >= 0:
         text = FIELD.join(fields).replace("\r", "").replace("\n", BREAK)
-        line = f"{MARK}{kind}{text}".encode("utf-8", "backslashreplace")
+        call = None if kind == "C" else shared_call()
+        head = "" if call is None else f"{MARK}C{call.seq}{FIELD}1{FIELD}"
+        line = f"{head}{MARK}{kind}{text}".encode("utf-8", "backslashreplace")
         os.write(_descriptor, line[:MAX_LINE] + b"\n")

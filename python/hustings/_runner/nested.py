@@ -10,6 +10,7 @@ from typing import Any
 from .. import _core
 from ..cluster import Cluster
 from . import execution, messages
+from .leftovers import scope
 from .limits import DOOR, NODE, here, pickle_allowed
 
 _lock = threading.Lock()
@@ -31,6 +32,9 @@ class _Inherited:
 
     def describer_at(self, client: _core.Client) -> None:
         """This node's packages are not those of the script."""
+
+    def send_again(self) -> None:
+        """Its client never changes."""
 
     def read_again(self) -> None:
         """The bundle never changes."""
@@ -94,7 +98,7 @@ def find_cluster() -> TaskCluster | None:
             here.cluster = TaskCluster(seat.told(DOOR), seat.told(NODE))
         here.info.setdefault("clusters", set()).add(here.cluster)
         return here.cluster  # type: ignore[no-any-return]
-    if DOOR not in os.environ or execution.info is None:
+    if DOOR not in os.environ or (execution.info is None and scope.current.get() is None):
         return None
     return _cluster_of_process()
 

@@ -13,16 +13,21 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Hashable, Iterator
 from dataclasses import dataclass, field
 from types import FunctionType, GeneratorType
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
+from .._base.imports import asyncio
 from .._client import current
 from .._serialization.capture import changes, digest
 from .._serialization.unpickling import home
+from .leftovers.variables import Initializing
 from .limits import NODE, here
 from .reads import Reads, can_be_pickled
+
+if TYPE_CHECKING:
+    from .leftovers.keeper import Keeper
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -30,6 +35,8 @@ R = TypeVar("R")
 
 @overload
 def per_runner(fn: Callable[P, Iterator[R]], /) -> Callable[P, R]: ...
+@overload
+def per_runner(fn: Callable[P, AsyncIterator[R]], /) -> Callable[P, Coroutine[Any, Any, R]]: ...
 @overload
 def per_runner(fn: Callable[P, R], /) -> Callable[P, R]: ...
 def per_runner(fn: Callable[..., Any], /) -> Callable[..., Any]:
@@ -39,13 +46,21 @@ def per_runner(fn: Callable[..., Any], /) -> Callable[..., Any]:
     continues when the runner ends. The function is evaluated again after it has raised, and when
     its code or a global that it reads has changed.
 
+    The value of an ``async def`` is awaited: ``pool = await get_pool()``. Coroutines and threads
+    that the function starts go on after the task.
+
     Raises:
-        TypeError: ``fn`` is not a plain function or generator function.
+        TypeError: ``fn`` is not a function.
     """
     if not isinstance(fn, FunctionType):
         raise TypeError(f"per_runner: {fn!r} is not a function; call it from a def or a lambda")
-    if inspect.iscoroutinefunction(fn) or inspect.isasyncgenfunction(fn):
-        raise TypeError(f"per_runner: {fn.__qualname__} is async; give a plain def")
+    if _is_async(fn):
+
+        @functools.wraps(fn)
+        async def once_async(*args: Any, **kwargs: Any) -> Any:
+            return await value_of(fn, args, kwargs)
+
+        return once_async
 
     # It is sent and digested like any function, so it holds nothing but `fn`.
     @functools.wraps(fn)
@@ -53,6 +68,10 @@ def per_runner(fn: Callable[..., Any], /) -> Callable[..., Any]:
         return value_of(fn, args, kwargs)
 
     return once
+
+
+def _is_async(fn: FunctionType) -> bool:
+    return bool(fn.__code__.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR))
 
 
 def value_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
@@ -70,10 +89,13 @@ class _Made:
     reads: Reads
     arguments: object
     """Kept, since the key may have their ids."""
+    keeper: Keeper | None = None
     process: int = field(default_factory=os.getpid)
 
     def clean_up(self) -> None:
         """Run the rest of the generator, unless a fork has copied it."""
+        if self.keeper is not None and self.process == os.getpid():
+            self.keeper.close()
         if self.rest is None or self.process != os.getpid():
             return
         try:
@@ -91,24 +113,61 @@ class Values:
         self._made: dict[Hashable, _Made] = {}
         self._locks: dict[Hashable, threading.RLock] = {}
         self._replaced: list[_Made] = []
-        """Values that tasks in other threads may still use."""
+        """Values that tasks in other threads, or other calls of a shared runner, may still use."""
 
     def get(self, fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Return the value of a call, and make it if necessary."""
         key = _key_of(fn, args, kwargs)
+        if _is_async(fn):
+            return self._get_async((key, asyncio.get_running_loop()), fn, args, kwargs)
         with self._locks.setdefault(key, threading.RLock()):
             if key not in self._made or not self._made[key].reads.is_current(fn):
-                self._make(key, fn, args, kwargs)
+                with Initializing():
+                    self._make(key, fn, args, kwargs)
             return self._made[key].value
+
+    async def _get_async(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> Any:
+        while True:
+            made = self._made.get(key)
+            keeper = known = None if made is None else made.keeper
+            if (
+                made is None
+                or keeper is None
+                or keeper.is_over
+                or (keeper.ready.done() and not made.reads.is_current(fn))
+            ):
+                keeper = self._make_async(key, fn, args, kwargs)
+            if await keeper.wait(has_started_it=keeper is not known):
+                return keeper.ready.result()
+
+    def _make_async(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> Keeper:
+        from .leftovers.keeper import Keeper
+
+        def on_ready() -> None:
+            reads.ignore_own_changes()
+            # It goes last, so that it is cleaned up before the values that it has asked for.
+            self._made[key] = self._made.pop(key, made)
+
+        reads = Reads(fn)
+        self._drop(key)
+        for other, old in list(self._made.items()):
+            if old.keeper is not None and old.keeper.loop.is_closed():
+                self._made.pop(other, None)
+        keeper = Keeper(functools.partial(fn, *args, **kwargs), on_ready)
+        made = self._made[key] = _Made(None, None, reads, (args, kwargs), keeper)
+        return keeper
+
+    def _drop(self, key: Hashable) -> None:
+        """The old value goes first: there may be no room for two models."""
+        if key in self._made:
+            self._replaced.append(self._made.pop(key))
+        hosts = (sys.modules.get(f"hustings._runner.{x}") for x in ("threads", "shared.runner"))
+        if not any(host and host.others_run() for host in hosts):
+            self._clean_up_replaced()
 
     def _make(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> None:
         reads = Reads(fn)
-        # The old value goes first: there may be no room for two models.
-        if key in self._made:
-            self._replaced.append(self._made.pop(key))
-        threads = sys.modules.get("hustings._runner.threads")
-        if threads is None or not threads.others_run():
-            self._clean_up_replaced()
+        self._drop(key)
         value, rest = fn(*args, **kwargs), None
         if isinstance(value, GeneratorType) and inspect.isgeneratorfunction(inspect.unwrap(fn)):
             try:

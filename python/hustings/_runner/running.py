@@ -1,4 +1,4 @@
-"""The attempt that runs in this process, or in this thread of a node's own process."""
+"""The attempt of the calling code: in a runner, a shared runner, or a thread of a node."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
 from . import alarm, execution
+from .leftovers import scope
 from .limits import here
 
 R = TypeVar("R")
@@ -21,11 +22,15 @@ class Running(NamedTuple):
 
     def is_cancelled(self) -> bool:
         """Return True if the node does not want the attempt any more."""
+        if "call" in self.info:
+            return bool(self.info["call"].is_cancelled)
         token = self.info["fencing_token"]
         return alarm.is_cancelled(token) if self.seat is None else self.seat.is_cancelled(token)
 
     def is_interrupted(self) -> bool:
         """Return True if it is cancelled or has timed out."""
+        if "call" in self.info:
+            return bool(self.info["call"].is_interrupted)
         is_timed_out = alarm.has_fired() if self.seat is None else self.seat.is_timed_out
         return is_timed_out or self.is_cancelled()
 
@@ -45,5 +50,7 @@ def find() -> Running | None:
     """Return the attempt of the calling code; ``None`` outside of tasks."""
     if here.seat is None:
         info = execution.info
+        if (own := scope.current.get()) is not None and own.call is not None:
+            return None if own.call.is_over else Running(own.call.info, None, own.call.started_at)
         return None if info is None else Running(info, None, execution.started_at)
     return None if here.info is None else Running(here.info, here.seat, here.started_at)

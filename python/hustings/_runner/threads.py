@@ -23,6 +23,8 @@ from .._serialization.names import WORKFLOW_MARK
 from .._serialization.portable import PortableFunction, entered
 from ..errors import HustingsError, PlatformError, TaskTimeoutError
 from . import alarm, coroutine, execution, hooks
+from .leftovers import variables
+from .leftovers.scope import Scope
 from .limits import here
 
 hooks.install()
@@ -155,14 +157,15 @@ def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> ex
 def _answer(
     seat: Seat, fn: Any, codec: str, payload: bytes, attempt: dict[str, Any]
 ) -> execution.Answer:
-    args, kwargs = execution.arguments_of(attempt, codec, payload)
+    args, kwargs = execution.arguments_of(attempt, codec, payload, fn)
     here.begin(attempt)
     if "is_workflow" in attempt or hasattr(fn, WORKFLOW_MARK):
         fn = execution.as_workflow(fn, attempt)
     run: Callable[[], Any] = functools.partial(_run, fn, args, kwargs, seat)
     if traceparent := attempt.get("traceparent"):
         run = tracing.within(traceparent, run)
-    return execution.conclude(attempt, codec, run)
+    context = variables.for_attempt(Scope("concurrency" in attempt))
+    return context.run(execution.conclude, attempt, codec, run)
 
 
 def _shield(seat: Seat) -> None:

@@ -133,7 +133,7 @@ class CallEncoder:
         and globals are uploaded separately."""
         packer, client = self._packer, self._client
         if not self._pickles:
-            payload = encode_call(self._codec, args, kwargs)
+            payload = encode_call(self._codec, args, kwargs, self._function)
             return payload, None if packer is None else _function_alone(packer, checked)
         try:
             if packer is None:

@@ -38,7 +38,7 @@ from ..errors import (
     TaskNotRegisteredError,
     TaskTimeoutError,
 )
-from . import exceptions, mapped_pickle
+from . import exceptions, mapped_pickle, typed
 from .names import here
 
 CODECS = ("safe", "json", "pickle")
@@ -73,13 +73,13 @@ _JSON_REMEDY = (
 )
 
 
-def encode_call(codec: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+def encode_call(codec: str, args: tuple[Any, ...], kwargs: dict[str, Any], fn: Any = None) -> bytes:
     """The payload of one call. Raises ``NotSerializableError`` with the path of what cannot
     travel."""
     if codec == "pickle":
         return encode_pickle(args, kwargs)[0]
     if codec == "safe":
-        return _core.safe_dumps_call(args, kwargs, MAX_SAFE)
+        return typed.dumps_call(fn, args, kwargs, MAX_SAFE)
     return _encode_json(args, kwargs)
 
 
@@ -258,7 +258,7 @@ def _check_json(value: Any, path: str, depth: int) -> None:
 def encode_value(codec: str, value: Any, what: str) -> bytes:
     """A single value in the codec ``safe`` or ``pickle``, as a task's result is encoded."""
     if codec == "safe":
-        return _core.safe_dumps(value, what, MAX_SAFE)
+        return typed.dumps(value, what, MAX_SAFE)
     from .pickling import dumps_result
 
     return dumps_result(value)
@@ -274,7 +274,7 @@ def decode(codec: str, body: bytes) -> Any:
             explain_foreign_path(error)
             raise
     if codec == "safe":
-        return _core.safe_loads(body)
+        return typed.loads_result(body)
     if codec == "json":
         return json.loads(body)
     raise CodecRefusedError(f"codec {codec!r} is unknown here; run the same version everywhere")
@@ -335,6 +335,10 @@ def _rebuild_raised(failure: dict[str, Any], message: str) -> BaseException:
             is_data = body.startswith(exceptions.DATA)
             found = exceptions.from_data(type_name, body) if is_data else pickle.loads(body)
             raised = found if isinstance(found, BaseException) else None
+    if raised is not None and exceptions.FIELDS in vars(raised):
+        from .plain_errors import restore_text
+
+        restore_text(raised)
     if raised is None and (known := _OUR_OWN.get(type_name)):
         raised = known(message)
     if raised is None:

@@ -65,6 +65,12 @@ def restore_fields(error: BaseException) -> None:
         vars(error).setdefault(name, rebuild(described, f"error.{name}"))
 
 
+def restore_text(error: BaseException) -> None:
+    """Like ``restore_fields``, if the exception cannot be printed without them."""
+    if not _text(error):
+        restore_fields(error)
+
+
 class _Describer:
     def __init__(self, room: int = MAX_BYTES) -> None:
         self._values, self._bytes, self._secrets = MAX_VALUES, room, 0

@@ -59,7 +59,13 @@ def main(argv: Sequence[str] | None = None) -> int:
             from .._platform import require_processes
 
             require_processes(f"`hustings {words[0]}`", "start nodes with hs.Node in a script")
-        return int(arguments.run(arguments))
+        from .._serialization import typed
+
+        typed.shows_data = words[0] != "node"
+        try:
+            return int(arguments.run(arguments))
+        finally:
+            typed.shows_data = False
     except KeyboardInterrupt:
         terminal.report("interrupted", "yellow")
         return CUT_SHORT

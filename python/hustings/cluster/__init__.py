@@ -71,6 +71,7 @@ from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
 from ..history.tasks import FailedTasks, When, build_failed, build_filter
 from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
 from ..options import check_labels, check_resources, task_id_bytes
+from . import connections
 from .deployment import Deployment, LaunchedDeployment
 from .events import MAX_EVENTS as MAX_EVENTS
 from .events import MAX_FAULT_ROWS as MAX_FAULT_ROWS
@@ -100,6 +101,7 @@ UNNAMED = "local"
 """The name of a local cluster that was given none."""
 _CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
 _POLL_S = 0.02
+_serials = itertools.count()
 _LISTED = 1_000
 """Default limit of a task list."""
 
@@ -107,6 +109,11 @@ _LISTED = 1_000
 class Cluster(BaseCluster, FaultMethods[LocalNode]):
     """A running cluster. Make one with :meth:`local`, :meth:`ssh`, :meth:`slurm` or
     :meth:`connect`."""
+
+    if not TYPE_CHECKING:
+        _client, _events, _deployment, _faults, _fault_rows, _shutdown = (
+            connections.Reconnecting() for _ in connections.PER_PROCESS
+        )
 
     def __init__(
         self,
@@ -137,6 +144,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._local, self._fault_rows = local, self._events.fault_rows  # for dashboards
         self._is_local = local is not None
         self._open = True
+        self._serial, self._close_timeout = next(_serials), close_timeout
         self._entries = 0
         self._thread = threading.get_ident()
         """The thread that made the cluster."""
@@ -147,6 +155,26 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             close_with_process()
             with current.lock:
                 current.open_clusters[name] = self
+                current.kept.add(self)
+
+    def _reconnect(self, client: _core.Client) -> None:
+        """Give a connection that a forked child has inherited a client of its own."""
+        self._pid, self._streams, self._streamed = os.getpid(), weakref.WeakSet(), []
+        if self._shipping is not None:
+            self._shipping.send_again()
+        self._client, self._events, self._deployment = (
+            client,
+            EventBuffer(client),
+            Deployment(client),
+        )
+        self._faults, self._fault_rows = self._deployment.faults, self._events.fault_rows
+        self._shutdown = Shutdown(self, self._deployment, "finish", self._close_timeout)
+        close_with_process()
+
+    def __del__(self) -> None:
+        # A `ModuleCluster` would pass the question on to another cluster.
+        if "_origin" in object.__getattribute__(self, "__dict__") and self._open:
+            connections.on_dropped(self)
 
     @classmethod
     def local(
@@ -310,6 +338,17 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         name = f"connected-{uuid.uuid4().hex[:8]}"
         made = cls(client, name, allow_pickle=allow_pickle, close_timeout=close_timeout)
         made._shipping = shipment
+        again = functools.partial(
+            cls.connect,
+            *addresses,
+            tls=tls,
+            allow_pickle=allow_pickle,
+            timeout=timeout,
+            close_timeout=close_timeout,
+            files=files,
+            ship_code=ship_code,
+        )
+        connections.note_opened(made, connections.Origin(addresses, again))
         return made
 
     @classmethod
@@ -638,6 +677,12 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             return Snapshot.from_status(self._status(_seconds(timeout)))
         return Snapshot.from_status(self._client.status(self._address_of(node), _seconds(timeout)))
 
+    async def snapshot_async(
+        self, node: AnyNode | None = None, timeout: Duration = 5.0
+    ) -> Snapshot:
+        """Like :meth:`snapshot`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.snapshot, node, timeout))
+
     def metrics(self) -> dict[str, int]:
         """The cluster-wide counters: accepted, succeeded, retries, steals, late_completions and so
         on."""
@@ -677,6 +722,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 stacklevel=2,
             )
         return rows[:_LISTED]
+
+    async def tasks_async(self, *args: Any, **options: Any) -> list[dict[str, Any]]:
+        """Like :meth:`tasks`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.tasks, *args, **options))
 
     def cancel_all(
         self,
@@ -1034,6 +1083,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """
         self._shutdown.close(None if timeout is None else _seconds(timeout), reports=True)
 
+    async def close_async(self, timeout: Duration | None = None) -> None:
+        """Like :meth:`close`, but never blocks the event loop."""
+        await asyncio.to_thread(self.close, timeout)
+
     def __enter__(self) -> Cluster:
         self._check_open()
         with current.lock:
@@ -1086,7 +1139,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._shutdown.leave(error)
 
     def _end_with_script(self) -> None:
-        self._shutdown.end_with_script()
+        if self._pid == os.getpid():
+            self._shutdown.end_with_script()
 
     def __repr__(self) -> str:
         if not self._open:

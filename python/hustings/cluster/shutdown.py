@@ -68,6 +68,17 @@ class Shutdown:
         assert cluster is not None, "callers keep a reference to the cluster"
         return cluster
 
+    def keep_owner(self, cluster: Cluster) -> None:
+        """The cluster lives on after the collector has cleared its weak references."""
+        self._owner = weakref.ref(cluster)
+
+    def report_refusals(self) -> None:
+        """Print the refused tasks of a dropped connection whose futures nobody has read."""
+        try:
+            self._client.flush(0.0)
+        except UnacceptedError as rest:
+            _say_all(rest)
+
     def _notify(self, text: str) -> None:
         _say(f"cluster {self._cluster.name!r} {text}")
 
@@ -82,6 +93,7 @@ class Shutdown:
             if not self._cluster._open:
                 return
             self._cluster._open = False
+            current.kept.discard(self._cluster)
             with current.lock:
                 if current.open_clusters.get(self._cluster.name) is self._cluster:
                     del current.open_clusters[self._cluster.name]
@@ -335,7 +347,7 @@ def _say_all(rest: UnacceptedError) -> None:
 
 @atexit.register
 def _close_all() -> None:
-    for cluster in list(current.open_clusters.values()):
+    for cluster in dict.fromkeys([*current.open_clusters.values(), *current.kept.copy()]):
         cluster._end_with_script()
 
 

@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._serialization import typed
 from ..errors import CodecRefusedError, HustingsError
 from ..options import task_id_bytes
 from .tables import Listing
@@ -144,7 +145,7 @@ class FailedTask:
         if self.codec == "pickle":
             args, kwargs = pickle.loads(payload, buffers=buffers)
         elif self.codec == "safe":
-            args, kwargs = _core.safe_loads(payload)
+            args, kwargs = typed.loads_call(self.function, payload)
         else:
             call = json.loads(bytes(payload))
             args, kwargs = call.get("args", []), call.get("kwargs", {})

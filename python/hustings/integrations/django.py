@@ -20,6 +20,7 @@ from django.conf import settings
 from django.utils import timezone as django_time
 
 from .._client import current
+from .._client.binding import NamedCall
 from .._client.schedules import take_pace
 from .._client.submission import check_options
 from .._runner.limits import here
@@ -188,8 +189,9 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
         if isinstance(cluster, InlineCluster):
             # It stands for the nodes of all queues.
             how = {name: x for name, x in how.items() if name not in ("labels", "resources")}
-        call = cluster.options(**how)
-        future = call.submit(task.module_path, *plain(result.args), **plain(result.kwargs))
+        call = NamedCall(task.module_path, check_options(how))
+        call.django_priority = int(task.priority)
+        future = cluster._submit(call, tuple(plain(result.args)), plain(result.kwargs))
         future.accepted(self._timeout)
         change(result, id=future.task_id)
         signals.task_enqueued.send(type(self), task_result=result)

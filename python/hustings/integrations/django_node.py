@@ -50,6 +50,8 @@ class Attempt:
         context, now = get_context(), timezone.now()
         self.is_inline = here.info is not None and find_inline() is not None
         self._number = context.attempt
+        if (priority := context._info.get("django_priority", task.priority)) != task.priority:
+            task = task.using(priority=priority)
         self._result = result = new_result(
             task,
             id=context.task_id,
@@ -154,6 +156,7 @@ def runnable(task: Any) -> Task[..., Any]:
     def call(*args: Any, **kwargs: Any) -> Any:
         return run(task, args, kwargs)
 
+    vars(call)["_returns_coroutine"] = iscoroutinefunction(task.func)
     return make_task(name=task.module_path, **how)(call)
 
 

@@ -25,6 +25,7 @@ mod functions;
 mod inputs;
 mod messages;
 mod monitor;
+mod order;
 mod outcomes;
 mod submissions;
 mod table;

@@ -1,12 +1,13 @@
 //! The Submit stream of a client: builds batches of tasks and applies the answers.
 
 use super::inputs::{Supply, supply};
+use super::order::can_follow;
 use super::table::Stage;
 use super::{Effect, Future, MAX_BODY, Session, Settled, hash_of, wire};
 use crate::batching::is_enough;
 use crate::error::Result;
 use crate::ids::TaskId;
-use crate::proto::{Refusal, Rejection, SubmitRequest, SubmitResponse, TaskSpec};
+use crate::proto::{Function, Refusal, Rejection, SubmitRequest, SubmitResponse, TaskSpec};
 use std::time::Duration;
 
 /// Maximum number of tasks in one message.
@@ -19,23 +20,42 @@ const MAX_UPLOADS: u8 = 10;
 impl<F: Future> Session<F> {
     /// True if tasks wait to be sent.
     pub fn has_tasks(&self) -> bool {
-        !self.connection.queue.is_empty()
+        !self.connection.queue.is_empty() || self.has_released()
+    }
+
+    /// True if a task no longer waits for the one before it.
+    pub fn has_released(&self) -> bool {
+        !self.table.order.released.is_empty()
     }
 
     /// The next message for the Submit stream. A few tasks may wait for the next answer, to share their message.
     pub fn flush_tasks(&mut self) -> Option<SubmitRequest> {
         let Session { table, connection, .. } = self;
+        connection.queue.extend(table.order.released.drain(..));
         if !is_enough(connection.queue.len(), connection.unanswered) && !self.is_closing {
             return None;
         }
         let mut tasks = Vec::with_capacity(connection.queue.len().min(BATCH_TASKS));
         let (mut functions, mut size) = (Vec::new(), 0);
+        let mut last = None;
         while tasks.len() < BATCH_TASKS && size < BATCH_BYTES {
             let Some(id) = connection.queue.pop_front() else { break };
             let entry = table.get(id).filter(|entry| entry.stage == Stage::Queued);
             let task = entry.and_then(|entry| entry.task.as_deref());
             let Some(task) = task.filter(|_| !connection.overtaken.contains(&id)) else { continue };
-            let unsent = hash_of(task).filter(|hash| !connection.functions_sent.contains(hash));
+            let [before, after] = table.order.around(task, entry.map_or(0, |entry| entry.position));
+            if before.is_some()
+                && !(before == last && tasks.last().is_some_and(|last| can_follow(task, last)))
+            {
+                continue;
+            }
+            // The cluster may have forgotten the function, and then it would accept only the call that follows.
+            let next = after.and_then(|next| table.get(next)?.task.as_deref());
+            let repeats = next.is_some_and(|next| next.function_hash != task.function_hash)
+                && size_of(task) < BATCH_BYTES / 2
+                && functions.iter().all(|sent: &Function| sent.hash != task.function_hash);
+            let unsent =
+                hash_of(task).filter(|hash| repeats || !connection.functions_sent.contains(hash));
             let body = unsent.and_then(|hash| table.functions.get(hash));
             let length = size_of(task) + body.map_or(0, |f| f.source.size() + f.name.len() + 32);
             if size > 0 && size + length > BATCH_BYTES {
@@ -53,6 +73,8 @@ impl<F: Future> Session<F> {
                 }
             }
             tasks.push(TaskSpec { task_id: wire::id_bytes(id), ..task.clone() });
+            last = Some(id);
+            after.into_iter().for_each(|next| connection.queue.push_front(next));
             if let Some(entry) = table.get_mut(id) {
                 (entry.stage, entry.sent_early) = (Stage::Sent, connection.has_old_stream);
             }

@@ -1,6 +1,7 @@
 //! The table of a client's unfinished tasks, limited in number and bytes.
 
 use super::checks::Digest;
+use super::order::Order;
 use super::{Attachments, Functions, Future};
 use crate::ids::TaskId;
 use crate::proto::TaskSpec;
@@ -38,7 +39,7 @@ pub(super) struct Entry<F: Future> {
     cost: usize,
     /// How often the values of the task were uploaded again.
     pub uploads: u8,
-    position: u64,
+    pub position: u64,
     pub stage: Stage,
     /// The task was sent more than once, so its outcome may have gone to an earlier connection.
     pub resent: bool,
@@ -66,6 +67,7 @@ pub(super) struct Table<F: Future> {
     /// Tasks that others joined by their key, with the ids of the others.
     joined: BTreeMap<TaskId, Vec<TaskId>>,
     pub functions: Functions,
+    pub order: Order,
     finished: BTreeMap<TaskId, (Weak<F>, Option<Digest>)>,
     finished_order: VecDeque<TaskId>,
     bytes: usize,
@@ -79,6 +81,7 @@ impl<F: Future> Table<F> {
             unanswered: BTreeMap::new(),
             joined: BTreeMap::new(),
             functions: Functions::default(),
+            order: Order::default(),
             finished: BTreeMap::new(),
             finished_order: VecDeque::new(),
             bytes: 0,
@@ -145,6 +148,7 @@ impl<F: Future> Table<F> {
                 task.payload.len() + attachments.as_ref().map_or(0, |all| all.bytes()) + OVERHEAD;
             self.bytes += cost;
             self.unanswered.insert(position, id);
+            self.order.add(task, position, id);
             self.functions.count_use(task, 1);
         }
         let entry = Entry {
@@ -178,6 +182,7 @@ impl<F: Future> Table<F> {
             self.bytes -= entry.cost;
             self.unanswered.remove(&entry.position);
             self.functions.count_use(&task, -1);
+            self.order.remove(&task, entry.position);
         }
         Some(entry)
     }
@@ -189,6 +194,7 @@ impl<F: Future> Table<F> {
             self.bytes -= entry.cost;
             self.unanswered.remove(&entry.position);
             self.functions.count_use(task, -1);
+            self.order.remove(task, entry.position);
         }
         if self.finished_order.len() >= MAX_FINISHED
             && let Some(oldest) = self.finished_order.pop_front()
@@ -242,6 +248,7 @@ impl<F: Future> Table<F> {
     pub(super) fn clear(&mut self) -> impl Iterator<Item = Arc<F>> {
         self.joined.clear();
         self.unanswered.clear();
+        self.order = Order::default();
         self.bytes = 0;
         std::mem::take(&mut self.entries).into_values().map(|entry| entry.future)
     }

@@ -188,3 +188,42 @@ fn a_session_that_keeps_unread_outcomes_never_ends() {
     step(&mut session, START, Event::Closing);
     assert!(session.flush_ids().is_none_or(|ids| !ids.ends_session));
 }
+
+#[test]
+fn a_call_does_not_overtake_one_of_its_limit_that_lacks_a_value() {
+    let mut session = connected();
+    let large = BlobRef { id: crate::ids::BlobId([1; 32]), size: 1 << 20 };
+    for id in 1..=4 {
+        let limit = (id < 4).then(|| {
+            pb::Limit { key: "account".into(), concurrent: 1, ..Default::default() }.into()
+        });
+        let task = TaskSpec {
+            function_name: "f".into(),
+            limit,
+            blob: (id == 1).then(|| large.to_proto().into()),
+            ..Default::default()
+        };
+        session.submit(task, TaskName::Given(TaskId(id)), &mut None).unwrap();
+    }
+    let mut sent_after = |event| {
+        step(&mut session, START, event);
+        let tasks = session.flush_tasks().into_iter().flat_map(|message| message.tasks);
+        tasks.map(|task| TaskId::from_bytes(&task.task_id).unwrap().0).collect::<Vec<_>>()
+    };
+    let answers = |id, rejected| {
+        Event::Answers(pb::SubmitResponse {
+            accepted: vec![wire::id_bytes(TaskId(id))],
+            rejected,
+            ..Default::default()
+        })
+    };
+    let missing = pb::Rejection {
+        task_id: wire::id_bytes(TaskId(1)),
+        refusal: Refusal::MissingBlob.into(),
+        ..Default::default()
+    };
+    assert_eq!(sent_after(Event::TimerFired), [1, 4]);
+    assert!(sent_after(answers(4, vec![missing])).is_empty());
+    assert_eq!(sent_after(Event::Uploaded { task: TaskId(1), result: Ok(()) }), [1]);
+    assert_eq!(sent_after(answers(1, Vec::new())), [2, 3]);
+}

@@ -179,6 +179,8 @@ pub struct Limits {
     pub node_queue: u64,
     /// Tasks on one node that may wait for tasks they submitted, at the same time.
     pub waiting_parents: usize,
+    /// A runner with several calls is killed when its event loop has been blocked for this long.
+    pub blocked_loop: Duration,
     /// Deaths of runners and nodes that one task may cause.
     pub crash_budget: u32,
     /// Idle runner processes that a node keeps ready, limited by its slots.
@@ -306,6 +308,7 @@ impl Default for Limits {
             events: 100_000,
             node_queue: 1_024,
             waiting_parents: 250,
+            blocked_loop: Duration::from_secs(10),
             crash_budget: 3,
             ready_runners: 1,
             max_tasks_per_runner: 0,

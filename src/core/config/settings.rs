@@ -100,6 +100,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.events", "records each node keeps", 100.0, 1e7, count limits.events),
     setting!("limits.node_queue", "assigned tasks per node", 1.0, 1e6, count limits.node_queue),
     setting!("limits.waiting_parents", "tasks of one node that may wait at once for tasks which they submitted; each holds a process", 1.0, 1e5, count limits.waiting_parents),
+    setting!("limits.blocked_loop_s", "how long a call may block a shared runner, or go on after its end, before the runner is killed", 2.0, 1e6, seconds limits.blocked_loop),
     setting!("limits.crash_budget", "runner or node deaths one task may cause", 1.0, 1000.0, count limits.crash_budget),
     setting!("limits.ready_runners", "processes a node keeps ready beyond those at work; 0: the first task waits for one", 0.0, 4096.0, count limits.ready_runners),
     setting!("limits.max_tasks_per_runner", "tasks after which a process that runs them is replaced; 0: never", 0.0, 1e9, count limits.max_tasks_per_runner),

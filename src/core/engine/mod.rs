@@ -234,11 +234,17 @@ impl Engine {
                 if matches!(message, ToWorker::Revoke(_)) {
                     worker.on_begun(&env.begun());
                 }
+                // A call that replaces these tasks waits for a status without them.
+                if matches!(message, ToWorker::Kill(_)) {
+                    self.next_status = now;
+                }
                 worker.on_message(now, term, message, out);
             }
             Event::RegistryChanged => self.send_registry(env),
             Event::AttemptEnded(ended) => {
-                worker.on_ended(ended, out);
+                if worker.on_ended(ended, out) {
+                    self.next_status = now;
+                }
                 worker.advance(now, out);
             }
             Event::AttemptPaused { task, token, paused } => {

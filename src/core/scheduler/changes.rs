@@ -204,6 +204,7 @@ impl Scheduler {
     ) {
         let task = spec.id;
         self.durations.note_committed(now, task);
+        self.pending.note_started(&spec);
         self.pending.remove(task);
         if let Some(from) = from {
             self.take_from(from, task, None);
@@ -328,6 +329,7 @@ impl Scheduler {
     ) {
         self.take_ended(from, spec.id, token, reason);
         self.pending.remove(spec.id);
+        self.pending.note_ended(spec.id);
         self.copies.forget(spec.id);
         let Some(live) = state.live().get(&spec.id) else { return };
         self.deadlines.track(now, &self.log_clock, live);

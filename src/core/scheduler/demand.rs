@@ -59,5 +59,5 @@ fn at_once(worker: &WorkerState, cost: &TaskCost) -> u64 {
     }
     let resources = needs.into_iter().flat_map(|needs| &needs.resources);
     let counts = resources.filter_map(|(name, amount)| offered(node, name).checked_div(*amount));
-    counts.fold(worker.slots() / cost.slots(), u64::min)
+    counts.fold(worker.slots() / cost.slots() * cost.per_slot(), u64::min)
 }

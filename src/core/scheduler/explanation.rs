@@ -81,6 +81,7 @@ pub fn explain(
             answer.sentence += &format!("; {count} {steps} done, the last was {}", last.name);
             answer.facts.push(("steps", Fact::Number(count as f64)));
         }
+        answer.sentence += &about_sharing(&live.spec, answer.kind);
         if let Some(cancelled) = live.spec.lineage().cancelled {
             answer.sentence += &format!("; it is the cleanup of task {cancelled}");
         }
@@ -216,6 +217,13 @@ impl Question<'_> {
                 let sentence =
                     format!("its function is paused; end that with: hustings resume {name}");
                 Explanation { kind: "paused", sentence, ..Explanation::default() }
+            }
+            Some(Place::Replacing(node)) => {
+                let sentence = format!(
+                    "it waits until the call that it replaced has ended on {}",
+                    self.name(*node)
+                );
+                Explanation { kind: "queued", sentence, ..Explanation::default() }
             }
             Some(Place::Delayed(due)) => delayed(live, due.since(self.now).as_secs_f64()),
             Some(_) if self.leader.values.holds_back(&live.spec) => {
@@ -425,6 +433,23 @@ impl Question<'_> {
 
 pub(super) fn seconds(ms: u64) -> f64 {
     ms as f64 / 1_000.0
+}
+
+/// What to add to an explanation of this kind.
+fn about_sharing(spec: &crate::task::TaskSpec, kind: &str) -> String {
+    match spec.reduced_concurrency {
+        0 if spec.is_coroutine && spec.concurrency == 0 && matches!(kind, "full" | "assigned") => {
+            "; each call of this coroutine takes a whole slot, \
+             and with concurrency=100 they would share one"
+                .to_owned()
+        }
+        0 => String::new(),
+        1 => "; a runner that it shared has died or was blocked, so it runs alone".to_owned(),
+        calls => format!(
+            "; a runner that it shared has died or was blocked, \
+             so it runs in a group of {calls}"
+        ),
+    }
 }
 
 fn delayed(live: &ActiveTask, left: f64) -> Explanation {

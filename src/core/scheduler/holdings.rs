@@ -7,6 +7,7 @@ use crate::ids::{FencingToken, TaskId};
 use crate::registry::Code;
 use crate::state::command::TaskSpec;
 use crate::state::needs::{Needs, Taken};
+use crate::task::shares::{Share, Shares};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +27,19 @@ pub struct TaskCost {
     pub code: Arc<Code>,
     /// The timeout as a power of two. Short tasks must not wait behind one that no node has time for.
     pub(crate) timeout_class: u8,
+    /// Set if it takes only a part of a slot.
+    pub(crate) share: Option<Share>,
 }
 
 impl TaskCost {
     pub(super) fn of(spec: &TaskSpec, kind: Kind, code: Arc<Code>) -> Self {
         let timeout_class = (u64::BITS - spec.timeout_ms.leading_zeros()) as u8;
-        TaskCost { kind, needs: spec.needs.clone(), code, timeout_class }
+        TaskCost { kind, needs: spec.needs.clone(), code, timeout_class, share: spec.share() }
+    }
+
+    /// How many such tasks share a slot.
+    pub(super) fn per_slot(&self) -> u64 {
+        self.share.map_or(1, |share| Share::WHOLE / share.weight)
     }
 
     pub fn slots(&self) -> u64 {
@@ -69,6 +77,9 @@ pub struct Holdings {
     ended: SortedVecMap<TaskId, FencingToken>,
     slots: u64,
     kinds: Vec<(Kind, u64)>,
+    /// The calls that share slots, which `slots` and `kinds` do not count, and the kind of the last one.
+    shares: Shares,
+    shared_kind: Kind,
     taken: Taken,
     leaving: usize,
     paused: usize,
@@ -202,9 +213,11 @@ impl Holdings {
         self.assigned.is_empty() && self.incoming.is_empty() && self.ended.is_empty()
     }
 
-    /// Number of attempts, assigned and proposed, without those that wait for their own tasks.
+    /// Number of attempts, assigned and proposed, without those that wait for their own tasks. Calls that
+    /// share a slot count as one.
     pub fn count(&self) -> usize {
-        self.assigned.len() + self.incoming.len() - self.paused
+        self.assigned.len() + self.incoming.len() - self.paused - self.shares.calls()
+            + self.shares.slots() as usize
     }
 
     /// Number of attempts that wait for tasks that they submitted.
@@ -236,7 +249,11 @@ impl Holdings {
     }
 
     pub fn slots(&self) -> u64 {
-        self.slots
+        self.slots + self.shares.slots()
+    }
+
+    pub(super) fn shares(&self) -> &Shares {
+        &self.shares
     }
 
     pub fn taken(&self) -> &Taken {
@@ -247,7 +264,11 @@ impl Holdings {
     pub(crate) fn work_us(&self, durations: &Durations) -> u64 {
         let whole =
             |(kind, count): &(Kind, u64)| durations.expected_us(*kind).saturating_mul(*count);
-        let whole = self.kinds.iter().map(whole).fold(0, u64::saturating_add);
+        let shared = match self.shares.slots() {
+            0 => 0,
+            slots => whole(&(self.shared_kind, slots)),
+        };
+        let whole = self.kinds.iter().map(whole).fold(shared, u64::saturating_add);
         whole.saturating_add_signed(self.age_us)
     }
 
@@ -323,6 +344,10 @@ impl Holdings {
     }
 
     fn add_work(&mut self, charge: &TaskCost) {
+        if let Some(share) = charge.share {
+            self.shared_kind = charge.kind;
+            return self.shares.add(share);
+        }
         self.slots += charge.slots();
         match self.kinds.iter().position(|(kind, _)| *kind == charge.kind) {
             Some(at) => self.kinds[at].1 += 1,
@@ -332,6 +357,9 @@ impl Holdings {
     }
 
     fn subtract_work(&mut self, charge: &TaskCost) {
+        if let Some(share) = charge.share {
+            return self.shares.remove(share);
+        }
         self.slots = self.slots.saturating_sub(charge.slots());
         match self.kinds.iter().position(|(kind, _)| *kind == charge.kind) {
             Some(at) if self.kinds[at].1 > 1 => self.kinds[at].1 -= 1,
@@ -356,5 +384,5 @@ impl Holdings {
 fn aged_us(age: Duration, held: &Held, durations: &Durations, speed: f64) -> i64 {
     let expected = durations.expected_us(held.charge.kind);
     let worked = Duration::from_secs_f64(age.as_secs_f64() * speed);
-    remaining_us(expected, worked) as i64 - expected as i64
+    (remaining_us(expected, worked) as i64 - expected as i64) / held.charge.per_slot() as i64
 }

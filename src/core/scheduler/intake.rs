@@ -87,8 +87,7 @@ impl Scheduler {
         if is_old && !may_renew && !state.knows(spec.id) {
             return Err(Refusal::IdExpired);
         }
-        let is_completed = spec.own_options || self.names_workflow(&spec);
-        let spec = if is_completed { self.with_own_options(&spec) } else { spec };
+        let spec = self.with_declared(now, state, spec);
         let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
@@ -142,14 +141,45 @@ impl Scheduler {
         Ok(Arc::new(TaskSpec { function, ..(*spec).clone() }))
     }
 
-    /// True if the task calls a workflow by its name, so that its submitter has not seen the declaration.
-    fn names_workflow(&self, spec: &TaskSpec) -> bool {
-        let FunctionRef { name, hash } = &spec.function;
+    /// Adds what the declaration of a function says to a call by its name, whose submitter may not have seen it.
+    fn with_declared(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        mut spec: Arc<TaskSpec>,
+    ) -> Arc<TaskSpec> {
+        let declared = self.declared(&spec.function);
+        if spec.own_options
+            || (!spec.workflow && declared.is_some_and(|own| own.workflow.is_some()))
+        {
+            spec = self.with_own_options(&spec);
+        }
+        self.with_concurrency(spec, || {
+            state.supports(Feature::SharedRunners) || self.is_gathering(now, state)
+        })
+    }
+
+    pub(super) fn with_concurrency(
+        &self,
+        mut spec: Arc<TaskSpec>,
+        is_supported: impl FnOnce() -> bool,
+    ) -> Arc<TaskSpec> {
+        if let Some(own) =
+            self.declared(&spec.function).filter(|own| own.is_coroutine && spec.concurrency == 0)
+        {
+            let spec = Arc::make_mut(&mut spec);
+            (spec.is_coroutine, spec.concurrency) =
+                (true, if is_supported() { own.concurrency } else { 0 });
+        }
+        spec
+    }
+
+    fn declared(&self, FunctionRef { name, hash }: &FunctionRef) -> Option<&OwnOptions> {
+        if *hash != FunctionHash(0) {
+            return None;
+        }
         let mut registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
-        *hash == FunctionHash(0)
-            && !spec.workflow
-            && (registries.find(|registry| registry.functions().contains_key(name)))
-                .is_some_and(|registry| registry.is_workflow(name))
+        registries.find(|registry| registry.functions().contains_key(name))?.declared(name)
     }
 
     fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
@@ -316,6 +346,7 @@ impl Scheduler {
         use crate::state::command::Outcome;
         let task = finished.task;
         self.pending.on_finished(task);
+        self.pending.note_ended(task);
         self.deadlines.forget(task);
         self.last_starts.forget(task);
         self.schedules.on_finished(task);
@@ -326,6 +357,7 @@ impl Scheduler {
             if !finished.outcome.is_cut_short() {
                 self.to_workers.settle(node, task);
             } else if state.finishing(task, token).is_none() {
+                self.to_workers.withdraw(node, task);
                 out.tell_worker(node, ToWorker::Revoke(vec![task]));
                 out.tell_worker(node, ToWorker::Kill(vec![task]));
             }

@@ -1,5 +1,6 @@
 //! Waiting tasks that have a limit, in a queue for each key. Tasks of a full key cost nothing until a place is free:
-//! only keys with a free place have their first tasks among the `heads`, which the leader looks at.
+//! only keys with a free place have their first task among the `heads`, which the leader looks at. The tasks of a key
+//! go in the order of their acceptance; only those that no member could run are passed.
 //!
 //! There the keys take turns, however many tasks each has, by start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM
 //! 1996).
@@ -16,8 +17,10 @@ use crate::state::limits::{Gate, LimitedKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Groups of a key that have their first task among the heads. The others wait until one of these is empty.
+/// Groups of a key that can be passed.
 const GROUPS: usize = 64;
+/// Tasks without a number were accepted before all others.
+const NUMBERED: u64 = 1 << 62;
 
 /// Position of a task: its group, and its key there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +45,10 @@ pub struct Limited {
     due: BTreeSet<(MonotonicTime, u32)>,
     /// Turn of the last task that got a node.
     turn: u64,
+    /// The tasks that have a node, and their number for each key. The log may be ahead of them, and then a retry is
+    /// not queued yet whose place it shows as free.
+    started: BTreeMap<TaskId, Arc<str>>,
+    started_by_key: BTreeMap<Arc<str>, u32>,
     depths: [usize; PRIORITIES],
     arrivals: u64,
     last_id: u32,
@@ -51,7 +58,10 @@ pub struct Limited {
 #[derive(Debug)]
 struct Lane {
     key: Arc<str>,
-    groups: BTreeSet<u32>,
+    /// The groups, by the keys of their first tasks.
+    groups: BTreeMap<Key, u32>,
+    /// Its tasks among the heads.
+    heads: Vec<(Key, Spot)>,
     /// Assignments that are proposed but not committed.
     coming: u32,
     /// The next turn of this key.
@@ -61,14 +71,12 @@ struct Lane {
     due: Option<MonotonicTime>,
 }
 
-/// Tasks of one key that can run on the same nodes. So a task that finds no node holds up only those like it.
+/// Tasks of one key that can run on the same nodes.
 #[derive(Debug)]
 struct Group {
     lane: u32,
     charge: TaskCost,
     tasks: BTreeMap<Key, Waiting>,
-    /// The task among the heads.
-    head: Option<(Key, Spot)>,
 }
 
 impl Limited {
@@ -99,7 +107,7 @@ impl Limited {
         let mut startable = Vec::new();
         for lane in self.lanes.values() {
             let mut room = state.limited_keys().get(&lane.key).map_or(0, LimitedKey::room);
-            for group in lane.groups.iter().filter_map(|group| self.groups.get(group)) {
+            for group in lane.groups.values().filter_map(|group| self.groups.get(group)) {
                 let tasks = group.tasks.len().min(room);
                 room -= tasks;
                 startable.extend((tasks > 0).then_some((&group.charge, tasks)));
@@ -116,7 +124,7 @@ impl Limited {
     pub(super) fn push(
         &mut self,
         task: TaskId,
-        (priority, depth): (u8, u32),
+        (priority, depth, number): (u8, u32, u64),
         since_ms: u64,
         charge: TaskCost,
         key: &Arc<str>,
@@ -129,41 +137,52 @@ impl Limited {
                 let group = self.new_id();
                 self.by_like.insert(by, group);
                 let tasks = BTreeMap::new();
-                self.groups.insert(group, Group { lane, charge, tasks, head: None });
+                self.groups.insert(group, Group { lane, charge, tasks });
                 group
             }
         };
         self.arrivals += 1;
-        let key = (rank_of(priority, depth), self.arrivals);
-        if let Some(group) = self.groups.get_mut(&group) {
-            group.tasks.insert(key, Waiting { task, since_ms });
-        }
-        if let Some(lane) = self.lanes.get_mut(&lane) {
-            lane.groups.insert(group);
-        }
+        let key =
+            (rank_of(priority, depth), if number == 0 { self.arrivals } else { NUMBERED + number });
+        self.change(group, |tasks| tasks.insert(key, Waiting { task, since_ms }));
         self.depths[priority_of(key.0)] += 1;
         self.touched.insert(lane);
         Lot { group, key }
     }
 
     pub(super) fn remove(&mut self, Lot { group: at, key }: Lot) {
-        let Some(group) = self.groups.get_mut(&at) else { return };
-        if group.tasks.remove(&key).is_none() {
+        if self.change(at, |tasks| tasks.remove(&key)).is_none() {
             return;
         }
         self.depths[priority_of(key.0)] -= 1;
-        if let Some((_, spot)) = group.head.take_if(|(head, _)| *head == key) {
-            self.heads.remove(spot);
-        }
+        let Some(group) = self.groups.get(&at) else { return };
         let (lane, is_empty) = (group.lane, group.tasks.is_empty());
+        if let Some(lane) = self.lanes.get_mut(&lane) {
+            lane.heads
+                .extract_if(.., |(head, _)| *head == key)
+                .for_each(|(_, spot)| self.heads.remove(spot));
+        }
         if let Some(group) = is_empty.then(|| self.groups.remove(&at)).flatten() {
             self.by_like.remove(&(lane, like(&group.charge)));
-            if let Some(lane) = self.lanes.get_mut(&lane) {
-                lane.groups.remove(&at);
-            }
         }
         self.touched.insert(lane);
         self.forget_unused(lane);
+    }
+
+    /// Changes the tasks of a group, and its position in its lane.
+    fn change(
+        &mut self,
+        at: u32,
+        change: impl FnOnce(&mut BTreeMap<Key, Waiting>) -> Option<Waiting>,
+    ) -> Option<Waiting> {
+        let group = self.groups.get_mut(&at)?;
+        let lane = self.lanes.get_mut(&group.lane)?;
+        if let Some(first) = group.tasks.keys().next() {
+            lane.groups.remove(first);
+        }
+        let changed = change(&mut group.tasks);
+        lane.groups.extend(group.tasks.keys().next().map(|first| (*first, at)));
+        changed
     }
 
     /// Removes a task that got a node. Returns its lane, for [`Limited::give_back`].
@@ -193,6 +212,25 @@ impl Limited {
         self.touched.extend(self.by_key.get(key));
     }
 
+    pub(super) fn touch_lot(&mut self, lot: Lot) {
+        self.touched.extend(self.groups.get(&lot.group).map(|group| group.lane));
+    }
+
+    pub(super) fn note_started(&mut self, task: TaskId, key: &Arc<str>) {
+        if self.started.insert(task, key.clone()).is_none() {
+            *self.started_by_key.entry(key.clone()).or_default() += 1;
+        }
+    }
+
+    pub(super) fn note_ended(&mut self, task: TaskId) {
+        let Some(key) = self.started.remove(&task) else { return };
+        match self.started_by_key.get_mut(&key) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.started_by_key.remove(&key)),
+        }
+        self.touch(&key);
+    }
+
     /// Updates the heads of all keys whose places have changed.
     pub(super) fn follow(&mut self, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
         while let Some(&(due, lane)) = self.due.first().filter(|(due, _)| *due <= now) {
@@ -207,7 +245,12 @@ impl Limited {
     fn settle(&mut self, id: u32, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         let known = state.limited_keys().get(&lane.key);
-        let gate = known.map_or(Gate::Open, |known| known.gate(clock.log_ms(now), lane.coming));
+        let taken = lane.coming + self.started_by_key.get(&lane.key).copied().unwrap_or(0);
+        let gate = match known {
+            Some(known) if (1..=taken).contains(&known.limit.concurrent) => Gate::Full,
+            Some(known) => known.gate(clock.log_ms(now), lane.coming),
+            None => Gate::Open,
+        };
         let due = match gate {
             Gate::Until(at_ms) => Some(clock.moment(now, at_ms)),
             Gate::Open | Gate::Full => None,
@@ -222,32 +265,33 @@ impl Limited {
         if !std::mem::replace(&mut lane.is_open, true) {
             lane.turn = lane.turn.max(self.turn);
         }
-        for group in lane.groups.iter().take(GROUPS) {
-            let Some(group) = self.groups.get_mut(group) else { continue };
-            let Some((key, first)) = group.tasks.first_key_value() else { continue };
-            match group.head {
-                Some((head, _)) if head == *key => continue,
-                Some((_, spot)) => self.heads.remove(spot),
-                None => {}
+        let mut before = std::mem::take(&mut lane.heads);
+        for (key, group) in lane.groups.iter().take(GROUPS) {
+            let Some(group) = self.groups.get(group) else { continue };
+            let Some(first) = group.tasks.get(key) else { continue };
+            let spot = match before.iter().position(|(head, _)| head == key) {
+                Some(at) => before.swap_remove(at).1,
+                None => self.heads.push_ranked(
+                    first.task,
+                    key.0 + lane.turn,
+                    first.since_ms,
+                    group.charge.clone(),
+                    0,
+                ),
+            };
+            lane.heads.push((*key, spot));
+            if !self.heads.has_no_offer(spot) {
+                break;
             }
-            let (rank, charge) = (key.0 + lane.turn, group.charge.clone());
-            let spot = self.heads.push_ranked(first.task, rank, first.since_ms, charge, 0);
-            group.head = Some((*key, spot));
         }
+        before.into_iter().for_each(|(_, spot)| self.heads.remove(spot));
     }
 
     /// Removes the tasks of a key from the heads.
     fn withdraw(&mut self, id: u32) {
         let Some(lane) = self.lanes.get_mut(&id) else { return };
-        if !std::mem::replace(&mut lane.is_open, false) {
-            return;
-        }
-        for group in lane.groups.iter().take(GROUPS) {
-            let head = self.groups.get_mut(group).and_then(|group| group.head.take());
-            if let Some((_, spot)) = head {
-                self.heads.remove(spot);
-            }
-        }
+        lane.is_open = false;
+        lane.heads.drain(..).for_each(|(_, spot)| self.heads.remove(spot));
     }
 
     /// True if a second attempt of a running task takes no place from another task of its key.
@@ -266,7 +310,7 @@ impl Limited {
     /// Number of tasks of the same key before this one, counted up to `most`.
     pub(super) fn ahead(&self, lot: Lot, most: usize) -> usize {
         let lane = self.groups.get(&lot.group).and_then(|group| self.lanes.get(&group.lane));
-        let groups = lane.into_iter().flat_map(|lane| &lane.groups);
+        let groups = lane.into_iter().flat_map(|lane| lane.groups.values());
         let groups = groups.filter_map(|group| self.groups.get(group));
         groups.flat_map(|group| group.tasks.range(..lot.key)).take(most).count()
     }
@@ -276,9 +320,9 @@ impl Limited {
             return *lane;
         }
         let id = self.new_id();
-        let (key, groups) = (key.clone(), BTreeSet::new());
+        let (key, groups, heads) = (key.clone(), BTreeMap::new(), Vec::new());
         self.by_key.insert(key.clone(), id);
-        let lane = Lane { key, groups, coming: 0, turn: 0, is_open: false, due: None };
+        let lane = Lane { key, groups, heads, coming: 0, turn: 0, is_open: false, due: None };
         self.lanes.insert(id, lane);
         id
     }

@@ -30,18 +30,18 @@ fn keys_take_turns_however_many_tasks_and_functions_each_has() {
     let mut lots = BTreeMap::new();
     for id in 0..10_000 {
         let charge = charge(&mut durations, &format!("f{}", id % 7));
-        let lot = limited.push(TaskId(id), (5, 0), 0, charge, &"large".into());
+        let lot = limited.push(TaskId(id), (5, 0, 0), 0, charge, &"large".into());
         lots.insert(TaskId(id), lot);
     }
     take(&mut limited, &lots, 100);
     for id in 10_000..10_010 {
         let charge = charge(&mut durations, "f0");
-        let lot = limited.push(TaskId(id), (5, 0), 9, charge, &"small".into());
+        let lot = limited.push(TaskId(id), (5, 0, 0), 9, charge, &"small".into());
         lots.insert(TaskId(id), lot);
     }
     let order = take(&mut limited, &lots, 20);
     assert_eq!(order.iter().filter(|id| **id >= 10_000).count(), 10, "{order:?}");
-    let lot = limited.push(TaskId(1 << 20), (9, 0), 9, TaskCost::default(), &"large".into());
+    let lot = limited.push(TaskId(1 << 20), (9, 0, 0), 9, TaskCost::default(), &"large".into());
     lots.insert(TaskId(1 << 20), lot);
     assert_eq!(take(&mut limited, &lots, 1), [1 << 20], "a higher priority goes before turns");
     assert_eq!(limited.depths().iter().sum::<usize>(), 10_000 - 110);
@@ -55,7 +55,13 @@ fn keys_take_turns_however_many_tasks_and_functions_each_has() {
 fn tasks_of_one_key_keep_their_order_and_leave_from_anywhere() {
     let (mut limited, mut lots) = (Limited::default(), BTreeMap::new());
     for (id, rank) in [(1, (5, 0)), (2, (5, 0)), (3, (9, 0)), (4, (5, 1)), (5, (5, 0))] {
-        let lot = limited.push(TaskId(id), rank, id as u64, TaskCost::default(), &"k".into());
+        let lot = limited.push(
+            TaskId(id),
+            (rank.0, rank.1, 0),
+            id as u64,
+            TaskCost::default(),
+            &"k".into(),
+        );
         lots.insert(TaskId(id), lot);
     }
     assert_eq!((limited.ahead(lots[&TaskId(5)], 9), limited.oldest_ms()), (4, Some(1)));

@@ -31,6 +31,7 @@ mod proposals;
 mod queries;
 pub(crate) mod queue;
 pub(crate) mod reach;
+mod replacements;
 mod rules;
 mod schedule_changes;
 pub mod schedules;
@@ -77,6 +78,7 @@ use pending_tasks::PendingTasks;
 use pools::Pools;
 use proposals::Proposals;
 use reach::Reach;
+use replacements::Replacements;
 use rules::FittedLimits;
 use schedules::Schedules;
 use speculation::Copies;
@@ -123,6 +125,7 @@ pub struct Scheduler {
     durations: Durations,
     steals: PendingSteals,
     copies: Copies,
+    replacements: Replacements,
     deadlines: TimeLimits,
     last_starts: LastStarts,
     schedules: Schedules,
@@ -176,6 +179,7 @@ impl Scheduler {
             durations: Durations::default(),
             steals: PendingSteals::default(),
             copies: Copies::default(),
+            replacements: Replacements::default(),
             deadlines: TimeLimits::default(),
             last_starts: LastStarts::default(),
             schedules: Schedules::default(),
@@ -321,6 +325,9 @@ impl Scheduler {
         message: ToLeader,
         out: &mut Outbox,
     ) {
+        if !self.replacements.is_empty() {
+            self.replacements.on_message(node, &message);
+        }
         match message {
             ToLeader::Registry(registry) => self.on_registry(state, node, registry, out),
             ToLeader::Status(status) => self.hear(now, state, node, *status, out),
@@ -347,6 +354,9 @@ impl Scheduler {
             self.limits.adopt(state, capacity, state.next_level(self.voters.ids()), out);
         }
         self.cancellations.check(now, state, &mut self.workers, &mut self.to_workers, out);
+        if !self.replacements.is_empty() {
+            self.enqueue_successors(state, out);
+        }
         self.place_waiting(now, state, out);
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
@@ -408,6 +418,9 @@ impl Scheduler {
         }
         for (task, live) in state.live().iter() {
             self.deadlines.track(now, &self.log_clock, live);
+            if live.holder.is_some() {
+                self.pending.note_started(&live.spec);
+            }
             match live.holder {
                 Some(holder) => self.last_starts.watch(
                     (now, &self.log_clock),

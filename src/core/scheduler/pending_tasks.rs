@@ -9,6 +9,7 @@ use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
+use crate::task::TaskSpec;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +27,8 @@ pub(super) enum Place {
     Limited(Lot),
     /// In `paused`.
     Paused,
+    /// It waits until the task that it replaced has ended on this node.
+    Replacing(NodeId),
     /// In a proposal for this node. `Some`: the place of its limit that it will take.
     Proposed(NodeId, Option<u32>),
 }
@@ -83,6 +86,11 @@ impl PendingTasks {
         self.queue.is_hopeless() && self.limited.heads.is_hopeless()
     }
 
+    /// True if some tasks have found no free place, so that later ones are tried.
+    pub(super) fn has_passed(&self) -> bool {
+        self.queue.has_passed() || self.limited.heads.has_passed()
+    }
+
     /// When the next delay ends or the next limit opens.
     pub(super) fn next(&self) -> Option<MonotonicTime> {
         let delayed = self.delayed.first().map(|(due, _)| *due).filter(|due| *due != NEVER);
@@ -97,7 +105,8 @@ impl PendingTasks {
         let rank = (spec.priority, spec.depth().saturating_add(lead));
         let place = match &spec.limit {
             Some(limit) => {
-                Place::Limited(self.limited.push(task, rank, live.ready_ms, charge, &limit.key))
+                let order = (spec.priority, spec.depth(), live.number);
+                Place::Limited(self.limited.push(task, order, live.ready_ms, charge, &limit.key))
             }
             None => {
                 let length = durations.length(charge.kind);
@@ -122,6 +131,22 @@ impl PendingTasks {
         let paused =
             self.paused.values().flat_map(|tasks| tasks.first().into_iter().chain(tasks.last()));
         self.queue.parked_ends().chain(self.limited.heads.parked_ends()).chain(paused.copied())
+    }
+
+    pub(super) fn wait_for_replaced(&mut self, task: TaskId, node: NodeId) {
+        self.places.insert(task, Place::Replacing(node));
+    }
+
+    /// The task has got a node.
+    pub(super) fn note_started(&mut self, spec: &TaskSpec) {
+        if let Some(limit) = &spec.limit {
+            self.limited.note_started(spec.id, &limit.key);
+        }
+    }
+
+    /// The task has no node any more.
+    pub(super) fn note_ended(&mut self, task: TaskId) {
+        self.limited.note_ended(task);
     }
 
     pub(super) fn delay(&mut self, task: TaskId, due: MonotonicTime) {
@@ -167,7 +192,7 @@ impl PendingTasks {
                 }
             }
             Some(Place::Proposed(_, Some(lane))) => self.limited.give_back(lane),
-            Some(Place::Proposed(_, None)) | None => {}
+            Some(Place::Proposed(_, None) | Place::Replacing(_)) | None => {}
         }
     }
 
@@ -209,10 +234,25 @@ impl PendingTasks {
     /// The task has found no node, so others go first.
     pub(super) fn park(&mut self, head: Head, why: Parked) {
         self.queue_of(head).park(head.spot, why);
+        if head.is_limited && why == Parked::NoOffer {
+            self.touch_infeasible();
+        }
+    }
+
+    /// Whether a task can run anywhere decides whether the next one of its limit may pass it.
+    fn touch_infeasible(&mut self) {
+        for task in self.limited.heads.without_offer().collect::<Vec<_>>() {
+            if let Some(&Place::Limited(lot)) = self.place(task) {
+                self.limited.touch_lot(lot);
+            }
+        }
     }
 
     /// Looks again for nodes for tasks that found none: all of them, or only those without a free place.
     pub(super) fn unpark(&mut self, all: bool) {
+        if all {
+            self.touch_infeasible();
+        }
         self.queue.unpark(all);
         self.limited.heads.unpark(all);
     }

@@ -13,6 +13,7 @@ use crate::config::Placement;
 use crate::ids::NodeId;
 use crate::rng::SeededRng;
 use crate::scheduler::workers::{WorkerState, Workers};
+use crate::task::shares::Share;
 
 /// Random nodes that a push policy tries before it takes the node that is first in order.
 const DRAWS: usize = 8;
@@ -193,6 +194,27 @@ impl<'a> Candidates<'a> {
         };
         let found = self.pools.iter().filter_map(first);
         found.min_by_key(|worker| (worker.wait_us(self.durations), worker.member.id)).map(id)
+    }
+
+    /// The node for a call that shares its slot, under every policy: one whose runner has room, else one with an idle
+    /// slot. Else the group waits on a node like one task. `has_passed`: earlier tasks have found no place.
+    pub(super) fn for_share(&self, share: Share, has_passed: bool) -> Option<NodeId> {
+        let rank = |worker: &WorkerState| {
+            let (shares, busy, slots) =
+                (worker.holds.shares(), worker.holds.slots(), worker.slots());
+            match shares.has_room(share) {
+                true if busy <= slots => Some(0),
+                // With a steady stream of calls, the node would never have a place for those tasks.
+                true => (!has_passed).then_some(2),
+                false if busy < slots => Some(1),
+                false => (!shares.has_group(share) && self.has_place(worker)).then_some(3),
+            }
+        };
+        let all = self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS));
+        let ranked = all
+            .filter(|worker| self.fits(worker))
+            .filter_map(|worker| Some((rank(worker)?, worker)));
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, worker)| id(worker))
     }
 
     /// Nodes with enough idle slots, in order. Only a bounded number is examined.

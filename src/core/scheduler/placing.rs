@@ -13,7 +13,7 @@ use crate::outbox::Outbox;
 use crate::registry::Code;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
-use crate::state::command::{AssignCause, Command, Member, TaskSpec};
+use crate::state::command::{AssignCause, Command, Member, OnDuplicate, TaskSpec};
 use crate::state::journal::entry::NEVER_MS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,6 +37,27 @@ impl Scheduler {
     }
 
     pub(super) fn enqueue(&mut self, task: TaskId, live: &ActiveTask) {
+        match live.replaced.as_deref().filter(|_| live.attempt == 0) {
+            Some(replaced) => {
+                self.replacements.wait(task, *replaced);
+                self.pending.wait_for_replaced(task, replaced.1);
+            }
+            None => self.enqueue_now(task, live),
+        }
+    }
+
+    /// Queues the tasks whose predecessors have ended.
+    pub(super) fn enqueue_successors(&mut self, state: &ClusterState, out: &mut Outbox) {
+        for task in self.replacements.check(&self.workers, out) {
+            if let (Some(Place::Replacing(_)), Some(live)) =
+                (self.pending.place(task), state.live().get(&task))
+            {
+                self.enqueue_now(task, live);
+            }
+        }
+    }
+
+    fn enqueue_now(&mut self, task: TaskId, live: &ActiveTask) {
         if !self.pending.hold(&live.spec.function.name, task) {
             let charge = self.cost_of(&live.spec);
             self.pending.push(live, charge, &self.durations);
@@ -141,6 +162,7 @@ impl Scheduler {
         self.follow_nodes();
         let is_next = self.pending.is_hopeless();
         let must_queue = spec.limit.is_some()
+            || spec.dedup_key.as_ref().is_some_and(|key| key.on_duplicate == OnDuplicate::Replace)
             || self.values.holds_back(spec)
             || self.pending.paused(&spec.function.name).is_some();
         if !self.proposals.may_assign() || !is_next || must_queue {
@@ -179,7 +201,14 @@ impl Scheduler {
             let function = &live.spec.function;
             let able = self.pools.who_runs(&charge.code);
             let failing = self.load_failures.of(function).map(|_| function.clone());
-            let like = (charge.needs.clone(), able, failing, is_limited, charge.timeout_class);
+            let like = (
+                charge.needs.clone(),
+                able,
+                failing,
+                is_limited,
+                charge.timeout_class,
+                charge.share,
+            );
             if failed.contains(&like) || self.values.holds_back(&live.spec) {
                 self.pending.park(head, Parked::NoPlace);
                 continue;
@@ -195,8 +224,19 @@ impl Scheduler {
                     let cause = AssignCause::Placed;
                     commands.push(Command::Assign { task, to, cause, replaces: FencingToken(0) });
                 }
+                // Later tasks of its limit pass it only if no member could run it, even one that is away for a moment.
+                Err(_)
+                    if is_limited
+                        && self.workers.values().any(|worker| worker.could_run(&charge)) =>
+                {
+                    self.pending.park(head, Parked::NoPlace);
+                    failed.insert(like);
+                }
                 Err(why) => {
                     self.pending.park(head, why);
+                    if is_limited {
+                        self.pending.follow_limits(now, &self.log_clock, state);
+                    }
                     // After `NoOffer` the other lines are still tried, so that each is marked as well.
                     if why == Parked::NoPlace {
                         failed.insert(like);
@@ -235,6 +275,10 @@ impl Scheduler {
         )
         .but(self.load_failures.of(&spec.function))
         .lasting_until(self.needed_until(now, spec));
+        if let Some(share) = charge.share.filter(|_| !state.is_paused_workflow(spec)) {
+            let why = if candidates.is_empty() { Parked::NoOffer } else { Parked::NoPlace };
+            return candidates.for_share(share, self.pending.has_passed()).ok_or(why);
+        }
         match policy.choose(&candidates, &mut self.chance) {
             // The policy would choose the same node again, while another may have the code that fits.
             Some(node) if state.is_paused_workflow(spec) => {

@@ -12,6 +12,7 @@ use super::durations::Kind;
 use super::holdings::TaskCost;
 use crate::ids::{FunctionHash, TaskId};
 use crate::state::needs::Needs;
+use crate::task::shares::Share;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -72,7 +73,7 @@ pub(crate) enum Parked {
 }
 
 /// The key of a line: its tasks can run on the same nodes.
-pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8);
+pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>);
 
 /// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
 /// not determine it.
@@ -82,7 +83,7 @@ pub(super) fn like(charge: &TaskCost) -> Like {
     let code = &charge.code;
     let name = (charge.kind == Kind::default()).then(|| code.name.clone());
     let knowing = (code.hash != FunctionHash(0), code.pickled, name);
-    (charge.kind, charge.needs.clone(), knowing, charge.timeout_class)
+    (charge.kind, charge.needs.clone(), knowing, charge.timeout_class, charge.share)
 }
 
 #[derive(Debug)]
@@ -162,6 +163,23 @@ impl Queue {
     /// Arrival of the oldest task, by the clock of the log.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.lines.values().filter_map(|line| oldest_of(&line.tasks)).min()
+    }
+
+    /// True if some tasks have found no free place.
+    pub(super) fn has_passed(&self) -> bool {
+        self.parked.len() > self.hopeless
+    }
+
+    /// True if no node could run the tasks of this line.
+    pub(super) fn has_no_offer(&self, spot: Spot) -> bool {
+        self.lines.get(&spot.line).is_some_and(|line| line.parked == Some(Parked::NoOffer))
+    }
+
+    /// The tasks that no node could run.
+    pub(super) fn without_offer(&self) -> impl Iterator<Item = TaskId> {
+        let lines = self.parked.iter().filter_map(|line| self.lines.get(line));
+        let lines = lines.filter(|line| line.parked == Some(Parked::NoOffer));
+        lines.flat_map(|line| line.tasks.values().map(|waiting| waiting.task))
     }
 
     /// True if no queued task can run on any node known today.
@@ -265,7 +283,7 @@ impl Queue {
 
     /// Sets the new expected length of all tasks of a kind.
     pub(crate) fn set_length(&mut self, kind: Kind, length: u32) {
-        let first = (kind, None, Knowing::default(), 0);
+        let first = (kind, None, Knowing::default(), 0, None);
         let of_kind = self.by_charge.range(first..).take_while(|((k, ..), _)| *k == kind);
         let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
         for line in lines {

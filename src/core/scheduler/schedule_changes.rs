@@ -47,6 +47,12 @@ impl Scheduler {
                         Feature::Bundles.level()
                     ));
                 }
+                if schedule.task.concurrency > 0 && !state.supports(Feature::SharedRunners) {
+                    return Err(format!(
+                        "concurrency= needs feature level {}",
+                        Feature::SharedRunners.level()
+                    ));
+                }
                 check_timeout(self.limits.get(), &schedule.task)
                     .map_err(|_| "its timeout is over limits.longest_timeout_s")?;
                 if schedule.task.blobs().any(|blob| state.lacks(blob)) {
@@ -67,6 +73,7 @@ impl Scheduler {
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
                 let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
+                let task = self.with_concurrency(task, || state.supports(Feature::SharedRunners));
                 let task = fit_to_nodes(state, self.limits.get(), without_unused_code(state, task));
                 let schedule = Arc::new(Schedule { task, ..schedule });
                 commands.push(Command::PutSchedule { schedule, due_ms });

@@ -312,7 +312,12 @@ impl Schedules {
             if known.is_none_or(|known_ms| known_ms < schedule.declared_ms)
                 && let Some(due_ms) = self.first_due(now, log_clock, &schedule.pace)
             {
-                commands.push(Command::PutSchedule { schedule: (*schedule).clone(), due_ms });
+                let mut schedule = (*schedule).clone();
+                // Older voters could not read the entry, so its runs take whole slots until the next declaration.
+                if schedule.task.concurrency > 0 && !state.supports(Feature::SharedRunners) {
+                    Arc::make_mut(&mut Arc::make_mut(&mut schedule).task).concurrency = 0;
+                }
+                commands.push(Command::PutSchedule { schedule, due_ms });
             }
         }
         for (name, Scheduled { schedule, .. }) in state.schedules() {

@@ -288,10 +288,7 @@ impl Scheduler {
             let (charge, function) = (self.cost_of(&live.spec), &live.spec.function);
             self.load_failures.note(now, function, node, &failure);
             let may = |worker: &WorkerState| {
-                let needs = charge.needs.as_ref();
-                !worker.lost
-                    && worker.runs(&charge.code)
-                    && needs.is_none_or(|needs| needs.is_met_by(&worker.member))
+                worker.could_run(&charge)
                     && !self.load_failures.passes_over(function, worker.member.id)
             };
             if function.hash == FunctionHash(0) || self.workers.values().any(may) {
@@ -333,7 +330,10 @@ impl Scheduler {
             return;
         }
         let kind = held.charge.kind;
-        if let Some(usual_us) = self.durations.known_us(kind) {
+        // A call that shares its slot mostly waits, which says nothing about its node.
+        if let Some(usual_us) =
+            self.durations.known_us(kind).filter(|_| held.charge.share.is_none())
+        {
             worker.speed.learn(usual_us, took);
         }
         if self.durations.learn(kind, took) {

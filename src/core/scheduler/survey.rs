@@ -71,7 +71,10 @@ impl Survey {
                 &mut seen.out_of_reach
             } else if fails(worker) {
                 &mut seen.failing
-            } else if policy.takes(&from, worker) {
+            } else if charge.share.map_or_else(
+                || policy.takes(&from, worker),
+                |share| from.for_share(share, true) == Some(worker.member.id),
+            ) {
                 &mut seen.free
             } else {
                 &mut seen.full

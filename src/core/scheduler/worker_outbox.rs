@@ -19,6 +19,13 @@ impl WorkerOutbox {
         self.dispatch.entry(node).or_default().push(assignment);
     }
 
+    /// Drops an assignment of this step, which would otherwise arrive after the order to kill it.
+    pub(super) fn withdraw(&mut self, node: NodeId, task: TaskId) {
+        if let Some(assignments) = self.dispatch.get_mut(&node) {
+            assignments.retain(|assignment| assignment.spec.id != task);
+        }
+    }
+
     /// Asks `node` for the tasks of a steal.
     pub(super) fn revoke(&mut self, node: NodeId, tasks: Vec<TaskId>) {
         self.asked_back.entry(node).or_default().extend(tasks);

@@ -1,7 +1,7 @@
 //! The leader's view of each node: its session, its tasks, its speed, and when it was last heard.
 
 use super::durations::{Durations, Speed};
-use super::holdings::Holdings;
+use super::holdings::{Holdings, TaskCost};
 use super::sorted_vec_map::SortedVecMap;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
@@ -77,6 +77,13 @@ impl WorkerState {
         self.member.slots > 0 && self.registry.as_ref().is_none_or(|registry| registry.runs(code))
     }
 
+    /// True if the node could run the task when it is idle and answers.
+    pub(super) fn could_run(&self, charge: &TaskCost) -> bool {
+        !self.lost
+            && self.runs(&charge.code)
+            && charge.needs.as_ref().is_none_or(|needs| needs.is_met_by(&self.member))
+    }
+
     /// True if the node may get new work.
     pub(crate) fn eligible(&self) -> bool {
         self.answers() && !self.status.draining && self.member.slots > 0
@@ -120,7 +127,7 @@ impl WorkerState {
     }
 
     /// The node reported the end of an attempt. Returns the task that has probably started next. If tasks need
-    /// resources, this cannot be known.
+    /// resources or share slots, this cannot be known.
     pub(crate) fn note_end(
         &mut self,
         now: MonotonicTime,
@@ -129,7 +136,8 @@ impl WorkerState {
     ) -> Option<TaskId> {
         self.holds.end(task, token);
         self.status.running.retain(|running| *running != task);
-        if self.holds.taken().is_empty() { self.holds.begin_next(now) } else { None }
+        let is_known = self.holds.taken().is_empty() && self.holds.shares().calls() == 0;
+        if is_known { self.holds.begin_next(now) } else { None }
     }
 
     /// Time on this node for work that takes `work_us` at usual speed.
@@ -149,6 +157,9 @@ impl WorkerState {
         let known = self.status.running.len();
         if !self.holds.taken().is_empty() {
             return known;
+        }
+        if self.holds.shares().calls() > 0 {
+            return if self.holds.slots() <= self.slots() { self.holds.len() } else { known };
         }
         let all = self.holds.count() as u64 * self.slots();
         let fill = all.checked_div(self.holds.slots()).unwrap_or(0) as usize;

@@ -57,6 +57,8 @@ impl ClusterState {
         }
         let spec = renewed.as_ref().unwrap_or(spec);
         let (task, session, asked) = (spec.id, spec.session, spec.asked_as());
+        let holder = spec.dedup_key.as_ref().and_then(|dedup_key| self.keys.get(&dedup_key.key));
+        let replaced = holder.and_then(|holder| self.live.get(holder)?.when_replaced());
         let met = known.unwrap_or_else(|| self.meet(spec, fingerprint, out));
         let next_round = match met {
             Met::Nothing => None,
@@ -93,8 +95,18 @@ impl ClusterState {
         self.record_child(spec, fingerprint, task);
         self.take_over_journal(spec);
         self.accept(token, next_round.as_ref().unwrap_or(spec), (fingerprint, to), out);
+        self.note_replaced(task, replaced.filter(|_| next_round.is_none()));
         if self.is_orphan(spec) {
             self.finish(task, Outcome::Cancelled, out);
+        }
+    }
+
+    /// The leader lets `task` wait until the attempt of the `replaced` one has ended.
+    pub(super) fn note_replaced(&mut self, task: TaskId, replaced: Option<(TaskId, NodeId)>) {
+        if let Some(replaced) = replaced
+            && let Some(live) = self.live.get_mut(&task)
+        {
+            live.replaced = Some(Box::new(replaced));
         }
     }
 
@@ -173,6 +185,8 @@ impl ClusterState {
             fingerprint,
             polls: 0,
             is_suspended: false,
+            number: self.counters.accepted,
+            replaced: None,
         };
         self.live.insert(task, Arc::new(live));
         self.join_family(spec);

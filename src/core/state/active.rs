@@ -4,7 +4,7 @@ use super::history::TaskHistory;
 use super::messages::{Keep, ids_from_proto, ids_to_proto, keep_arguments};
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::proto as pb;
-use crate::task::TaskSpec;
+use crate::task::{TaskSpec, id_bytes};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -37,6 +37,10 @@ pub struct ActiveTask {
     pub(super) polls: u32,
     /// True from the end of an attempt that waits for its journal until the next one is assigned.
     pub is_suspended: bool,
+    /// Its number among all accepted tasks; 0 if an earlier release has accepted it.
+    pub number: u64,
+    /// The task that it has replaced, and the node on which that one may still run.
+    pub replaced: Option<Box<(TaskId, NodeId)>>,
 }
 
 /// The node that holds a live attempt.
@@ -108,6 +112,13 @@ impl ActiveTask {
             steps: Vec::new(),
             polls: self.polls,
             is_suspended: self.is_suspended,
+            number: self.number,
+            replaced_task: self
+                .replaced
+                .as_ref()
+                .map(|it| id_bytes(it.0.to_bytes()))
+                .unwrap_or_default(),
+            replaced_node: self.replaced.as_ref().map_or(0, |it| it.1.0),
         }
     }
 
@@ -132,6 +143,9 @@ impl ActiveTask {
             fingerprint: task.fingerprint,
             polls: task.polls,
             is_suspended: task.is_suspended,
+            number: task.number,
+            replaced: TaskId::from_bytes(&task.replaced_task)
+                .map(|id| Box::new((id, NodeId(task.replaced_node)))),
         })
     }
 
@@ -143,6 +157,11 @@ impl ActiveTask {
     /// Token of the main attempt; `FencingToken(0)` while the task is queued.
     pub fn token(&self) -> FencingToken {
         self.holder.map_or(FencingToken(0), |holder| holder.token)
+    }
+
+    /// The task whose end a call that replaces this one must wait for, with its node.
+    pub(super) fn when_replaced(&self) -> Option<(TaskId, NodeId)> {
+        self.holder.map(|holder| (self.spec.id, holder.node)).or(self.replaced.as_deref().copied())
     }
 
     /// Number of live attempts.

@@ -37,9 +37,12 @@ impl ClusterState {
             ReleaseCause::NotLoaded => RequeueReason::NotLoaded,
             ReleaseCause::NodeLost { started } => {
                 self.counters.reassigned += u64::from(live.copy.is_none());
+                let calls = live.spec.share().map_or(1, |_| live.spec.group_size());
                 // The thread may have killed the node before anybody heard that the attempt had started.
                 self.leave_threads(task);
-                if started {
+                if started && calls > 1 {
+                    self.reduce_group(task, calls);
+                } else if started {
                     self.note_death(task, replaces, "the node was lost");
                 }
                 RequeueReason::NodeLost
@@ -133,6 +136,10 @@ impl ClusterState {
                 self.note_death(task, token, detail);
                 self.requeue_or_quarantine(task, token, RequeueReason::Crashed, out);
             }
+            Report::CrashedTogether(_, calls) => {
+                self.reduce_group(task, *calls);
+                self.requeue(task, token, RequeueReason::Crashed, Retry::default(), out);
+            }
             Report::Stopped => {
                 self.requeue(task, token, RequeueReason::Stopped, Retry::default(), out);
             }
@@ -184,6 +191,13 @@ impl ClusterState {
         live.deaths.drain(..excess);
         live.deaths.push(format!("attempt {attempt} on {name}: {detail}"));
         self.leave_threads(task);
+    }
+
+    /// Another call may have caused the death, so it costs no crash budget. In the end the task runs alone.
+    fn reduce_group(&mut self, task: TaskId, calls: u32) {
+        if let Some(live) = self.live.get_mut(&task) {
+            Arc::make_mut(&mut live.spec).reduce_group(calls);
+        }
     }
 
     /// From now on the task runs only in runner processes. A task that kills its process must not kill another node.
@@ -376,6 +390,9 @@ impl ActiveTask {
     /// The task has got as far as a wait, so it begins a new crash budget: it may live for months.
     fn suspend(&mut self) {
         (self.is_suspended, self.crashes, self.deaths) = (true, 0, Vec::new());
+        if self.spec.reduced_concurrency > 0 {
+            Arc::make_mut(&mut self.spec).reduced_concurrency = 0;
+        }
         let lineage = self.spec.lineage();
         if !lineage.has_suspended {
             let lineage = Lineage { has_suspended: true, ..lineage };

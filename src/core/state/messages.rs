@@ -341,6 +341,7 @@ fn kept(report: Report, keep: Keep<'_>) -> Report {
         // `NotLoaded` is never in the log. The others hold only text and numbers.
         other @ (Report::NotLoaded(_)
         | Report::Crashed(_)
+        | Report::CrashedTogether(..)
         | Report::TimedOut(_)
         | Report::Stopped) => other,
     }

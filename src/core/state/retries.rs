@@ -176,6 +176,7 @@ impl ClusterState {
             session: request.session,
             timing: Timing { delay_ms: 0, ..spec.timing },
             trace: None,
+            reduced_concurrency: 0,
             parent: parent.map(|parent| Box::new(Parent { key, survives: true, ..*parent })),
             given_id: Some(Box::new(given_id)),
             limit: spec.limit.as_ref().map(|limit| self.failures.newest_limit(limit)),

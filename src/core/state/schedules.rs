@@ -4,6 +4,7 @@
 use super::ClusterState;
 use super::command::{Outcome, TaskSpec};
 use super::history::{Step, StepKind};
+use super::journal::cleanup_id;
 use super::needs::check_word;
 use crate::ids::{FencingToken, SessionId, TaskId};
 use crate::messages::Change;
@@ -318,11 +319,13 @@ impl ClusterState {
         }
         scheduled.runs += 1;
         (scheduled.last_run, scheduled.last_ms) = (Some(id), self.clock_ms);
+        let mut replaced = None;
         if let Some(task) = busy.filter(|_| schedule.overlap == Overlap::Replace) {
             if let Some(live) = self.live.get_mut(&task) {
                 let (at_ms, attempt, kind) = (self.clock_ms, live.attempt, StepKind::Replaced);
                 let node = live.holder.map(|holder| holder.node).unwrap_or_default();
                 live.story.note(Step { at_ms, node, attempt, kind });
+                replaced = live.when_replaced();
             }
             self.finish(task, Outcome::Cancelled, out);
         }
@@ -330,6 +333,8 @@ impl ClusterState {
         let lineage = Lineage { scheduled_for_ms: fire.scheduled_for_ms, ..spec.lineage() };
         spec.lineage = (fire.scheduled_for_ms > 0).then(|| Box::new(lineage));
         self.submit(token, &Arc::new(spec), None, out);
+        // A workflow may finish its steps, so it is not killed.
+        self.note_replaced(id, replaced.filter(|(task, _)| !self.knows(cleanup_id(*task))));
     }
 }
 

@@ -44,6 +44,8 @@ pub enum Report {
     Value(Payload),
     Failure(Failure),
     Crashed(String),
+    /// The runner died or was blocked with so many calls, of which any may be the cause.
+    CrashedTogether(String, u32),
     /// The attempt exceeded its timeout (in milliseconds) and was killed.
     TimedOut(u64),
     /// The node could not load the function, so no user code ran. Never written to the log.
@@ -68,7 +70,7 @@ impl Report {
         match self {
             Report::Value(payload) => R::Value(payload.to_proto()),
             Report::Failure(failure) | Report::NotLoaded(failure) => R::Failure(failure.to_proto()),
-            Report::Crashed(text) => R::Crashed(text.clone()),
+            Report::Crashed(text) | Report::CrashedTogether(text, _) => R::Crashed(text.clone()),
             Report::TimedOut(ms) => R::TimedOutMs(*ms),
             Report::Stopped => R::Crashed("its node stopped".to_owned()),
         }
@@ -85,6 +87,7 @@ impl Report {
             }
             Report::Value(value) if value.marks != Marks::NONE => Feature::Cache.level(),
             Report::Stopped => Feature::RetryReports.level(),
+            Report::CrashedTogether(..) => Feature::SharedRunners.level(),
             _ => FIRST_LEVEL,
         }
     }
@@ -106,7 +109,7 @@ impl Report {
                     + failure.traceback.len()
                     + failure.pickled.len()
             }
-            Report::Crashed(text) => text.len(),
+            Report::Crashed(text) | Report::CrashedTogether(text, _) => text.len(),
             Report::TimedOut(_) | Report::Stopped => 8,
         }
     }
@@ -137,6 +140,9 @@ impl Ended {
             report: match Report::from_proto(told.result)? {
                 Report::Failure(failure) if told.not_loaded => Report::NotLoaded(failure),
                 Report::Crashed(_) if told.stopped => Report::Stopped,
+                Report::Crashed(text) if told.crashed_calls > 1 => {
+                    Report::CrashedTogether(text, told.crashed_calls)
+                }
                 report => report,
             },
             output: told.output,
@@ -154,6 +160,11 @@ impl Ended {
             output: self.output.clone(),
             not_loaded: matches!(self.report, Report::NotLoaded(_)),
             stopped: self.report == Report::Stopped,
+            crashed_calls: if let Report::CrashedTogether(_, calls) = self.report {
+                calls
+            } else {
+                0
+            },
         }
     }
 }

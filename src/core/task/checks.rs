@@ -1,5 +1,6 @@
 //! The bounds of a task, which are checked at its submission.
 
+use super::shares::MAX_CONCURRENCY;
 use super::{Codec, RetryRules, TaskSpec};
 use crate::config::Limits;
 use crate::ids::TaskId;
@@ -61,6 +62,12 @@ impl TaskSpec {
         if self.retries > MAX_RETRIES {
             let bounds = format!("out of bounds; it must lie in [0, {MAX_RETRIES}]");
             return Err(invalid(format!("retries: {} is {bounds}", self.retries)));
+        }
+        if self.concurrency.max(self.reduced_concurrency) > MAX_CONCURRENCY {
+            return Err(invalid(format!(
+                "concurrency: {} exceeds {MAX_CONCURRENCY}",
+                self.group_size()
+            )));
         }
         if self.shared.len() > MAX_PARTS {
             let text = format!("shared: {} parts, the limit is {MAX_PARTS}", self.shared.len());

@@ -93,6 +93,10 @@ impl TaskSpec {
                 .map_err(invalid)?,
             reserves_outcome: spec.reserves_outcome,
             workflow: spec.workflow,
+            concurrency: spec.concurrency,
+            reduced_concurrency: spec.reduced_concurrency,
+            is_coroutine: spec.is_coroutine,
+            django_priority: spec.django_priority.and_then(|priority| priority.try_into().ok()),
         })
     }
 
@@ -138,6 +142,10 @@ impl TaskSpec {
             cache: self.cache.as_deref().map(|call| call.to_proto().into()),
             reserves_outcome: self.reserves_outcome,
             workflow: self.workflow,
+            concurrency: self.concurrency,
+            reduced_concurrency: self.reduced_concurrency,
+            is_coroutine: self.is_coroutine,
+            django_priority: self.django_priority.map(i32::from),
             renew: given_id.is_some_and(|given| given.renew),
             renews: optional_id_bytes(given_id.and_then(|given| given.renews)),
             traceparent: self.trace.as_ref().map(|trace| trace.to_string()).unwrap_or_default(),

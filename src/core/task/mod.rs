@@ -10,6 +10,7 @@ mod options;
 mod outcome;
 mod payload;
 mod retries;
+pub mod shares;
 mod spec;
 
 pub use attempt::{Assignment, Ended, Report};

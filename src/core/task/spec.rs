@@ -80,6 +80,14 @@ pub struct TaskSpec {
     pub reserves_outcome: bool,
     /// Set by the client, or when an attempt finds that its function is a workflow.
     pub workflow: bool,
+    /// So many calls share a slot; 0: none do. See [`TaskSpec::share`].
+    pub concurrency: u32,
+    /// Takes the place of `concurrency` after a shared runner has died under the task; else 0.
+    pub reduced_concurrency: u32,
+    /// Only for explanations, so it needs no feature level.
+    pub is_coroutine: bool,
+    /// The priority on Django's finer scale. Only the task itself reads it.
+    pub django_priority: Option<i8>,
 }
 
 /// What identifies a call in the cache.
@@ -170,6 +178,10 @@ impl TaskSpec {
             cache: None,
             reserves_outcome: false,
             workflow: false,
+            concurrency: 0,
+            reduced_concurrency: 0,
+            is_coroutine: false,
+            django_priority: None,
         }
     }
 
@@ -281,6 +293,7 @@ impl TaskSpec {
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.concurrency > 0 => Feature::SharedRunners.level(),
             _ if self.workflow || self.parent.as_ref().is_some_and(|parent| parent.is_by_value) => {
                 Feature::Workflows.level()
             }
@@ -296,6 +309,7 @@ impl TaskSpec {
     /// What older releases do not know of this task, for people.
     pub(crate) fn newest_option(&self) -> Option<&'static str> {
         let options = [
+            ("concurrency=", self.concurrency > 0),
             ("a workflow", self.workflow),
             ("cache=", self.cache.is_some()),
             ("code that travels with its tasks", self.bundle.is_some()),

@@ -9,6 +9,7 @@ use crate::messages::{Assignment, Effect, Ended, ToLeader, ToWorker};
 use crate::outbox::Outbox;
 use crate::state::command::{Member, TaskSpec};
 use crate::state::needs::{Needs, Taken};
+use crate::task::shares::{Share, Shares};
 use queue::Queue;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -41,7 +42,11 @@ pub struct Worker {
     staged: VecDeque<Staged>,
     /// How many attempts may be staged.
     stage: usize,
+    /// Slots of the attempts that share none.
     busy: u64,
+    shares: Shares,
+    /// The calls in `shares`, by group and age.
+    sharing: BTreeSet<(u64, FencingToken, TaskId)>,
     taken: Taken,
     ended: BTreeMap<(TaskId, FencingToken), Ended>,
     ask_at: Option<MonotonicTime>,
@@ -53,10 +58,22 @@ pub struct Worker {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Running {
     needs: Option<Arc<Needs>>,
+    share: Option<Share>,
     /// Cancelled; its outcome is ignored.
     killed: bool,
     /// The attempt waits for tasks that it submitted. It keeps its resources, but its slots are free.
     paused: bool,
+}
+
+impl Running {
+    /// An attempt that was staged.
+    fn plain(killed: bool) -> Self {
+        Running { needs: None, share: None, killed, paused: false }
+    }
+
+    fn is_plain(&self) -> bool {
+        self.needs.is_none() && self.share.is_none()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +91,8 @@ impl Worker {
             me,
             cpu_available: 0.0,
             busy: 0,
+            shares: Shares::default(),
+            sharing: BTreeSet::new(),
             taken: Taken::default(),
             cooldown,
             term: 0,
@@ -174,13 +193,13 @@ impl Worker {
             if self.running.contains_key(attempt) {
                 continue;
             }
-            let mut plain = self.running.iter().filter(|(_, r)| r.needs.is_none() && !r.paused);
+            let mut plain = self.running.iter().filter(|(_, r)| r.is_plain() && !r.paused);
             let passed = plain.rfind(|(other, _)| !begun.contains(other));
             let Some((&(task, token), &Running { killed, .. })) = passed else { return };
             if let Some(staged) = self.unstage(*attempt) {
                 self.running.remove(&(task, token));
                 self.staged.push_front(Staged { task, token, killed });
-                let running = Running { needs: None, killed: staged.killed, paused: false };
+                let running = Running::plain(staged.killed);
                 self.running.insert(*attempt, running);
             }
         }
@@ -305,37 +324,39 @@ impl Worker {
         }
     }
 
-    pub(crate) fn on_ended(&mut self, ended: Ended, out: &mut Outbox) {
+    /// Returns true if the attempt was killed, so that it is not reported.
+    pub(crate) fn on_ended(&mut self, ended: Ended, out: &mut Outbox) -> bool {
         let attempt = (ended.task, ended.token);
         let killed = match self.running.remove(&attempt) {
             Some(running) => {
-                self.give_back(&running);
+                self.give_back(attempt, &running);
                 running.killed
             }
             // The runners started and finished the attempt before this node noticed.
             None => self.unstage(attempt).is_some_and(|staged| staged.killed),
         };
         if killed {
-            return;
+            return true;
         }
         self.ended.insert(attempt, ended.clone());
         if self.connected {
             out.tell_leader(ToLeader::Reports(vec![ended]));
         }
+        false
     }
 
     pub(crate) fn on_paused(&mut self, attempt: (TaskId, FencingToken), paused: bool) {
         if let Some(Staged { killed, .. }) = self.unstage(attempt) {
             // The runners started the attempt before this node noticed.
             self.busy += 1;
-            self.running.insert(attempt, Running { needs: None, killed, paused: false });
+            self.running.insert(attempt, Running::plain(killed));
         }
         let Some(running) = self.running.get_mut(&attempt).filter(|r| r.paused != paused) else {
             return;
         };
         running.paused = paused;
-        let slots = slots_of(running.needs.as_deref());
-        self.busy = if paused { self.busy.saturating_sub(slots) } else { self.busy + slots };
+        let running = running.clone();
+        self.count_slots(attempt, &running, !paused);
     }
 
     /// While the node drains, returns queued attempts and new ones to the leader.
@@ -360,13 +381,14 @@ impl Worker {
     /// Stages attempts, so that a free runner can start the next one at once. Only attempts that need a single slot are
     /// staged, and only in the order of the queue.
     fn stage_next(&mut self, out: &mut Outbox) {
-        let plain = |needs: &Option<Arc<Needs>>| needs.is_none();
-        if self.draining || self.stage == 0 || !self.running.values().all(|r| plain(&r.needs)) {
+        if self.draining || self.stage == 0 || !self.running.values().all(Running::is_plain) {
             return;
         }
         while self.staged.len() < self.stage && self.free_slots() == 0 {
             let next = self.queue.first();
-            let is_light = |spec: &TaskSpec| plain(&spec.needs) && !spec.has_large_arguments();
+            let is_light = |spec: &TaskSpec| {
+                spec.needs.is_none() && spec.concurrency == 0 && !spec.has_large_arguments()
+            };
             if !next.is_some_and(|next| is_light(&next.spec)) {
                 return;
             }
@@ -383,41 +405,89 @@ impl Worker {
             && let Some(Staged { task, token, killed }) = self.staged.pop_front()
         {
             self.busy += 1;
-            self.running.insert((task, token), Running { needs: None, killed, paused: false });
+            self.running.insert((task, token), Running::plain(killed));
         }
-        while !self.draining && self.free_slots() > 0 {
-            let (me, taken, free) = (&self.me, &self.taken, self.free_slots());
-            let idle = self.running.is_empty();
-            // An idle node starts whatever the leader sends, even if the leader has outdated data about it.
-            let fits = |assignment: &Assignment| match &assignment.spec.needs {
-                None => true,
-                Some(needs) => idle || (u64::from(needs.slots) <= free && needs.fits(me, taken)),
+        while !self.draining
+            && let Some(assignment) = self.pop_next()
+        {
+            let (spec, attempt) = (&assignment.spec, (assignment.spec.id, assignment.token));
+            let running = Running {
+                needs: spec.needs.clone(),
+                share: spec.share(),
+                killed: false,
+                paused: false,
             };
-            let Some(assignment) = self.queue.pop(fits) else { return };
-            let needs = assignment.spec.needs.clone();
-            self.busy += slots_of(needs.as_deref());
-            if let Some(needs) = &needs {
+            self.count_slots(attempt, &running, true);
+            if let Some(needs) = &running.needs {
                 self.taken.take(needs);
             }
-            let running = Running { needs, killed: false, paused: false };
-            self.running.insert((assignment.spec.id, assignment.token), running);
+            self.running.insert(attempt, running);
             out.push(Effect::Run(assignment));
         }
     }
 
-    fn give_back(&mut self, running: &Running) {
-        let needs = running.needs.as_deref();
-        if !running.paused {
-            self.busy = self.busy.saturating_sub(slots_of(needs));
+    /// Removes the next attempt that can start from the queue.
+    fn pop_next(&mut self) -> Option<Assignment> {
+        let (me, taken, free) = (&self.me, &self.taken, self.free_slots());
+        if free > 0 {
+            // An idle node starts whatever the leader sends, even if the leader has outdated data about it.
+            let idle = self.running.is_empty();
+            return self.queue.pop(|assignment| match &assignment.spec.needs {
+                None => true,
+                Some(needs) => idle || (u64::from(needs.slots) <= free && needs.fits(me, taken)),
+            });
         }
-        if let Some(needs) = needs {
+        if self.sharing.is_empty() {
+            return None;
+        }
+        // A call passes an attempt that waits for a slot only while its group has older calls, which keep the slot
+        // anyway. So a steady stream of calls cannot keep it for ever.
+        let first = self.queue.first()?.token;
+        self.queue.pop_passing(|Assignment { spec, token, .. }| {
+            let Some(share) = spec.share().filter(|share| self.shares.has_room(*share)) else {
+                return false;
+            };
+            let older = (share.group, FencingToken(0), TaskId(0))..(share.group, first, TaskId(0));
+            (*token == first || self.sharing.range(older).next().is_some())
+                && spec.needs.as_ref().is_none_or(|needs| needs.fits(me, taken))
+        })
+    }
+
+    /// The attempt takes its slots, or leaves them.
+    fn count_slots(
+        &mut self,
+        (task, token): (TaskId, FencingToken),
+        running: &Running,
+        takes: bool,
+    ) {
+        match (running.share, takes) {
+            (Some(share), true) => {
+                self.shares.add(share);
+                self.sharing.insert((share.group, token, task));
+            }
+            (Some(share), false) => {
+                self.shares.remove(share);
+                self.sharing.remove(&(share.group, token, task));
+            }
+            (None, true) => self.busy += slots_of(running.needs.as_deref()),
+            (None, false) => {
+                self.busy = self.busy.saturating_sub(slots_of(running.needs.as_deref()))
+            }
+        }
+    }
+
+    fn give_back(&mut self, attempt: (TaskId, FencingToken), running: &Running) {
+        if !running.paused {
+            self.count_slots(attempt, running, false);
+        }
+        if let Some(needs) = &running.needs {
             self.taken.give_back(needs);
         }
     }
 
     fn free_slots(&self) -> u64 {
         // Leaders of earlier releases assign tasks to nodes without slots too.
-        u64::from(self.me.slots.max(1)).saturating_sub(self.busy)
+        u64::from(self.me.slots.max(1)).saturating_sub(self.busy + self.shares.slots())
     }
 
     fn ask_for_work(&mut self, now: MonotonicTime, out: &mut Outbox) {

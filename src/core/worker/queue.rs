@@ -58,6 +58,12 @@ impl Queue {
         Some(assignment)
     }
 
+    /// Like [`Queue::pop`], for an attempt that takes nothing from those before it.
+    pub(super) fn pop_passing(&mut self, fits: impl Fn(&Assignment) -> bool) -> Option<Assignment> {
+        let task = self.iter().take(LOOKS).find(|assignment| fits(assignment))?.spec.id;
+        self.order.remove(&self.index.remove(&task)?)
+    }
+
     pub(super) fn drain(&mut self) -> Vec<TaskId> {
         self.index.clear();
         std::mem::take(&mut self.order).into_values().map(|a| a.spec.id).collect()

@@ -36,12 +36,25 @@ enum End {
 }
 
 /// Keeps the client connected until it closes, then settles the remaining handles.
-pub(super) async fn run(shared: Arc<Shared>, first: Found) {
-    let mut target = first;
+pub(super) async fn run(shared: Arc<Shared>, first: Option<Found>) {
+    let first = match first {
+        Some(found) => Some(found),
+        None => tokio::select! { biased;
+            _ = shared.closing.acquire() => None,
+            found = shared.find_node(None) => Some(found),
+        },
+    };
+    if let Some(first) = first {
+        stay_connected(&shared, first).await;
+    }
+    shared.handle(Event::Closed { with_cluster: shared.cancels.load(Ordering::Acquire) });
+}
+
+async fn stay_connected(shared: &Arc<Shared>, mut target: Found) {
     loop {
         shared.heed_rules(target.rules);
         shared.handle(Event::Connected { is_in_task: shared.options.door.is_some() });
-        let end = serve(&shared, &target).await;
+        let end = serve(shared, &target).await;
         lock(&shared.contact).connected = None;
         let has_successor = matches!(end, End::Moved(_));
         match end {
@@ -62,7 +75,6 @@ pub(super) async fn run(shared: Arc<Shared>, first: Found) {
             };
         }
     }
-    shared.handle(Event::Closed { with_cluster: shared.cancels.load(Ordering::Acquire) });
 }
 
 async fn serve(shared: &Arc<Shared>, target: &Found) -> End {

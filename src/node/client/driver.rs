@@ -73,6 +73,9 @@ impl Shared {
             }
         }
         flushes.wake(|| session.unanswered().next().map(|(position, _)| position));
+        if session.has_released() {
+            self.tasks_ready.notify_one();
+        }
         if *waiting > 0 && !session.is_full() {
             self.room.notify_all();
         }

@@ -270,13 +270,28 @@ impl Client {
         let found = found.map_err(|_| shared.nobody_answers(addresses))?;
         lock(&shared.contact).connected = Some(found.address.clone());
         shared.heed_rules(found.rules);
+        Ok(Client::start(shared, Some(found)))
+    }
+
+    /// Another client of the same cluster, which connects in the background. Takes no lock of this one, so a forked
+    /// child may call it.
+    pub fn reopen(&self, addresses: &[String]) -> Result<Client> {
+        let options = self.shared.options.clone();
+        let dialler = dialler(options.tls.as_deref())?;
+        let shared = Shared::new(options, address::check_all(addresses)?, dialler)?;
+        shared.payload_limit.store(self.payload_limit(), Ordering::Relaxed);
+        shared.lists_uploads.store(self.lists_uploads(), Ordering::Relaxed);
+        Ok(Client::start(Arc::new(shared), None))
+    }
+
+    fn start(shared: Arc<Shared>, found: Option<found::Found>) -> Client {
         if shared.options.watch {
             spawn(watch::watch_members(shared.clone()));
         }
         let (run, uncache) =
             (connection::run(shared.clone(), found), parts::uncache_dropped(shared.clone()));
         let task = spawn(async move { tokio::join!(run, uncache).0 });
-        Ok(Client { shared, task: Mutex::new(Some(task)) })
+        Client { shared, task: Mutex::new(Some(task)) }
     }
 
     /// Registers a function and returns the hash that tasks refer to. The function is sent with the first task that

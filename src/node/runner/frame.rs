@@ -9,12 +9,16 @@
 //!   runner ── Want ──▶ node             for each large value of the run
 //!   node ── Place, or Pieces ──▶ runner the answer: where the value is in shared memory, or its content
 //!   runner ── Loading ──▶ node          before and after it loads a function, if the run has a timeout
-//!   runner ── Done ──▶ node             exactly one for each Run, in order
+//!   runner ── Done ──▶ node             exactly one for each Run
 //!   runner ── Placed ──▶ node           instead of Done: the value is in shared memory
 //!   node ── Fetched ──▶ runner          the answer; if the node could not read it there, Pieces follow
 //!
 //!   runner ── Waiting, Item ──▶ node    from a generator: it waits for its reader; it yielded an item
 //!   node ── Taken ──▶ runner            whenever the reader has received more items
+//!
+//!   runner ── Beat, Paused ──▶ node     from a shared runner, which gets further Runs while others go on
+//!   node ── Interrupt ──▶ runner        ends one of them
+//!   runner ── Spent ──▶ node            an attempt that is over goes on, so the runner must end
 //! ```
 
 use hustings_core::ids::{BlobId, BlobRef, FunctionHash};
@@ -25,7 +29,7 @@ use hustings_core::task::{Assignment, Retry};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 14;
+pub const PROTOCOL: u16 = 15;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub(crate) const CACHED_FUNCTIONS: usize = 1024;
@@ -54,6 +58,10 @@ const WANT: u8 = 15;
 const PLACE: u8 = 16;
 const PIECE: u8 = 17;
 const MARKED: u8 = 18;
+const BEAT: u8 = 19;
+const PAUSED: u8 = 20;
+const INTERRUPT: u8 = 21;
+const SPENT: u8 = 22;
 
 /// The size of a runner's function cache, counted by both ends.
 #[derive(Debug, Default)]
@@ -141,6 +149,24 @@ pub enum Frame<'a> {
     Marked {
         seq: u64,
         marks: Marks,
+    },
+    /// The event loop of a shared runner is not blocked.
+    Beat,
+    /// A call in a shared runner waits for other tasks, or goes on.
+    Paused {
+        seq: u64,
+        paused: bool,
+    },
+    /// Ends a call in a shared runner.
+    Interrupt {
+        seq: u64,
+        /// It may not wait, since `limits.waiting_parents` is reached. Otherwise it is cancelled.
+        may_not_wait: bool,
+    },
+    /// The runner takes no more runs.
+    Spent {
+        /// The results that follow count only once the runner is dead.
+        must_die: bool,
     },
     /// A generator waits for its reader to take items, or to connect.
     Waiting {
@@ -349,6 +375,15 @@ pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), 
         Frame::Marked { seq, marks } => {
             w.head(MARKED, [*seq, u64::from(marks.0)]);
         }
+        Frame::Beat => w.u8(BEAT),
+        Frame::Paused { seq, paused } => w.head(PAUSED, [*seq, u64::from(*paused)]),
+        Frame::Interrupt { seq, may_not_wait } => {
+            w.head(INTERRUPT, [*seq, u64::from(*may_not_wait)])
+        }
+        Frame::Spent { must_die } => {
+            w.u8(SPENT);
+            w.u64(u64::from(*must_die));
+        }
         Frame::Waiting { seq, next } => {
             w.head(WAITING, [*seq, *next]);
         }
@@ -435,6 +470,10 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
             let marks = marks.try_into().map_err(|_| FrameError::Invalid { field: "marks" })?;
             Frame::Marked { seq, marks: Marks(marks) }
         }
+        BEAT => Frame::Beat,
+        PAUSED => Frame::Paused { seq: r.u64("seq")?, paused: r.flag("pause")? },
+        INTERRUPT => Frame::Interrupt { seq: r.u64("seq")?, may_not_wait: r.flag("reason")? },
+        SPENT => Frame::Spent { must_die: r.flag("urgency")? },
         WAITING => Frame::Waiting { seq: r.u64("seq")?, next: r.u64("next")? },
         ITEM => Frame::Item { seq: r.u64("seq")?, index: r.u64("index")?, body: r.var("item")? },
         TAKEN => Frame::Taken {

@@ -86,6 +86,8 @@ pub struct PoolOptions {
     pub threads: Option<Arc<dyn Threads>>,
     /// Maximum number of attempts that wait at once for tasks which they submitted.
     pub waiting_parents: usize,
+    /// How long the event loop of a runner with several calls may be blocked.
+    pub blocked_loop: Duration,
     /// Receives [`Event::AttemptPaused`] when such a wait starts or ends.
     pub pauses: UnboundedSender<Event>,
 }
@@ -137,6 +139,8 @@ enum Act {
     ThreadSlot(Arc<ThreadSlot>),
     /// Send frames.
     Send(Arc<Runner>, Vec<u8>),
+    /// Send the frames that are queued.
+    Flush(Arc<Runner>),
     /// Pass an attempt to a thread.
     Hand(Arc<ThreadSlot>, Work),
     /// Let an attempt continue that waited for other tasks.
@@ -326,6 +330,7 @@ impl Inner {
             Act::Start(id) => self.start_thread(id),
             Act::ThreadSlot(seat) => self.fill(seat),
             Act::Send(runner, frames) => runner.send(&frames),
+            Act::Flush(runner) => runner.flush(),
             Act::Hand(seat, work) => seat.hand(work),
             Act::Resume(resume) => resume(),
             Act::Pause { task, token, paused } => {

@@ -5,7 +5,8 @@
 //!
 //! A line on stderr that starts with [`MARK`] comes from `hustings._runner` itself. `MARK L level FIELD logger FIELD
 //! text` is a `logging` record, whose line breaks are [`BREAK`]. `MARK P done FIELD total FIELD note` is the task's
-//! progress. If a task forges such a line, it affects only itself.
+//! progress. `MARK C run FIELD stream FIELD line` is any line of one call in a shared runner. If a task forges such a
+//! line, it affects only its runner.
 
 use crate::log::lines::{LOGBOOK, Line, Speaker, level, one_record};
 use crate::platform::runners::{self, Channel, Pipes};
@@ -49,6 +50,12 @@ pub(super) trait AttemptTracker {
     fn at_work(&self) -> Option<AtWork>;
     /// Stores the attempt's progress.
     fn progressed(&self, progress: Progress);
+    /// Stores the progress of a call in a shared runner.
+    fn call_progressed(&self, _seq: u64, _progress: Progress) {}
+    /// Stores a line of such a call, and returns its attempt.
+    fn call_printed(&self, _seq: u64, _line: &str) -> Option<AtWork> {
+        None
+    }
 }
 
 /// A runner's socket and pipes as one source of frames.
@@ -64,10 +71,11 @@ pub(super) struct RunnerOutput<'a, W> {
     at_work: Option<AtWork>,
     /// Timeout of a read.
     patience: Option<Duration>,
+    is_shared: bool,
 }
 
 /// The last bytes of the output, up to a limit.
-struct Tail {
+pub(super) struct Tail {
     bytes: VecDeque<u8>,
     limit: usize,
     skipped: usize,
@@ -83,14 +91,30 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
         tracker: W,
     ) -> Self {
         let pipes = pipes.map_or([None, None], |pipes| pipes.map(Some));
-        let tail = Tail { bytes: VecDeque::new(), limit, skipped: 0 };
+        let tail = Tail::new(limit);
         let (open, at_work, patience) = (Default::default(), None, None);
-        RunnerOutput { socket, pipes, open, tail, node, tracker, at_work, patience }
+        RunnerOutput {
+            socket,
+            pipes,
+            open,
+            tail,
+            node,
+            tracker,
+            at_work,
+            patience,
+            is_shared: false,
+        }
     }
 
     /// Sets the timeout of reads; they fail as `TimedOut`. `None`: no timeout.
     pub(super) fn set_patience(&mut self, milliseconds: Option<u16>) {
         self.patience = milliseconds.map(|ms| Duration::from_millis(ms.into()));
+    }
+
+    /// The runner holds several calls. One may print and end between the reading of the pipes and of the socket.
+    pub(super) fn expect_calls(&mut self) {
+        self.is_shared = true;
+        self.drain(1);
     }
 
     /// Returns the end of the output after an attempt has ended.
@@ -166,29 +190,43 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
         if text.is_empty() {
             return;
         }
+        let (seq, stream, text) = match (stream == 1).then(|| of_call(text)).flatten() {
+            Some((seq, stream, text)) => (Some(seq), stream, text),
+            None => (None, stream, text),
+        };
         if let Some(progress) = (stream == 1).then(|| progress(text)).flatten() {
-            return self.tracker.progressed(progress);
+            return match seq {
+                Some(seq) => self.tracker.call_progressed(seq, progress),
+                None => self.tracker.progressed(progress),
+            };
         }
         match (stream == 1).then(|| record(text)).flatten() {
             Some((level, logger, text)) => {
-                self.tail.add(&format!("{} {logger}: {text}", level_name(level)));
-                self.tell(level, "log", format!("{logger}: {text}"));
+                let call = self.keep(seq, &format!("{} {logger}: {text}", level_name(level)));
+                self.tell(call, level, "log", format!("{logger}: {text}"));
             }
             None => {
-                self.tail.add(text);
-                self.tell(level::INFO, STREAMS[stream], text.to_owned());
+                let call = self.keep(seq, text);
+                self.tell(call, level::INFO, STREAMS[stream], text.to_owned());
             }
         }
     }
 
-    fn tell(&mut self, level: u8, stream: &'static str, text: String) {
+    fn keep(&mut self, seq: Option<u64>, line: &str) -> Option<AtWork> {
+        if seq.is_none() {
+            self.tail.add(line);
+        }
+        self.tracker.call_printed(seq?, line)
+    }
+
+    fn tell(&mut self, call: Option<AtWork>, level: u8, stream: &'static str, text: String) {
         if !LOGBOOK.is_open() {
             return;
         }
         if self.at_work.is_none() {
             self.at_work = self.tracker.at_work();
         }
-        let (logger, task, attempt) = match &self.at_work {
+        let (logger, task, attempt) = match call.as_ref().or(self.at_work.as_ref()) {
             Some(at) => (format!("hustings.task.{}", at.function), at.task, at.attempt),
             None => ("hustings.runner".to_owned(), TaskId(0), 0),
         };
@@ -211,7 +249,12 @@ impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
             if frames {
                 match (&mut &*self.socket).read(into) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    read => return read,
+                    read => {
+                        if self.is_shared {
+                            self.drain(1);
+                        }
+                        return read;
+                    }
                 }
             }
         }
@@ -219,7 +262,11 @@ impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
 }
 
 impl Tail {
-    fn add(&mut self, line: &str) {
+    pub(super) fn new(limit: usize) -> Self {
+        Tail { bytes: VecDeque::new(), limit, skipped: 0 }
+    }
+
+    pub(super) fn add(&mut self, line: &str) {
         if self.limit == 0 {
             return;
         }
@@ -230,7 +277,7 @@ impl Tail {
         self.skipped += excess;
     }
 
-    fn take(&mut self) -> Bytes {
+    pub(super) fn take(&mut self) -> Bytes {
         let skipped = std::mem::take(&mut self.skipped);
         let mut bytes = Vec::from(std::mem::take(&mut self.bytes));
         if skipped > 0 {
@@ -242,6 +289,12 @@ impl Tail {
         }
         Bytes::from(bytes)
     }
+}
+
+/// Reads run, stream and line of a call in a shared runner.
+fn of_call(line: &str) -> Option<(u64, usize, &str)> {
+    let mut fields = line.strip_prefix(MARK)?.strip_prefix('C')?.splitn(3, FIELD);
+    Some((fields.next()?.parse().ok()?, usize::from(fields.next()? == "1"), fields.next()?))
 }
 
 /// Reads level, logger and text of a `logging` record.

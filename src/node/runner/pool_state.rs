@@ -8,6 +8,7 @@ mod batches;
 mod bundles;
 mod pauses;
 mod renewal;
+mod sharing;
 mod starts;
 mod threads;
 mod views;
@@ -57,6 +58,7 @@ enum Timer {
     Restart,
     Weigh,
     Trim,
+    Watch,
 }
 
 #[derive(PartialEq, Eq)]
@@ -82,6 +84,7 @@ pub(super) struct PoolState {
     /// Number of attempts that take a slot.
     busy: usize,
     pauses: pauses::Pauses,
+    sharing: sharing::Sharing,
     waiting: VecDeque<Job>,
     timers: BTreeMap<(MonotonicTime, u64), Timer>,
     last_number: u64,
@@ -107,6 +110,7 @@ impl PoolState {
             renewal: renewal::Rules::new(options),
             busy: 0,
             pauses: pauses::Pauses::new(options.waiting_parents),
+            sharing: sharing::Sharing::new(options),
             waiting: VecDeque::new(),
             timers: BTreeMap::new(),
             last_number: 0,
@@ -130,6 +134,8 @@ impl PoolState {
             if self.phase != Phase::Open {
                 // No crash: the task may come here again and again until the leader misses this node.
                 acts.push(job.end_unbegun(Report::Stopped));
+            } else if let Some(share) = job.assignment.spec.share().filter(|_| !in_thread) {
+                self.sharing.push(share, job);
             } else if self.waiting.len() >= MAX_WAITING {
                 let words = format!("{MAX_WAITING} attempts wait for a runner already");
                 acts.push(job.end_unbegun(Report::Crashed(words)));
@@ -202,6 +208,9 @@ impl PoolState {
         (report, output): (Report, Bytes),
         acts: &mut Vec<Act>,
     ) {
+        if self.sharing.has(id) {
+            return self.end_call(now, (id, seq), report, acts);
+        }
         self.close_batch(now, id, acts);
         let Some(slot) = self.runners.get_mut(&id) else { return };
         let Some(busy) = slot.busy.take_if(|busy| busy.seq == seq) else {
@@ -266,6 +275,7 @@ impl PoolState {
                     acts.push(busy.job.end(report, output, now.since(busy.started)));
                 }
             }
+            None if self.sharing.has(id) => self.end_group(now, id, (report, output), acts),
             None if !slot.served => self.start_failed(now, report, last_line(&output), acts),
             None => {}
         }
@@ -282,6 +292,7 @@ impl PoolState {
         acts: &mut Vec<Act>,
     ) {
         let was_in_batch = self.close_batch_of(now, (task, token), acts);
+        self.kill_call(task, token, acts);
         let is_meant = |job: &Job| job.is(task, token);
         if let Some(at) = self.waiting.iter().position(is_meant) {
             if let Some(job) = self.waiting.remove(at) {
@@ -342,6 +353,7 @@ impl PoolState {
                     let host = self.runners.get(&id).and_then(|slot| slot.host.clone());
                     acts.extend(host.map(Act::Kill));
                 }
+                Timer::Watch => self.watch_loops(now, acts),
                 Timer::Trim => self.trim(now, acts),
                 Timer::Restart => {
                     self.backoff.cool();
@@ -363,9 +375,10 @@ impl PoolState {
     pub(super) fn hand_back(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
         self.drain();
         self.close_batches(now, acts);
-        let waiting = self.waiting.drain(..);
+        let waiting = self.waiting.drain(..).chain(self.sharing.take_waiting());
         acts.extend(waiting.map(|job| job.end_unbegun(Report::Stopped)));
-        let at_work = self.runners.iter().filter(|(_, slot)| slot.busy.is_some());
+        let at_work =
+            self.runners.iter().filter(|(id, slot)| slot.busy.is_some() || self.sharing.has(**id));
         let at_work: Vec<RunnerId> = at_work.map(|(id, _)| *id).collect();
         for id in at_work {
             self.doom(id, KillReason::Stopped, acts);
@@ -383,16 +396,20 @@ impl PoolState {
     ) -> Vec<TaskId> {
         self.close_batches(now, acts);
         self.phase = Phase::Closed;
-        let waiting = self.waiting.drain(..).map(|job| job.assignment.spec.id);
+        let waiting = self
+            .waiting
+            .drain(..)
+            .chain(self.sharing.take_waiting())
+            .map(|job| job.assignment.spec.id);
         let mut cut: Vec<TaskId> = waiting.collect();
         cut.extend(self.running());
         self.idle.clear();
         self.threads.idle.clear();
         self.timers.clear();
-        for slot in self.runners.values_mut() {
+        for (id, slot) in &mut self.runners {
             slot.doom = Some(KillReason::Closed);
             let Some(host) = slot.host.clone() else { continue };
-            let gentle = !abort && slot.ready && slot.busy.is_none();
+            let gentle = !abort && slot.ready && slot.busy.is_none() && !self.sharing.has(*id);
             acts.push(if gentle { Act::Close(host) } else { Act::Kill(host) });
         }
         acts.push(Act::Announce);
@@ -413,16 +430,24 @@ impl PoolState {
         if self.phase == Phase::Closed {
             return;
         }
+        self.dispatch_calls(now, acts);
         self.make_way(now, acts);
-        let extra = self.extra_for_code(now, acts);
+        let (shared, to_share) = self.sharing.runners();
+        // Runners that are idle while calls wait have other code.
+        let unsuited = if to_share > 0 { self.idle.len() } else { 0 };
+        let extra = self.extra_for_code(now, acts).max(unsuited) + to_share;
         // Runners are started in advance only if the last start worked.
         let ahead = self.phase == Phase::Open && self.backoff.is_clear();
         let (ready, spare) = if ahead { (self.ready, usize::from(self.spare)) } else { (0, 0) };
         let (busy, waiting) = self.of_processes();
+        let ready = ready.min(self.slots.saturating_sub(busy + waiting + shared + to_share));
         let wanted = (busy + waiting + ready).min(self.slots) + spare + extra;
-        let processes = self.runners.values().filter(|slot| !slot.is_thread() && !slot.is_paused());
+        let processes = self
+            .runners
+            .iter()
+            .filter(|(id, slot)| !slot.is_thread() && !slot.is_paused() && !self.sharing.has(**id));
         let (mut all, mut live) = (0, 0);
-        processes.for_each(|slot| {
+        processes.for_each(|(_, slot)| {
             all += 1;
             live += usize::from(slot.doom.is_none());
         });
@@ -480,6 +505,7 @@ impl PoolState {
         is_over: bool,
         acts: &mut Vec<Act>,
     ) {
+        self.sharing.on_loading(now, (id, seq), is_over);
         let since = if is_over { now } else { now.after(LOAD_LIMIT) };
         self.time(since, (id, seq), acts);
     }

@@ -147,6 +147,19 @@ impl Inner {
                     });
                     None
                 }
+                Ok(Frame::Beat) => {
+                    self.lock().on_beat(id);
+                    frames.source_mut().expect_calls();
+                    None
+                }
+                Ok(Frame::Paused { seq, paused }) => {
+                    self.update(|roster, _, acts| roster.pause_call((id, seq), paused, acts));
+                    None
+                }
+                Ok(Frame::Spent { must_die }) => {
+                    self.update(|roster, now, acts| roster.on_spent(now, id, must_die, acts));
+                    None
+                }
                 Ok(Frame::Item { seq, index, body }) => {
                     if let Err(problem) = outflow.add(seq, index, body) {
                         break problem;
@@ -163,6 +176,7 @@ impl Inner {
                 Ok(
                     Frame::Load(_)
                     | Frame::Run(_)
+                    | Frame::Interrupt { .. }
                     | Frame::Taken { .. }
                     | Frame::Fetched { .. }
                     | Frame::Place { .. },
@@ -203,6 +217,14 @@ impl AttemptTracker for Ear {
 
     fn progressed(&self, progress: Progress) {
         self.inner.lock().on_progress(self.id, progress);
+    }
+
+    fn call_progressed(&self, seq: u64, progress: Progress) {
+        self.inner.lock().on_call_progress(self.id, seq, progress);
+    }
+
+    fn call_printed(&self, seq: u64, line: &str) -> Option<AtWork> {
+        self.inner.lock().on_call_output(self.id, seq, line)
     }
 }
 

@@ -5,6 +5,7 @@ use super::Act;
 use super::batch::NodeEnd;
 use super::frame::{self, Frame, Kept, Load, Run};
 use super::gpus::{self, Given};
+use super::output::AtWork;
 use super::subprocess::Runner;
 use super::thread_slot::ThreadSlot;
 use super::turns::Turn;
@@ -107,6 +108,11 @@ impl Job {
     /// True if this is the attempt of `task` with `token`.
     pub(super) fn is(&self, task: TaskId, token: FencingToken) -> bool {
         self.assignment.spec.id == task && self.assignment.token == token
+    }
+
+    pub(super) fn at_work(&self) -> AtWork {
+        let Assignment { spec, attempt, .. } = &self.assignment;
+        AtWork { function: self.function.name.as_str().into(), task: spec.id, attempt: *attempt }
     }
 
     /// Appends the Run frame of the attempt to `out`.

@@ -24,6 +24,8 @@ pub(super) struct Runner {
     alive: Mutex<bool>,
     /// Data that a thread is still sending because the socket was full.
     unsent: Mutex<Option<Vec<u8>>>,
+    /// Frames for the next [`Runner::flush`].
+    queued: Mutex<Vec<u8>>,
 }
 
 impl Runner {
@@ -36,7 +38,7 @@ impl Runner {
     pub(super) fn without_process(socket: Channel) -> Arc<Runner> {
         socket.set_nonblocking(true).expect("a socket");
         let (alive, unsent) = (Mutex::new(false), Mutex::default());
-        Arc::new(Runner { pid: 0, socket, alive, unsent })
+        Arc::new(Runner { pid: 0, socket, alive, unsent, queued: Mutex::default() })
     }
 
     /// Starts a runner. This takes about a millisecond, so it is never called on a runtime thread. With `ahead`, no
@@ -61,10 +63,15 @@ impl Runner {
             .env("HUSTINGS_PAYLOAD_LIMIT", options.payload_limit.to_string())
             .env("HUSTINGS_NODE_PID", std::process::id().to_string())
             .env("HUSTINGS_STREAM_LIMITS", options.stream.to_text())
+            .env("HUSTINGS_BLOCKED_LOOP", options.blocked_loop.as_secs_f64().to_string())
             .env("HUSTINGS_AHEAD", if ahead { "1" } else { "0" });
         let (socket, child, pipes) = runners::spawn(command, options.nice)?;
         let (alive, unsent) = (Mutex::new(true), Mutex::default());
-        Ok((Arc::new(Runner { pid: child.id(), socket, alive, unsent }), child, pipes))
+        Ok((
+            Arc::new(Runner { pid: child.id(), socket, alive, unsent, queued: Mutex::default() }),
+            child,
+            pipes,
+        ))
     }
 
     /// Sends whole frames in the order of the calls. Never blocks: if the socket is full, a temporary thread sends the
@@ -88,6 +95,18 @@ impl Runner {
         if thread::Builder::new().name(name).stack_size(STACK).spawn(rest).is_err() {
             self.kill();
         }
+    }
+
+    /// Keeps frames in the order of the calls, whichever thread flushes first. Returns true if they are the first.
+    pub(super) fn queue(&self, frames: &[u8]) -> bool {
+        let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        queued.extend_from_slice(frames);
+        queued.len() == frames.len()
+    }
+
+    pub(super) fn flush(self: &Arc<Self>) {
+        let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        self.send(&std::mem::take(&mut *queued));
     }
 
     /// Sends a frame, and blocks while the socket is full. For the runner's own reader thread.

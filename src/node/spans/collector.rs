@@ -178,7 +178,7 @@ impl Collector {
             Report::Failure(failure) if failure.retry == Retry::Suspended => ("suspended", None),
             Report::Failure(failure) => ("failed", Some(failure.type_name.as_str())),
             Report::NotLoaded(failure) => ("not_loaded", Some(failure.type_name.as_str())),
-            Report::Crashed(_) => ("crashed", Some("crashed")),
+            Report::Crashed(_) | Report::CrashedTogether(..) => ("crashed", Some("crashed")),
             Report::TimedOut(_) => ("timed_out", Some("timed_out")),
             Report::Stopped => ("stopped", None),
         };

@@ -12,14 +12,19 @@ use rmp::{Marker, decode as msgpack};
 
 struct Decoder<'py, 'a> {
     body: &'a Bound<'py, PyAny>,
+    make: Option<&'a Bound<'py, PyAny>>,
     rest: &'a [u8],
 }
 
 type Decoded<'py> = PyResult<Bound<'py, PyAny>>;
 
 /// Decodes the single value in `content`, which is the memory of `body`.
-pub(super) fn whole<'py>(body: &Bound<'py, PyAny>, content: &[u8]) -> Decoded<'py> {
-    let mut decoder = Decoder { body, rest: content };
+pub(super) fn whole<'py>(
+    body: &Bound<'py, PyAny>,
+    make: Option<&Bound<'py, PyAny>>,
+    content: &[u8],
+) -> Decoded<'py> {
+    let mut decoder = Decoder { body, make, rest: content };
     let value = decoder.value(0)?;
     decoder.end()?;
     Ok(value)
@@ -85,7 +90,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
             _ => {
                 let head = msgpack::read_ext_meta(rest).map_err(ends)?;
                 let content = self.take(head.size as usize)?;
-                let inner = Decoder { body: self.body, rest: content };
+                let inner = Decoder { body: self.body, make: self.make, rest: content };
                 inner.extension(head.typeid, depth + 1)?
             }
         })
@@ -146,6 +151,10 @@ impl<'py, 'a> Decoder<'py, 'a> {
             kind::BYTEARRAY => PyByteArray::new(py, self.take_rest()).into_any(),
             kind::NDARRAY | kind::NUMPY_SCALAR => self.numbers(of, depth)?,
             kind::ARROW_TABLE | kind::ARROW_BATCH => self.columns(of)?,
+            kind::TYPED => {
+                let make = self.make.ok_or_else(|| bad("it has a typed value"))?;
+                make.call1((self.value(depth - 1)?, self.map(depth - 1)?))?
+            }
             other => return Err(bad(&format!("extension {other} is unknown here"))),
         };
         self.end()?;

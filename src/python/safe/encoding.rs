@@ -14,11 +14,12 @@ use rmp::encode as msgpack;
 /// Maximum length of a key in an error, in characters.
 const MAX_KEY: usize = 60;
 const REMEDY: &str = "the codec \"safe\" carries None, bool, int, float, complex, str, bytes, bytearray, list, \
-     tuple, set, frozenset, dict, datetime and its kin, UUID, Decimal, numpy arrays of numbers, and tables and record \
-     batches of Arrow; convert it, or allow pickle on both sides (allow_pickle=True, hustings node \
-     --allow-pickle)";
+     tuple, set, frozenset, dict, datetime and its kin, UUID, Decimal, numpy arrays of numbers, tables and record \
+     batches of Arrow, and annotated dataclasses, enums, named tuples and pydantic models; convert it, or allow pickle \
+     on both sides (allow_pickle=True, hustings node --allow-pickle)";
 /// Contents of at least this size in bytes are copied only when the payload is put together.
 const APART: usize = 4096;
+const LONG_COPY: usize = 4 << 20;
 
 /// Why a value cannot be encoded.
 pub(super) enum Refused {
@@ -71,12 +72,38 @@ impl Apart<'_> {
 
     fn copy_to(&self, py: Python<'_>, to: &mut [u8]) -> PyResult<()> {
         match self {
-            Apart::Bytes(bytes) => to.copy_from_slice(bytes.as_bytes()),
-            Apart::Text(text) => to.copy_from_slice(text.as_bytes()),
+            Apart::Bytes(bytes) => copy(py, bytes.as_bytes(), to),
+            Apart::Text(text) => copy(py, text.as_bytes(), to),
             Apart::Buffer(buffer) => buffer.copy_to_slice(py, to)?,
         }
         Ok(())
     }
+}
+
+/// Other threads, such as that of an event loop, go on during a long copy.
+fn copy(py: Python<'_>, from: &[u8], to: &mut [u8]) {
+    if from.len() < LONG_COPY {
+        to.copy_from_slice(from)
+    } else {
+        py.detach(|| to.copy_from_slice(from))
+    }
+}
+
+/// Like `PyBytes::new_with`, which holds the GIL while the system provides the pages.
+fn new_bytes<'py>(
+    py: Python<'py>,
+    length: usize,
+    fill: impl FnOnce(&mut [u8]) -> PyResult<()>,
+) -> PyResult<Bound<'py, PyBytes>> {
+    if length < LONG_COPY {
+        return PyBytes::new_with(py, length, fill);
+    }
+    let zeros = py.get_type::<PyBytes>().call1((length,))?.cast_into::<PyBytes>()?;
+    // SAFETY: the object has `length` initialized bytes, and nothing else refers to it yet.
+    fill(unsafe {
+        std::slice::from_raw_parts_mut(pyo3::ffi::PyBytes_AsString(zeros.as_ptr()).cast(), length)
+    })?;
+    Ok(zeros)
 }
 
 /// Builds a payload.
@@ -86,16 +113,26 @@ pub(super) struct Encoder<'py> {
     apart: Vec<(usize, Apart<'py>)>,
     apart_bytes: usize,
     limit: usize,
+    describe: Option<Bound<'py, PyAny>>,
+    /// The present value is within a typed one.
+    is_field: bool,
 }
 
 impl<'py> Encoder<'py> {
-    pub(super) fn new(limit: usize) -> Self {
-        Encoder { out: Vec::new(), apart: Vec::new(), apart_bytes: 0, limit }
+    pub(super) fn new(limit: usize, describe: Option<Bound<'py, PyAny>>) -> Self {
+        Encoder {
+            out: Vec::new(),
+            apart: Vec::new(),
+            apart_bytes: 0,
+            limit,
+            describe,
+            is_field: false,
+        }
     }
 
     /// The finished payload.
     pub(super) fn finish(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        PyBytes::new_with(py, self.length(), |mut to| {
+        new_bytes(py, self.length(), |mut to| {
             let mut from = 0;
             for (at, part) in &self.apart {
                 let (head, rest) = std::mem::take(&mut to).split_at_mut(at - from);
@@ -196,7 +233,29 @@ impl<'py> Encoder<'py> {
             let (real, imag) = (number.real().to_le_bytes(), number.imag().to_le_bytes());
             return self.extension(kind::COMPLEX, |to| to.raw(&[real, imag].concat()));
         }
-        self.by_class(value)
+        match self.by_class(value) {
+            Err(refused @ Refused::Value { .. }) => self.typed(value, depth, refused),
+            done => done,
+        }
+    }
+
+    fn typed(&mut self, value: &Bound<'py, PyAny>, depth: usize, refused: Refused) -> Done {
+        let Some(describe) = &self.describe else { return Err(refused) };
+        let described: Option<(Bound<'py, PyAny>, Bound<'py, PyDict>)> =
+            describe.call1((value, self.is_field))?.extract()?;
+        let (head, fields) = described.ok_or(refused)?;
+        let was_field = std::mem::replace(&mut self.is_field, true);
+        self.extension(kind::TYPED, |to| {
+            to.value(&head, 0)?;
+            to.map(fields.len())?;
+            for (name, item) in fields.iter() {
+                to.value(&name, depth)?;
+                to.value(&item, depth).map_err(|refused| refused.below(format!(".{name}")))?;
+            }
+            Ok(())
+        })?;
+        self.is_field = was_field;
+        Ok(())
     }
 
     /// Encodes supported types that are not built in.

@@ -12,6 +12,7 @@
 //! | 10, 11, 12 | UUID: its bytes; Decimal: its text; bytearray: its bytes |
 //! | 13, 14 | numpy array, numpy scalar: msgpack array of dtype, shape, whether columns come first; then the bytes |
 //! | 15, 16 | Arrow table, Arrow record batch: a byte that says how many are skipped, those, and the stream format |
+//! | 17 | a typed value: a head and a map of fields, which `_serialization/typed/` makes and reads |
 //!
 //! Long contents are copied once when encoded and once when decoded. Arrow first copies its data into its own format;
 //! when decoded, the data stays in the payload, since nothing writes to it.
@@ -50,45 +51,56 @@ mod kind {
     pub(crate) const NUMPY_SCALAR: i8 = 14;
     pub(crate) const ARROW_TABLE: i8 = 15;
     pub(crate) const ARROW_BATCH: i8 = 16;
+    pub(crate) const TYPED: i8 = 17;
 }
 
-/// Encodes `value` in at most `limit` bytes. Errors call it `name`.
+/// Encodes `value` in at most `limit` bytes. Errors call it `name`. `describe(value, is_field)` is asked for all
+/// other values: it returns their head and fields, or `None`.
 #[pyfunction]
+#[pyo3(signature = (value, name, limit, describe=None))]
 pub(super) fn safe_dumps<'py>(
     value: Bound<'py, PyAny>,
     name: &str,
     limit: usize,
+    describe: Option<Bound<'py, PyAny>>,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let py = value.py();
-    let mut encoder = Encoder::new(limit.min(MAX_BYTES));
+    let mut encoder = Encoder::new(limit.min(MAX_BYTES), describe);
     let done = encoder.value(&value, 0).map_err(|refused| refused.below(name.to_owned()));
     finish(py, encoder, done, name, limit)
 }
 
 /// Encodes the arguments of a call in at most `limit` bytes.
 #[pyfunction]
+#[pyo3(signature = (args, kwargs, limit, describe=None))]
 pub(super) fn safe_dumps_call<'py>(
     args: Bound<'py, PyTuple>,
     kwargs: Bound<'py, PyDict>,
     limit: usize,
+    describe: Option<Bound<'py, PyAny>>,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let py = args.py();
-    let mut encoder = Encoder::new(limit.min(MAX_BYTES));
+    let mut encoder = Encoder::new(limit.min(MAX_BYTES), describe);
     let done = encoder.call(&args, &kwargs);
     finish(py, encoder, done, "arguments", limit)
 }
 
-/// Decodes the value in `body`. Raises `ValueError` if `body` was not created by `safe_dumps`.
+/// Decodes the value in `body`. Raises `ValueError` if `body` was not created by `safe_dumps`. A typed value
+/// becomes `make(head, fields)`.
 #[pyfunction]
-pub(super) fn safe_loads<'py>(body: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+#[pyo3(signature = (body, make=None))]
+pub(super) fn safe_loads<'py>(
+    body: &Bound<'py, PyAny>,
+    make: Option<&Bound<'py, PyAny>>,
+) -> PyResult<Bound<'py, PyAny>> {
     if let Ok(bytes) = body.cast::<PyBytes>() {
-        return decoding::whole(body, bytes.as_bytes());
+        return decoding::whole(body, make, bytes.as_bytes());
     }
     let buffer = PyBuffer::<u8>::get(body)?;
     if !buffer.readonly() || !buffer.is_c_contiguous() || buffer.len_bytes() == 0 {
-        return decoding::whole(body, &buffer.to_vec(body.py())?);
+        return decoding::whole(body, make, &buffer.to_vec(body.py())?);
     }
-    decoding::whole(body, super::buffers::memory(&buffer))
+    decoding::whole(body, make, super::buffers::memory(&buffer))
 }
 
 fn finish<'py>(

@@ -27,6 +27,8 @@ pub(crate) enum Input {
     /// A client, or a machine without a stream, speaks to the leader.
     Asked(Event),
     AttemptEnded((TaskId, FencingToken), Report),
+    /// This attempt kills the runner that it shares.
+    RunnerDies((TaskId, FencingToken)),
     /// The attempt of a task with a journal goes on.
     Replay(Replay),
     Workflow(super::strict_workflows::Attempt),

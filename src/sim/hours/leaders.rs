@@ -172,7 +172,7 @@ impl HoursSim {
                 self.run.waiting += u64::from(!spec.inputs.is_empty());
             }
         }
-        let flaws = self.sweeps.read(batch.at_ms, changes);
+        let flaws = [self.sweeps.read(batch.at_ms, changes), self.services.read(changes)].concat();
         for (kind, problem) in
             flaws.into_iter().chain(self.sweeps.check_unread(self.cluster.state()))
         {

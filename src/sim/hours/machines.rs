@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// How long a machine waits before it asks again to join, at first and at most.
 const JOIN_AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(20));
-const SLOTS: u32 = 4;
+pub(super) const SLOTS: u32 = 4;
 /// The last machine plans to stop this long after each of its starts.
 const LIFETIME_MS: u64 = 30 * 60_000;
 
@@ -115,6 +115,7 @@ impl HoursSim {
             Input::AttemptEnded(attempt, report) => {
                 self.cluster.end_attempt(id, attempt, report);
             }
+            Input::RunnerDies(attempt) => self.kill_runner(machine, attempt),
             Input::Replay(replay) => self.replay(machine, replay),
             Input::Workflow(attempt) => self.continue_workflow(machine, attempt),
             Input::Write(command) => self.on_write(machine, command),
@@ -210,6 +211,9 @@ impl HoursSim {
             && !assignment.spec.is_cleanup()
         {
             return self.begin_workflow(machine, task, token);
+        }
+        if self.begin_request(machine, assignment) {
+            return;
         }
         let took = self.about(workload::mean_of(&assignment.spec.payload));
         let report = match self.rng.below(100) {

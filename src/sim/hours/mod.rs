@@ -17,6 +17,7 @@ mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod services;
 mod strict_workflows;
 mod sweeps;
 mod time_left;
@@ -139,6 +140,8 @@ pub struct HoursRun {
     pub suspensions: u64,
     /// Calls that got the result of an equal one.
     pub cache_hits: u64,
+    /// The most calls that shared the slots of one node.
+    pub most_sharing: usize,
     pub leaders: u64,
     pub entries: u64,
     /// Faults, by kind.
@@ -170,6 +173,7 @@ pub(super) struct HoursSim {
     time_left: TimeLeft,
     journals: Journals,
     sweeps: Sweeps,
+    services: services::Services,
     run: HoursRun,
 }
 
@@ -221,6 +225,7 @@ impl HoursSim {
             time_left: TimeLeft::default(),
             journals: Journals::default(),
             sweeps: Sweeps::default(),
+            services: Default::default(),
             run: HoursRun::default(),
         };
         sim.reconsider();

@@ -14,6 +14,7 @@ fn no_run_is_created_twice_or_forgotten_and_no_task_starts_before_its_inputs() {
         assert!(run.findings.is_empty(), "seed {seed}: {:#?}", run.findings);
         assert!(run.runs.created > 1_000 && run.waiting > 500, "seed {seed}: {run:?}");
         assert!(run.suspensions > 100 && run.cache_hits > 100, "seed {seed}: {run:?}");
+        assert!(run.most_sharing >= 16, "seed {seed}: {run:?}");
         for (kind, count) in run.faults {
             *faults.entry(kind).or_insert(0) += count;
         }
@@ -35,6 +36,9 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::InputsIgnored, Broken::BeforeInputs),
         (Bug::FailedInputIgnored, Broken::BeforeInputs),
         (Bug::LimitIgnored, Broken::OverLimit),
+        (Bug::SharedCrashCounts, Broken::Lost),
+        (Bug::LimitReordered, Broken::OverLimit),
+        (Bug::ReplacedNotAwaited, Broken::OverLimit),
         (Bug::CacheIgnored, Broken::AgainstCache),
         (Bug::ArgumentsNotKeyed, Broken::AgainstCache),
         (Bug::UnreadExpires, Broken::Lost),

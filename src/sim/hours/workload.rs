@@ -130,6 +130,15 @@ impl HoursSim {
         }
     }
 
+    /// A new task that nothing waits for and nobody cancels.
+    pub(super) fn add_task(&mut self, complete: impl FnOnce(TaskSpec) -> TaskSpec) {
+        let id = self.new_id();
+        self.inputs.expect(id, &[]);
+        self.workload
+            .open
+            .insert(id, Arc::new(complete(TaskSpec::new(id, SESSION, function().to_ref()))));
+    }
+
     /// A new task that waits for `inputs`.
     fn new_task(&mut self, inputs: &[TaskId]) -> TaskId {
         let id = self.new_id();
@@ -213,6 +222,9 @@ impl HoursSim {
         }
         if self.once_in(4) {
             self.new_workflow();
+        }
+        if self.once_in(3) {
+            self.order_requests();
         }
         if self.once_in(20) {
             (0..6).for_each(|_| self.new_cached_call());

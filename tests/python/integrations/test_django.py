@@ -62,6 +62,10 @@ def second_time(context, value):
         raise OwnError
     return [value, len(result.errors), all(result.worker_ids), result.enqueued_at is not None]
 
+@task(takes_context=True)
+def own_call(context):
+    return [context.task_result.enqueued_at.timestamp(), context.task_result.task.priority]
+
 @task
 async def count_rows():
     return [await outbox.Outbox.objects.acount(), hs.get_context().attempt]
@@ -273,6 +277,18 @@ def test_values_attempts_and_context_are_the_same_on_nodes_and_inline(shop: Run)
     shop("wait = int" + RETRIED)
     inline = 'hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle=False)'
     shop(f"wait = {inline}.__enter__().wait_idle" + RETRIED)
+
+
+def test_a_task_knows_the_time_and_the_priority_of_its_call(shop: Run) -> None:
+    check = """
+for priority in (-100, 0, 53):
+    result = end(own_call.using(priority=priority).enqueue())
+    at, seen = result.return_value
+    assert (abs(at - result.enqueued_at.timestamp()) < 60, seen) == (True, priority), result
+"""
+    inline = 'hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle=False)'
+    shop(check)
+    shop(f"{inline}.__enter__()" + check)
 
 
 def test_a_timeout_cancels_a_coroutine(shop: Run) -> None:

@@ -64,7 +64,8 @@ def test_coroutines_share_the_loop_of_their_runner(one: hs.Cluster) -> None:
 
 def test_what_a_coroutine_leaves_running_is_cancelled(one: hs.Cluster, tmp_path: Path) -> None:
     mark = tmp_path / "mark"
-    execution_tasks.leave_work.submit(str(mark)).result(30)
+    with pytest.warns(hs.HustingsWarning, match="work was cancelled"):
+        execution_tasks.leave_work.submit(str(mark)).result(30)
     assert mark.read_text() == "cancelled"
 
 

@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from ..._serialization import typed
 from ..._serialization.names import unwrap
 from .. import branches, children, running
 from . import calls
@@ -31,6 +32,8 @@ def step(
     """Run or replay a step. Return a coroutine if ``fn`` is an ``async def`` function."""
     journal = _journal_of(attempt)
     place, entry = journal.match(call)
+    if attempt.info["codec"] == "safe":
+        journal.expected[place] = typed.of_step(place.name, fn, args)
     run = functools.partial(fn, *args, **kwargs)
     if inspect.iscoroutinefunction(unwrap(fn)):
         return _await_step(journal, place, entry, run)
@@ -42,9 +45,9 @@ def sleep(attempt: running.Running, ms: int) -> Any:
     return _wait(attempt, calls.by_name("sleep", "sleep"), ms)
 
 
-def wait_for(attempt: running.Running, name: str, ms: int | None) -> Any:
+def wait_for(attempt: running.Running, name: str, ms: int | None, expected: typed.Expected) -> Any:
     """Wait for a signal. Return a coroutine if the caller is one."""
-    return _wait(attempt, calls.by_name("wait", name), ms)
+    return _wait(attempt, calls.by_name("wait", name), ms, expected)
 
 
 def send_signal(name: str, receiver: tuple[str, bytes], send: Callable[[bytes], bool]) -> bool:
@@ -85,9 +88,16 @@ def own_cancellation() -> BaseException | None:
     return journal.cancellation() if attempt.call(journal.is_cancelled_here) else None
 
 
-def _wait(attempt: running.Running, call: calls.Call, ms: int | None) -> Any:
+def _wait(
+    attempt: running.Running,
+    call: calls.Call,
+    ms: int | None,
+    expected: typed.Expected | None = None,
+) -> Any:
     journal = _journal_of(attempt)
     place, entry = journal.match(call)
+    if expected is not None:
+        journal.expected[place] = expected
     opening = place, "sleeping" if call.kind == "sleep" else "waiting", None, ms
     if journal.current_task() is not None:
         return _await_wait(journal, place, entry, opening)

@@ -13,6 +13,7 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from ..._core import JournalEntry
+from ..._serialization.typed import Expected
 from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
 from .. import branches, execution, marks
 from ..running import Running
@@ -60,6 +61,7 @@ class Journal:
         self._lock = threading.Lock()
         self._unnamed: str | None = None
         """The step without a name that a thread runs."""
+        self.expected: dict[Place, Expected] = {}
         self.is_suspended = False
         self.per_loop: dict[asyncio.AbstractEventLoop, Any] = {}
         """The state of ``coroutines`` for each event loop."""
@@ -191,7 +193,9 @@ class Journal:
         That error is stored in its place, because the work is done."""
         codec = self._attempt["codec"]
         try:
-            body = execution.encode_result(codec, value, f"the result of step {place.name!r}")
+            body = execution.encode_result(
+                codec, value, f"the result of step {place.name!r}", self.expected.get(place)
+            )
         except TaskTimeoutError:
             raise
         except Exception as error:
@@ -214,7 +218,7 @@ class Journal:
     def read(self, place: Place, entry: JournalEntry) -> Any:
         """Return or raise what a stored step did."""
         if entry.state != "raised":
-            return storage.decode_value(entry)
+            return execution.decode_value(entry.codec, entry.body(), self.expected.get(place))
         error, is_final = storage.decode_exception(entry)
         if is_final:
             self.failures.note_final(error)
@@ -232,7 +236,7 @@ class Journal:
     def end_wait(self, place: Place, entry: JournalEntry, opening: _Written) -> Any:
         """Return or raise what a sleep or wait has ended with."""
         if entry.state == "signalled":
-            return storage.decode_value(entry)
+            return execution.decode_value(entry.codec, entry.body(), self.expected.get(place))
         if opening[1] == "sleeping":
             return None
         error = WaitTimeoutError(f"no signal {place.name!r} came within its timeout")
@@ -242,8 +246,9 @@ class Journal:
     def suspend(self) -> None:
         """From now on the attempt changes nothing, and it ends without an outcome."""
         self._store_failures()
+        if not self.is_suspended:
+            self.storage.client.ignore_cancels(True)
         self.is_suspended = True
-        self.storage.client.ignore_cancels(True)
 
     def _admit(self) -> None:
         """Prepare for a call that has no result yet."""

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from ... import _core
 from ..._core import JournalEntry
 from .. import branches
+from ..leftovers import primitives, scope
 from .attempt import OPEN, Inside, Journal
 from .matching import Place
 from .storage import Suspended
@@ -218,7 +219,11 @@ class Coroutines:
 
     def _suspend(self) -> None:
         self._journal.suspend()
-        for task in asyncio.all_tasks(self._loop) - {self._monitor}:
+        tasks, own = scope.own_work(self._loop)[0], scope.current.get()
+        if own is not None and own.is_lasting:
+            parked = (x for x in tasks if getattr(x, "_fut_waiter", None) in self._open)
+            tasks = {branches.oldest(self._loop), *own.awaited_tasks(), *parked}
+        for task in tasks - {self._monitor}:
             task.add_done_callback(_retrieve)
             task.cancel()
 
@@ -226,11 +231,10 @@ class Coroutines:
         """Return True if only the end of a sleep or wait can make the task go on."""
         if self._running or self._turns.waiting or _core.awaited_futures():
             return False
-        if getattr(self._loop, "_ready", None):
+        tasks, handles = scope.own_work(self._loop)
+        if any(not handle.cancelled() for handle in handles):
             return False
-        if any(not timer.cancelled() for timer in getattr(self._loop, "_scheduled", ())):
-            return False
-        return all(map(self._is_blocked, asyncio.all_tasks(self._loop) - {self._monitor}))
+        return all(map(self._is_blocked, tasks - {self._monitor}))
 
     def _is_blocked(self, task: Any) -> bool:
         awaited = getattr(task, "_fut_waiter", None)
@@ -245,6 +249,8 @@ class Coroutines:
             innermost = innermost.cr_await
         frame = getattr(innermost, "cr_frame", None)
         if frame is None or frame.f_code.co_name == "sleep":
+            return False
+        if primitives.waits_for_others(frame, scope.current.get()):
             return False
         waits_for_tasks = frame.f_globals.get("__name__") in _WAITS_FOR_TASKS
         return waits_for_tasks and _are_tasks(frame.f_locals.get("fs", ()))

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from ..._core import Future
+from ..._serialization import typed
 from ..._serialization.names import is_task, unwrap
 from ...errors import StepError, WaitTimeoutError
 from ...options import TaskOptions
@@ -61,7 +62,7 @@ class Workflow:
         kwargs: Mapping[str, Any],
         own: Mapping[str, Any] = {},
     ) -> Any:
-        """Run or replay a step. Return a coroutine if ``fn`` is an ``async def`` function."""
+        """Run or replay a step. Return a coroutine if ``fn`` returns an awaitable."""
         if not callable(fn):
             raise TypeError(
                 f"ctx.step({fn!r}): give a function and its arguments, ctx.step(fn, *args)"
@@ -76,11 +77,14 @@ class Workflow:
         declared = policy_fields(fn._options) if is_task(fn) else {}
         policy = self._policy._replace(**{**declared, **own})
         step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
-        return (
-            self._to_await(step.place, self.loop.step(step))
-            if self.loop and is_async
-            else step.call()
-        )
+        step.place.expected = typed.of_step(step.place.call.name, fn, args)
+        if self.loop is None:
+            return step.call()
+        if not (is_async or step.place.call.is_awaited):
+            value = step.call(may_await=True)
+            if not step.place.call.is_awaited:
+                return value
+        return self._to_await(step.place, self.loop.step(step))
 
     def sleep(self, ms: int) -> Any:
         """Sleep. Return a coroutine in an ``async def`` workflow."""
@@ -93,10 +97,10 @@ class Workflow:
         call = calls.of_values("sleep_until", "sleep_until", time=round(float(moment), 3))
         return self._wait(call, "sleeping", lambda: milliseconds(moment - self._ask_time()))
 
-    def wait_for(self, name: str, ms: int | None) -> Any:
+    def wait_for(self, name: str, ms: int | None, expected: typed.Expected) -> Any:
         """Like ``sleep``, for a signal."""
         call = calls.of_values("wait_for", name, timeout=None if ms is None else ms / 1000)
-        return self._wait(call, "waiting", lambda: ms)
+        return self._wait(call, "waiting", lambda: ms, expected)
 
     def now(self) -> float:
         """Return the time at which the first run got here."""
@@ -155,9 +159,16 @@ class Workflow:
         stored, _ = outcomes.encode_value("safe", value, place.call.name)
         self.run.ask(Change([place.record("returned", stored)]))
 
-    def _wait(self, call: calls.Call, state: str, ms: Callable[[], int | None]) -> Any:
+    def _wait(
+        self,
+        call: calls.Call,
+        state: str,
+        ms: Callable[[], int | None],
+        expected: typed.Expected | None = None,
+    ) -> Any:
         self._require_body(f"ctx.{call.kind}")
         place = self.run.reach(call)
+        place.expected = expected
         if self.loop is not None:
             return self._to_await(
                 place, self._await(self.loop, place, lambda: place.record(state, ms=ms()))

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from ..leftovers import scope
 from . import frames, steps
 from .arguments import name_of
 from .places import Branch, Place
@@ -23,8 +24,8 @@ _SETTLING_S = 2.0
 class BranchTask(asyncio.Task[Any]):
     """A task of the workflow's own code."""
 
-    def __init__(self, branch: Branch, coroutine: Any, **options: Any) -> None:
-        self.branch, self.was_cancelled = branch, False
+    def __init__(self, hooks: Hooks, branch: Branch, coroutine: Any, **options: Any) -> None:
+        self.hooks, self.branch, self.was_cancelled = hooks, branch, False
         self.wait: tuple[Run, bytes] | None = None
         """Set if it consists of a ``ctx.wait_for`` whose signal is in ``Run.unread``."""
         self._hash = int.from_bytes(branch.identity[:6], "big")
@@ -90,10 +91,11 @@ class Hooks:
     def __init__(self, run: Run, package: str, wake: Callable[..., None]) -> None:
         self._run, self._package, self._wake = run, package, wake
         self._loop = asyncio.get_running_loop()
-        self._call_at, self._run_in_executor = self._loop.call_at, self._loop.run_in_executor
+        self._scope = scope.current.get()
         self.tasks: dict[BranchTask, None] = {}
         self.timers: dict[bytes, Timer] = {}
-        self._call_soon = self._loop.call_soon
+        self.scheduled = 0
+        """The number of its callbacks so far. Other workflows may keep the loop busy."""
         self._active: dict[BranchTask, float] = {}
         """Tasks that have run since they last waited for the workflow, and since when."""
 
@@ -101,24 +103,17 @@ class Hooks:
     def installed(self) -> Iterator[None]:
         """Have the running loop use them."""
         _order_as_completed()
-        before = self._loop.get_task_factory()
-        self._loop.set_task_factory(self._create_task)
-        own = {
-            "call_at": self._create_timer,
-            "call_soon": self._note_active,
-            "run_in_executor": self._start_thread,
-        }
-        vars(self._loop).update(own)
+        self._outer = vars(self._loop).get("_hustings_hooks") or _Dispatcher(self._loop)
+        self._outer.users.add(self)
+        _current.set(self)
         try:
             yield
         finally:
-            for name in own:
-                del vars(self._loop)[name]
-            self._loop.set_task_factory(before)
+            self._outer.leave(self)
 
     def start(self, branch: Branch, coroutine: Any, **options: Any) -> BranchTask:
         """Create a task of the workflow."""
-        task = BranchTask(branch, coroutine, loop=self._loop, **options)
+        task = BranchTask(self, branch, coroutine, loop=self._loop, **options)
         self.tasks[task] = None
         task.add_done_callback(self._forget)
         return task
@@ -135,20 +130,24 @@ class Hooks:
             isinstance(executor, ThreadPoolExecutor | None) and fn is not socket.getaddrinfo
         )
         if step is None or not is_watched:
-            return self._run_in_executor(executor, fn, *args)
+            return self._outer.run_in_executor(executor, fn, *args)
 
         def call() -> Any:
-            step.threads.add(call)
+            step.scope.threads.add(call)
             try:
                 return fn(*args)
             finally:
-                step.threads.discard(call)
+                step.scope.threads.discard(call)
 
-        return self._run_in_executor(executor, contextvars.copy_context().run, call)
+        return self._outer.run_in_executor(executor, contextvars.copy_context().run, call)
 
     def are_idle(self) -> bool:
         """Return True if only the journal can make the workflow continue."""
-        return all(frames.waits_for_workflow(task, self._package) for task in self.tasks)
+        return all(
+            frames.waits_for_workflow(task, self._package)
+            and not frames.waits_for_others(task, self._scope)
+            for task in self.tasks
+        )
 
     def have_settled(self) -> bool:
         """Return False while a task is on its way to its next call, as when it opens a connection.
@@ -158,19 +157,24 @@ class Hooks:
                 del self._active[task]
         return all(self._loop.time() - since > _SETTLING_S for since in self._active.values())
 
-    def _note_active(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:
-        if isinstance(task := getattr(callback, "__self__", None), BranchTask):
-            self._active.setdefault(task, self._loop.time())
-        return self._call_soon(callback, *args, context=context)
+    def has_active(self) -> bool:
+        """Return True if some task can continue without the journal."""
+        return not self.have_settled() or bool(self._active)
 
     def _branch(self) -> Branch | None:
         task = asyncio.current_task(self._loop)
-        is_own = task in self.tasks and steps.current(self._run) is None
+        # What an import or a `per_runner` function starts belongs to the runner.
+        is_own = (
+            task in self.tasks
+            and steps.current(self._run) is None
+            and scope.current.get() is self._scope
+        )
         return task.branch if is_own and isinstance(task, BranchTask) else None
 
     def _create_task(self, loop: Any, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
         if (parent := self._branch()) is None:
-            return asyncio.Task(coroutine, loop=loop, **options)
+            outer: asyncio.Task[Any] = self._outer.create_task(loop, coroutine, **options)
+            return outer
         # The names of our own coroutines and of asyncio's may change with a release.
         frame = getattr(coroutine, "cr_frame", None)
         is_ours = frame is None or str(frame.f_globals.get("__name__")).startswith(
@@ -190,7 +194,7 @@ class Hooks:
             or self._run.is_stopped
             or frames.is_library(frames.stack(), self._package)
         ):
-            return self._call_at(when, callback, *args, context=context)
+            return self._outer.call_at(when, callback, *args, context=context)
         timer = Timer(when, callback, args, self._loop, context)
         timer.is_sleep = name_of(callback) == "_set_result_unless_cancelled"
         timer.place = self._run.reach_optional("asyncio.sleep" if timer.is_sleep else "timer")
@@ -200,6 +204,52 @@ class Hooks:
         timer.timers, self.timers[timer.place.key] = self.timers, timer
         self._wake()
         return timer
+
+
+class _Dispatcher:
+    """Passes the calls of an event loop to the hooks of the workflow that makes them."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop, self.users = loop, set[Hooks]()
+        self.call_at, self.run_in_executor = loop.call_at, loop.run_in_executor
+        self.create_task: Any = loop.get_task_factory()
+        self._call_soon = loop.call_soon
+        self._own = {
+            "_hustings_hooks": self,
+            "call_soon": self._note_scheduled,
+            "call_at": functools.partial(self._pass, Hooks._create_timer, self.call_at),
+            "run_in_executor": functools.partial(
+                self._pass, Hooks._start_thread, self.run_in_executor
+            ),
+        }
+        vars(loop).update(self._own)
+        loop.set_task_factory(functools.partial(self._pass, Hooks._create_task, self.create_task))
+
+    def leave(self, hooks: Hooks) -> None:
+        """Restore the loop after its last workflow."""
+        self.users.discard(hooks)
+        if not self.users:
+            for name in self._own:
+                del vars(self._loop)[name]
+            self._loop.set_task_factory(self.create_task)
+
+    def _pass(self, hook: Any, original: Any, /, *args: Any, **kwargs: Any) -> Any:
+        hooks = _current.get()
+        return hook(hooks, *args, **kwargs) if hooks in self.users else original(*args, **kwargs)
+
+    def _note_scheduled(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:
+        hooks = _current.get() if context is None else context.get(_current)
+        if isinstance(task := getattr(callback, "__self__", None), BranchTask):
+            hooks = task.hooks
+            hooks._active.setdefault(task, self._loop.time())
+        if hooks is not None:
+            hooks.scheduled += 1
+        return self._call_soon(callback, *args, context=context)
+
+
+_current: contextvars.ContextVar[Hooks | None] = contextvars.ContextVar(
+    "hustings_hooks", default=None
+)
 
 
 @functools.cache

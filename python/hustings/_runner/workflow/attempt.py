@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 import json
@@ -26,9 +27,23 @@ def call(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Call the function of the running attempt under the rules that its run began with."""
     attempt = running.find()
     assert attempt is not None
-    info, log = attempt.info, Log(attempt.info)
+    log = Log(attempt.info)
     declared = json.loads(getattr(fn, WORKFLOW_MARK, "{}"))
-    log.ask(Change(begin=Policy(**{k: x for k, x in declared.items() if k in Policy._fields})[:5]))
+    begin = Change(begin=Policy(**{k: x for k, x in declared.items() if k in Policy._fields})[:5])
+    if "call" not in attempt.info:
+        log.ask(begin)
+        return _call(attempt, log, fn, args, kwargs)
+
+    async def call_shared() -> Any:
+        await asyncio.shield(log.ask_async(begin))
+        value = _call(attempt, log, fn, args, kwargs)
+        return await value if isinstance(value, CoroutineType) else value
+
+    return call_shared()
+
+
+def _call(attempt: running.Running, log: Log, fn: Any, args: Any, kwargs: Any) -> Any:
+    info = attempt.info
     if log.standing != "live":
         raise Suspended
     if not log.run_id:
@@ -51,6 +66,8 @@ def call(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     value = fn(*args, **kwargs)
     if isinstance(value, CoroutineType):
         package = str(getattr(fn, "__module__", "")).partition(".")[0]
+        if run.is_shared:
+            return _run_async(workflow, value, package)
         seq = 0 if attempt.seat is None else attempt.seat.seq
         return coroutine.run(_run_async(workflow, value, package), seq, is_standard=True)
     return value

@@ -44,6 +44,8 @@ class Call(NamedTuple):
     """The arguments that the step has changed."""
     task_key: str = ""
     """Its idempotency key, if it may have run under the rules of tasks before."""
+    is_awaited: bool = False
+    """The step is a plain function that has returned an awaitable."""
 
     def encode(self) -> bytes:
         """Return it as the field ``call`` of an entry."""

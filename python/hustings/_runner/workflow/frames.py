@@ -6,6 +6,7 @@ import ast
 import asyncio
 import functools
 import gc
+import inspect
 import linecache
 import sys
 import traceback
@@ -15,6 +16,7 @@ from typing import Any
 
 from ..._base.syntax import quiet_file
 from ..._serialization.names import is_installed_path
+from ..leftovers import primitives, scope
 
 _TRANSPARENT = ("asyncio", "hustings", "contextlib", "anyio", "async_timeout", "tenacity")
 """Packages that wait and set timers only on behalf of their callers."""
@@ -94,6 +96,11 @@ def waits_for_workflow(task: Any, package: str) -> bool:
     return module in _WAITS_FOR_TASKS and all(map(_is_of_tasks, others))
 
 
+def waits_for_others(task: Any, own: scope.Scope | None) -> bool:
+    """Return True if it waits for a lock or a queue that code outside of the workflow uses."""
+    return any(primitives.waits_for_others(x, own) for x in _frames_of(task.get_coro()))
+
+
 def _frames_of(awaitable: Any) -> Iterable[FrameType]:
     """Yield the frames of a waiting coroutine, the outermost first."""
     if type(awaitable).__name__ in _WRAPPERS:  # they have no attribute for what they wrap
@@ -115,12 +122,18 @@ def is_awaited(task: Any) -> bool:
 
 
 def _is_of_tasks(future: Any) -> bool:
-    """Return False if a future stands for work outside of the loop."""
-    if not asyncio.isfuture(future) or future.done() or isinstance(future, asyncio.Task):
+    """Return False if a future stands for work outside of the workflow."""
+    if not asyncio.isfuture(future) or future.done():
         return True
+    if isinstance(future, asyncio.Task):
+        return future not in scope.lasting
     if hasattr(future, "_children"):  # of `gather`
         return all(map(_is_of_tasks, future._children))
-    return any("shield" in getattr(x, "__qualname__", "") for x, _ in future._callbacks or ())
+    for callback, _ in future._callbacks or ():
+        if getattr(callback, "__qualname__", "").startswith("shield."):
+            inner = inspect.getclosurevars(callback).nonlocals.get("inner")
+            return isinstance(inner, Recorded) or _is_of_tasks(inner)
+    return False
 
 
 def _module_of(frame: FrameType) -> str:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextvars
+import functools
 import math
 import time
 import uuid
 from collections import deque
 from collections.abc import Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +27,8 @@ if TYPE_CHECKING:
     Record = tuple[_Written, bytes]
     """An entry, and the description of its call."""
 
+_MAX_REQUESTS = 32
+"""Requests that the workflows of a shared runner make at once."""
 OPEN = ("running", "sleeping", "waiting", "child")
 """The states of a call that has not ended."""
 
@@ -30,6 +36,11 @@ OPEN = ("running", "sleeping", "waiting", "child")
 def milliseconds(seconds: float) -> int:
     """Return the length of a wait as the journal takes it."""
     return math.ceil(min(max(seconds, 0), MAX_S) * 1000)
+
+
+@functools.cache
+def _requests() -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(_MAX_REQUESTS, "hustings-journal")
 
 
 @dataclass
@@ -67,19 +78,44 @@ class Log:
         self.run_id = b""
         """Empty if the run follows the rules of tasks."""
         self.asked_at = 0.0
+        self._flight: Future[Any] | None = None
         self._seen = self.answered_ms = 0
 
     def ask(self, change: Change) -> int:
         """Make a request, and return the number of entries that it changed."""
+        return self._take(self._send(self._complete(change)))
+
+    async def ask_async(self, change: Change) -> int:
+        """Like ``ask``, while the event loop runs on. It must not be cancelled."""
+        flight = self._flight = contextvars.Context().run(
+            _requests().submit, self._send, self._complete(change)
+        )
+        try:
+            return len((await asyncio.wrap_future(flight))[1])
+        finally:
+            self._land()
+
+    def _land(self) -> None:
+        flight, self._flight = self._flight, None
+        if flight is not None:
+            self._take(flight.result())
+
+    def _complete(self, change: Change) -> Change:
+        self._land()
         preemption.check()
         change.seen, change.progress, self.progress = self._seen, self.progress, None
+        return change
+
+    def _send(self, change: Change) -> Any:
         room = RoomInTask()
         while True:
             try:
-                self.standing, news, status = self.client.workflow(*self._attempt, change)
-                break
+                return self.client.workflow(*self._attempt, change)
             except QueueFullError as full:
                 room.wait(full, full.retry_after_s)
+
+    def _take(self, answer: Any) -> int:
+        self.standing, news, status = answer
         self.asked_at = time.monotonic()
         if status is not None:
             self.run_id, self._seen, self.answered_ms, self.retries, self.is_sent, self.grace_ms = (

@@ -105,7 +105,7 @@ class Loop:
             step.is_withdrawn = True
             if place.key in self._attempts:
                 self._attempts[place.key].cancel()
-            if place.key in self._log.entries:  # no handler may run beside it
+            if place.key in self._log.entries or step.began_at:  # no handler may run beside it
                 await self.ended(place, step=step)
             if self._log.state(place.key) != "returned":
                 self._run.failures.note(place.key)
@@ -163,15 +163,16 @@ class Loop:
         run = self._run
         while True:
             for _ in range(_MAX_ROUNDS):
+                scheduled = self._hooks.scheduled
                 await asyncio.sleep(0)
-                if not vars(self._loop)["_ready"]:
+                if self._hooks.scheduled <= scheduled + 1:  # that one is for this coroutine
                     break
             if run.is_stopped:
                 raise Suspended
             self._woken.clear()
             if self._main.done() and not (self._hooks.tasks or self._attempts):
                 return
-            if self._cancel_rest() or self._deliver() or self._advance():
+            if self._cancel_rest() or self._deliver() or await run.in_turn(self._advance()):
                 self._holding.end()
                 self._holding, self._changed_at = Holding(run), time.monotonic()
             else:
@@ -233,13 +234,15 @@ class Loop:
             return True
         return False
 
-    def _advance(self) -> bool:
+    async def _advance(self) -> bool:
         """Make the next request. Return False if the workflow has to wait."""
         run = self._run
+        if run.is_shared and self._deliver():  # a step has ended before this turn
+            return True
         if run.unreached or self._log.ended:
             return self._continue_replay()
         is_cancel_due = run.is_cancel_due() and not self._main.done()
-        if self._start(is_cancel_due=is_cancel_due):
+        if await self._start(is_cancel_due=is_cancel_due):
             return True
         calls: Iterable[_Pending | Timer] = itertools.chain(
             self._pending.values(), self._hooks.timers.values()
@@ -248,7 +251,7 @@ class Loop:
             if not self._attempts and not run.take_before_cancel(self._awaited):
                 run.ask(Change([self._cancellation.record("elapsed")]))
             return not self._attempts
-        return self._await_ends()
+        return await self._await_ends()
 
     def _continue_replay(self) -> bool:
         """The journal has more than the coroutines have reached."""
@@ -270,7 +273,7 @@ class Loop:
         run.require_end_of_replay([*new, *(f"waits for {x.call.text}" for x in places), "waits"][0])
         return False
 
-    def _start(self, *, is_cancel_due: bool) -> bool:
+    async def _start(self, *, is_cancel_due: bool) -> bool:
         """Record new calls, and begin the attempts of steps."""
         records: list[Record] = []
         begun: list[tuple[Step, contextvars.Context]] = []
@@ -292,8 +295,10 @@ class Loop:
             elif pending.opening is not None and state is None:
                 records.append(pending.opening())
                 self._awaited[key] = None
-        self._write(records)
+        await self._write(records)
         for step, context in begun:
+            if step.is_withdrawn:
+                continue
             task = context.run(asyncio.Task, step.attempt_async())
             self._attempts[step.place.key] = task
             task.add_done_callback(functools.partial(self._end_attempt, step.place.key))
@@ -306,11 +311,17 @@ class Loop:
             with contextlib.suppress(Suspended):
                 self._run.stop(task.exception())
 
-    def _write(self, records: list[Record]) -> None:
-        for start in range(0, len(records), _MAX_RECORDS):
-            self._run.ask(Change(records[start : start + _MAX_RECORDS]))
+    async def _ask(self, change: Change) -> int:
+        # A coroutine that is on its way could withdraw a call during the request.
+        return (
+            self._run.ask(change) if self._hooks.has_active() else await self._run.ask_async(change)
+        )
 
-    def _await_ends(self) -> bool:
+    async def _write(self, records: list[Record]) -> None:
+        for start in range(0, len(records), _MAX_RECORDS):
+            await self._ask(Change(records[start : start + _MAX_RECORDS]))
+
+    async def _await_ends(self) -> bool:
         timers, entries, now = self._hooks.timers, self._log.entries, self._loop.time()
         is_soon = self._next_timer_s() < MAX_POLL_S and not self._run.is_inline
         suspends = (
@@ -323,11 +334,13 @@ class Loop:
             x for key, x in timers.items() if key not in entries and (suspends or x.when() <= now)
         ]
         due.sort(key=lambda timer: timer.when())
-        self._write([x.place.record("sleeping", ms=milliseconds(x.when() - now)) for x in due])
+        await self._write(
+            [x.place.record("sleeping", ms=milliseconds(x.when() - now)) for x in due]
+        )
         awaited = b"".join([*self._awaited, *(key for key in timers if key in entries)])
         if not self._hooks.have_settled():  # it may be about to give up a wait
             return False
-        if awaited and self._run.ask(Change((), awaited, suspends, is_busy=bool(self._attempts))):
+        if awaited and await self._ask(Change((), awaited, suspends, is_busy=bool(self._attempts))):
             return True
         if suspends:
             self._run.stop()

@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 from ... import _core
-from ..._serialization import exceptions, plain_errors
+from ..._serialization import exceptions, plain_errors, typed
 from ..._serialization.portable import load
 from ...errors import RemoteTaskError, RemoteTraceback
 from .. import execution
@@ -16,11 +16,13 @@ from ..journal.storage import MAX_PICKLED
 from ..limits import pickle_allowed
 
 
-def encode_value(codec: str, value: Any, name: str) -> tuple[tuple[str, bytes], Any]:
+def encode_value(
+    codec: str, value: Any, name: str, expected: typed.Expected | None = None
+) -> tuple[tuple[str, bytes], Any]:
     """Return a result in its stored form, and as a replay will read it."""
     codec = "safe" if codec == "json" else codec  # no client reads it
-    body = execution.encode_result(codec, value, f"the result of step {name!r}")
-    return (codec, body), execution.decode_value(codec, body)
+    body = execution.encode_result(codec, value, f"the result of step {name!r}", expected)
+    return (codec, body), execution.decode_value(codec, body, expected)
 
 
 def encode_error(error: BaseException) -> tuple[str, bytes]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from ..._serialization.capture.digest import hash_of
 from ..._serialization.names import in_one_line
+from ..._serialization.typed import Expected
 from ...options import MAX_KEY
 from ..children import as_task_id
 from .calls import Call
@@ -66,6 +67,8 @@ class Place:
     """The exception in whose handler it was made."""
     is_protected: bool = False
     """The cancellation of the workflow does not interrupt it."""
+    expected: Expected | None = None
+    """The annotation of its value."""
 
     def record(
         self,

@@ -6,15 +6,17 @@ A stopped attempt records and runs nothing more, whatever its handlers do.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from ..._client.std_future import free_slot
 from ..._core import JournalEntry
+from ..._serialization import typed
 from ...errors import StepError, TooManyParentsError
 from .. import alarm, execution
 from ..journal.storage import Suspended
@@ -27,6 +29,8 @@ from .resuming import Failures
 
 if TYPE_CHECKING:
     from .log import Record
+
+R = TypeVar("R")
 
 MAX_HELD_WAIT_S = 1.0
 """A workflow waits in its process for as long as a replay would take, and at most this long."""
@@ -48,6 +52,8 @@ class Run:
     def __init__(self, running: Running, log: Log, *, can_pause: bool) -> None:
         self.running, self.log, self._can_pause = running, log, can_pause
         self.is_inline = hasattr(running.seat, "client")
+        self.is_shared = "call" in running.info
+        self._turn = asyncio.Lock()
         self.main = Branch(log.run_id)
         self.unreached = {key: x for key, x in log.entries.items() if not x.position}
         self.unreached_optional = log.entries.keys() - self.unreached.keys()
@@ -124,12 +130,15 @@ class Run:
         """Return the stored value of a call. Stop if this code cannot read it."""
         entry = self.log.entries[place.key]
         try:
-            value = execution.decode_value(entry.codec, entry.body())
+            value = execution.decode_value(entry.codec, entry.body(), place.expected)
             if entry.codec == "pickle":
                 new_fields.fill(value)
             return value
         except Exception as error:
             self.check()
+            # A sender's mistake must not stop the workflow for ever.
+            if entry.state == "signalled" and typed.is_misfit(error):
+                raise
             self.differ(f"the stored value of {place.call.text} cannot be read: {error!r:.300}")
 
     def error_of(self, place: Place) -> BaseException:
@@ -143,18 +152,51 @@ class Run:
 
     def ask(self, change: Change, *, ends_step: bool = False) -> int:
         """Like ``Log.ask``. No trouble of the journal reaches a handler of the function."""
-        with self._lock:
-            if self.is_stopped and not (ends_step and self.log.standing == "cleans_up"):
-                raise Suspended
+        with self._lock, self._asking(change, ends_step=ends_step):
+            return self.log.ask(change)
+
+    async def ask_async(self, change: Change, *, ends_step: bool = False) -> int:
+        """Like ``ask``, but other calls of a shared runner go on. See ``in_turn``."""
+        # A thread of a step may ask too, and holds the lock meanwhile.
+        if not self.is_shared or not self._lock.acquire(blocking=False):
+            return self.ask(change, ends_step=ends_step)
+        try:
+            with self._asking(change, ends_step=ends_step):
+                return await self.log.ask_async(change)
+        finally:
+            self._lock.release()
+
+    async def in_turn(self, requests: Coroutine[Any, Any, R]) -> R:
+        """Run code that makes requests as if they blocked: alone, and a cancellation waits."""
+        if not self.is_shared:
+            return await requests
+
+        async def take_turn() -> R:
+            async with self._turn:
+                return await requests
+
+        task, cancelled = asyncio.Task(take_turn()), None
+        while not task.done():
             try:
-                given_up = [key for key, is_given_up in self.unread.items() if is_given_up]
-                change.unread = b"".join(key for key in reversed(given_up) if self.unread.pop(key))
-                count = self.log.ask(change)
-            except BaseException as error:
-                self.stop(error)
-            if self.log.standing != "live":
-                self.stop()
-            return count
+                await asyncio.wait([task])
+            except asyncio.CancelledError as error:
+                cancelled = error
+        if task.exception() is None and cancelled is not None:
+            raise cancelled
+        return task.result()
+
+    @contextlib.contextmanager
+    def _asking(self, change: Change, *, ends_step: bool) -> Iterator[None]:
+        if self.is_stopped and not (ends_step and self.log.standing == "cleans_up"):
+            raise Suspended
+        try:
+            given_up = [key for key, is_given_up in self.unread.items() if is_given_up]
+            change.unread = b"".join(key for key in reversed(given_up) if self.unread.pop(key))
+            yield
+        except BaseException as error:
+            self.stop(error)
+        if self.log.standing != "live":
+            self.stop()
 
     def wait(
         self, place: Place, keys: Collection[bytes], opening: Sequence[Record] = ()

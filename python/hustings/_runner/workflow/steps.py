@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import inspect
 import logging
 import os
 import random
@@ -18,12 +19,14 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ..._serialization import typed
 from ..._serialization.capture.digest import hash_of
 from ..._serialization.names import class_names
 from ...errors import Retry, StepError, TaskTimeoutError
 from .. import execution, marks
 from ..children import as_task_id
 from ..journal.storage import Suspended
+from ..leftovers import scope, threads
 from . import outcomes
 from .calls import Call
 from .log import Change
@@ -92,8 +95,9 @@ class Step:
         """The coroutine that awaited it was cancelled."""
         self.timeout_s: float | None = None
         self.began_at = 0.0
-        self.threads: set[object] = set()
-        """Its calls of ``asyncio.to_thread`` that run."""
+        self.scope = scope.for_step()
+        self._awaitable: Any = None
+        """What a plain function has returned, until its attempt awaits that."""
         self._value: Any = _NOT_READ
         self._counts: Counter[bytes] = Counter()
 
@@ -115,6 +119,8 @@ class Step:
 
     def begin(self) -> Record:
         """Return the entry that must be stored before the next attempt."""
+        if self._awaitable is not None:
+            return self.place.record("running")
         self.place.call = self.place.call._replace(attempts=self.place.call.attempts + 1)
         limits = self._policy.timeout_ms, self.run.log.grace_ms * self.run.is_cancel_due()
         self.timeout_s = min((ms / 1000 for ms in limits if ms), default=None)
@@ -122,8 +128,9 @@ class Step:
         vars(self).pop("random", None)
         return self.place.record("running")
 
-    def call(self) -> Any:
-        """Run or replay a plain function, with its retries."""
+    def call(self, *, may_await: bool = False) -> Any:
+        """Run or replay a plain function, with its retries. If it returns an awaitable, the journal
+        notes that, and the caller must go on as with an ``async def``."""
         run, place = self.run, self.place
         while (state := run.log.state(place.key)) not in FINAL:
             run.require_end_of_replay(f"calls {place.call.text}")
@@ -133,7 +140,18 @@ class Step:
                 run.ask(Change([place.record("cancelled")]))
             else:
                 run.ask(Change([self.begin()]))
-                self._end(*self._attempt())
+                value, error = self._attempt()
+                if may_await and inspect.isawaitable(value):
+                    self._awaitable, place.call = value, place.call._replace(is_awaited=True)
+                    run.ask(Change([place.record("running")]))
+                    return None
+                if (
+                    error is not None
+                    and self._needs_thread_ends(error)
+                    and not threads.end(self.scope)
+                ):
+                    self._give_up(error)
+                self._end(value, error)
                 if run.is_timed_out():  # its next attempt has the whole time again
                     run.stop()
         if state == "cancelled":
@@ -142,6 +160,7 @@ class Step:
 
     def _attempt(self) -> tuple[Any, BaseException | None]:
         token = _current.set(self)
+        outer = scope.current.set(self.scope)
         self.run.steps.add(self)
         try:
             if self.timeout_s is None:
@@ -153,13 +172,31 @@ class Step:
         finally:
             self.run.steps.discard(self)
             _current.reset(token)
+            scope.current.reset(outer)
 
-    async def _end_threads(self, error: BaseException) -> None:
-        """asyncio leaves the threads of a cancelled coroutine running, beside its retry."""
-        end = time.monotonic() + KILL_AFTER_S
-        while self.threads and time.monotonic() < end and not self.run.running.is_interrupted():
+    def _needs_thread_ends(self, error: BaseException) -> bool:
+        """Return True if threads of a failed attempt could run beside a retry or a handler."""
+        is_cut = isinstance(error, (asyncio.CancelledError, TaskTimeoutError))
+        may_retry = isinstance(error, Exception) and self._policy.retries > 0
+        return bool(self.scope.threads) and (is_cut or may_retry)
+
+    async def _end_rest(self, error: BaseException) -> None:
+        """asyncio leaves the other branches of a failed ``gather`` running, and all threads."""
+        if self._policy.retries > 0:
+            self.scope.note_held_tasks(error)
+        if tasks := self.scope.cancel_awaited():
+            await asyncio.wait(tasks)
+        if not self._needs_thread_ends(error):
+            return
+        threads.cancel_unstarted(self.scope)
+        end = time.monotonic() + (threads.SHARED_PATIENCE_S if self.run.is_shared else KILL_AFTER_S)
+        while (
+            self.scope.threads and time.monotonic() < end and not self.run.running.is_interrupted()
+        ):
             await asyncio.sleep(0.01)
-        if self.threads and self.run.running.seat is None:
+        # A shared runner watches an interrupted call itself.
+        is_watched = self.run.is_shared and self.run.running.is_interrupted()
+        if self.scope.threads and self.run.running.seat is None and not is_watched:
             self._give_up(error)
 
     def _give_up(self, error: BaseException | None = None) -> None:
@@ -173,6 +210,7 @@ class Step:
 
     async def attempt_async(self) -> None:
         """Run one attempt of an ``async def`` function, in a task of its own."""
+        scope.current.set(self.scope)
         _current.set(self)
         self.run.steps.add(self)
         task, timer = asyncio.current_task(), None
@@ -181,7 +219,9 @@ class Step:
             timer = task.get_loop().call_later(self.timeout_s, task.cancel)
         ended: tuple[Any, BaseException | None]
         try:
-            ended = await self._fn(), None
+            value, self._awaitable = self._awaitable, None
+            value = self._fn() if value is None else value
+            ended = await value if inspect.isawaitable(value) else value, None
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -193,11 +233,12 @@ class Step:
         is_late = timer is not None and task.get_loop().time() >= timer.when() - 0.02
         if isinstance(ended[1], asyncio.CancelledError) and (is_late or self.run.is_timed_out()):
             ended = None, self._timeout_error().with_traceback(ended[1].__traceback__)
-        if isinstance(ended[1], (asyncio.CancelledError, TaskTimeoutError)):
-            await self._end_threads(ended[1])
+        if ended[1] is not None:
+            await self._end_rest(ended[1])
         if ended[1] is None or not self.is_withdrawn:
             with contextlib.suppress(Suspended):
-                self._end(*ended)
+                change = Change([self._record(*ended)])
+                await self.run.in_turn(self.run.ask_async(change, ends_step=True))
 
     def _timeout_error(self) -> TaskTimeoutError:
         seconds = self.timeout_s or self.run.running.info["timeout_s"]
@@ -206,14 +247,16 @@ class Step:
         )
 
     def _end(self, value: Any, error: BaseException | None) -> None:
+        self.run.ask(Change([self._record(value, error)]), ends_step=True)
+
+    def _record(self, value: Any, error: BaseException | None) -> Record:
         run = self.run
         if error is not None and not isinstance(error, Exception):
             if not run.is_timed_out():
                 run.check()
             if not isinstance(error, (asyncio.CancelledError, SystemExit)):
                 run.stop(error)
-        record = self._returned(value) if error is None else self._failed(error)
-        run.ask(Change([record]), ends_step=True)
+        return self._returned(value) if error is None else self._failed(error)
 
     def _returned(self, value: Any) -> Record:
         place, info = self.place, self.run.running.info
@@ -221,12 +264,14 @@ class Step:
             if isinstance(value, CoroutineType):
                 value.close()
                 raise TypeError(
-                    f"step {place.call.name!r} returned a coroutine; give the async function "
-                    "itself: await ctx.step(fetch, url)"
+                    f"step {place.call.name!r} returned a coroutine; await it, in a workflow "
+                    "that is an `async def`"
                 )
             if self._counts:
                 execution.finish_children(info)
-            stored, self._value = outcomes.encode_value(info["codec"], value, place.call.name)
+            stored, self._value = outcomes.encode_value(
+                info["codec"], value, place.call.name, place.expected
+            )
         except Exception as error:  # its work is done, so no retry helps
             return place.record("raised", outcomes.encode_error(error))
         with contextlib.suppress(StepError):
@@ -237,7 +282,8 @@ class Step:
     def _failed(self, error: BaseException) -> Record:
         place = self.place
         place.call = call = place.call._replace(failures=place.call.failures + 1)
-        ms = None if isinstance(error, StepError) else self._policy.delay_ms(error, call.failures)
+        is_final = isinstance(error, StepError) or typed.is_misfit(error)
+        ms = None if is_final else self._policy.delay_ms(error, call.failures)
         if ms is None:
             return place.record("raised", outcomes.encode_error(error))
         words = traceback.format_exception_only(error)[0].strip()

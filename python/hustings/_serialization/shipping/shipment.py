@@ -56,6 +56,10 @@ class Shipment:
         if self.sources is not None:
             self.sources.note(fn)
 
+    def send_again(self) -> None:
+        """Forget the bundle of an earlier client."""
+        self._lock, self._part, self._packed = threading.RLock(), None, -1
+
     def read_again(self) -> None:
         """Take over the edits of all modules but the reloaded ones, which functions carry."""
         if self.sources is not None:

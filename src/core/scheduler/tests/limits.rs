@@ -164,3 +164,23 @@ fn an_older_cluster_refuses_a_limit_by_name() {
     });
     assert_eq!(refused, Some(Refusal::BelowLevel { what: "limit=", needs: 2, level: 1 }));
 }
+
+#[test]
+fn tasks_start_in_the_order_of_acceptance_whatever_their_ids_sizes_and_leaders() {
+    let (mut bench, order) = (bench(2), [9, 3, 7, 1, 8, 2]);
+    for id in order {
+        let payload = vec![0; 1 << id].into();
+        bench.submit(TaskSpec {
+            payload,
+            timeout_ms: 1_000 << (id % 2),
+            ..limited(id, "account", 1, 0)
+        });
+    }
+    for id in order {
+        assert_eq!(held(&bench), [id]);
+        bench.report(id, Report::Crashed("died".into()));
+        bench.elect(NOON_MS);
+        assert_eq!(held(&bench), [id], "it keeps its place");
+        bench.report(id, value());
+    }
+}

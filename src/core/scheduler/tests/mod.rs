@@ -11,6 +11,7 @@ mod needs;
 mod pauses;
 mod registries;
 mod room;
+mod sharing;
 mod silence;
 mod steals;
 mod stories;

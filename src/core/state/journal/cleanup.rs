@@ -156,6 +156,6 @@ impl ClusterState {
     }
 }
 
-pub(super) fn cleanup_id(cancelled: TaskId) -> TaskId {
+pub(in crate::state) fn cleanup_id(cancelled: TaskId) -> TaskId {
     derived_id(cancelled, u64::MAX)
 }

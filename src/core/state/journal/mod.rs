@@ -29,6 +29,7 @@ pub(super) use children::Replay;
 
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::values::table::{Use, ValueTable};
+pub(super) use cleanup::cleanup_id;
 use entries::Entries;
 use entry::{Blame, Entry, EntryState, Key, Signal};
 use rounds::Predecessors;

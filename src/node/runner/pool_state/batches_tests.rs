@@ -35,6 +35,7 @@ pub(super) fn options(slots: usize, max_tasks: u64) -> PoolOptions {
         gpus: 0,
         threads: None,
         waiting_parents: 1,
+        blocked_loop: std::time::Duration::from_secs(10),
         pauses: tokio::sync::mpsc::unbounded_channel().0,
     }
 }

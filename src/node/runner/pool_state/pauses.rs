@@ -19,7 +19,7 @@ pub(in crate::runner) type Resume = Box<dyn FnOnce() + Send>;
 pub(super) struct Pauses {
     /// Number of waiting attempts.
     pub(super) count: usize,
-    most: usize,
+    pub(super) most: usize,
     /// Attempts that want a slot again, in order.
     resuming: VecDeque<(RunnerId, u64, Resume)>,
     /// The lowest number of idle processes since the last trim; `None` if there are not too many.

@@ -1,7 +1,7 @@
 //! Replaces runners: after a number of tasks, when their memory is too large, on request, and when their environment
 //! has other GPUs than a task needs.
 
-use super::{PoolState, RunnerId, Timer};
+use super::{KILL_AFTER, PoolState, RunnerId, Timer};
 use crate::runner::slot::{Host, KillReason, Slot};
 use crate::runner::{Act, EXIT_LIMIT, PoolOptions};
 use bytes::Bytes;
@@ -79,6 +79,25 @@ impl PoolState {
         self.arm(now.after(EXIT_LIMIT), number, Timer::Doomed(id), acts);
     }
 
+    /// An attempt that is over goes on in the runner. With `must_die`, it is killed before that attempt is reported.
+    pub(in crate::runner) fn on_spent(
+        &mut self,
+        now: MonotonicTime,
+        id: RunnerId,
+        must_die: bool,
+        acts: &mut Vec<Act>,
+    ) {
+        let Some(slot) = self.runners.get_mut(&id) else { return };
+        slot.is_old = true;
+        if must_die && slot.doom.is_none() {
+            slot.doom = Some(KillReason::Broken(
+                "a call in it did not end after its timeout, failure or cancellation".into(),
+            ));
+            let number = self.number();
+            self.arm(now.after(KILL_AFTER), number, Timer::Doomed(id), acts);
+        }
+    }
+
     /// Replaces all present runners, each after its attempt. Returns how many there are.
     pub(in crate::runner) fn renew(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) -> usize {
         self.close_batches(now, acts);
@@ -137,9 +156,9 @@ impl PoolState {
         let mut goes_on = false;
         for (id, bytes) in weights {
             let Some(slot) = self.runners.get_mut(id) else { continue };
-            let busy = slot.busy.as_ref();
+            let busy = slot.busy.as_ref().map(|busy| &busy.job).or(self.sharing.any_job(*id));
             let limit =
-                busy.map_or(self.renewal.memory, |b| b.job.most_memory(self.renewal.memory));
+                busy.map_or(self.renewal.memory, |job| job.most_memory(self.renewal.memory));
             goes_on |= busy.is_some() && limit > 0;
             if limit == 0 {
                 continue;

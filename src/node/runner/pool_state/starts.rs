@@ -35,7 +35,9 @@ impl PoolState {
             };
             let said = said.map_or_else(String::new, |said| format!("; it said: {said}"));
             let words = format!("no runner could be started in {rounds} tries: {why}{said}");
-            self.refuse_waiting(false, &Report::Crashed(words), acts);
+            let report = Report::Crashed(words);
+            self.refuse_waiting(false, &report, acts);
+            acts.extend(self.sharing.take_waiting().map(|job| job.end_unbegun(report.clone())));
         }
     }
 }

@@ -20,7 +20,7 @@ impl PoolState {
     }
 
     pub(in crate::runner) fn has_work(&self) -> bool {
-        self.busy + self.pauses.count + self.waiting.len() > 0
+        self.busy + self.pauses.count + self.waiting.len() > 0 || self.sharing.runners() != (0, 0)
     }
 
     pub(in crate::runner) fn idle_slots(&self) -> usize {
@@ -28,10 +28,11 @@ impl PoolState {
     }
 
     pub(in crate::runner) fn running(&self) -> Vec<TaskId> {
-        self.begun().into_iter().map(|(task, _)| task).collect()
+        let shared = self.sharing.jobs().map(|job| job.assignment.spec.id);
+        self.begun().into_iter().map(|(task, _)| task).chain(shared).collect()
     }
 
-    /// The attempts that runners work on. Of an open batch, that is the first one.
+    /// The attempts that have a runner for themselves. Of an open batch, that is the first one.
     pub(in crate::runner) fn begun(&self) -> Vec<(TaskId, FencingToken)> {
         let busy = self.runners.values().filter_map(|slot| slot.busy.as_ref());
         busy.map(|busy| (busy.job.assignment.spec.id, busy.job.assignment.token)).collect()
@@ -51,19 +52,19 @@ impl PoolState {
             let Assignment { spec, token, .. } = &busy.job.assignment;
             Some((spec.id, *token, busy.progress.take()?))
         });
-        told.collect()
+        told.chain(self.sharing.take_progress()).collect()
     }
 
     /// The present attempt of a runner.
     pub(in crate::runner) fn at_work(&self, id: RunnerId) -> Option<AtWork> {
-        let busy = self.runners.get(&id)?.busy.as_ref()?;
-        let Assignment { spec, attempt, .. } = &busy.job.assignment;
-        let function = busy.job.function.name.as_str().into();
-        Some(AtWork { function, task: spec.id, attempt: *attempt })
+        Some(self.runners.get(&id)?.busy.as_ref()?.job.at_work())
     }
 
     /// The attempt in a runner if its run has this number, and the encoding of its results.
     pub(in crate::runner) fn spec_in(&self, id: RunnerId, seq: u64) -> Option<Arc<TaskSpec>> {
+        if let Some(job) = self.sharing.job(id, seq) {
+            return Some(job.assignment.spec.clone());
+        }
         let busy = self.runners.get(&id)?.busy.as_ref().filter(|busy| busy.seq == seq)?;
         Some(busy.job.assignment.spec.clone())
     }
@@ -87,7 +88,7 @@ impl PoolState {
 
     /// True if an attempt waits for a runner.
     pub(in crate::runner) fn is_waited_for(&self) -> bool {
-        self.of_processes().1 > 0
+        self.of_processes().1 + self.sharing.runners().1 > 0
     }
 
     /// True if runners are being started or will be.

@@ -9,7 +9,7 @@ import gc
 import math
 from time import monotonic
 
-from .._platform.holdings import own_memory
+from ..._platform.holdings import own_memory
 
 MEASURE_EVERY_S = 0.01
 """Memory is measured at most so often, so that short tasks do not pay for it."""

@@ -1,0 +1,122 @@
+"""Notes which coroutines and threads belong to which attempt, step or initializer."""
+
+from __future__ import annotations
+
+import functools
+import traceback
+import weakref
+from contextvars import ContextVar
+from typing import Any
+
+from ..._base.imports import asyncio
+
+_WAITERS = ("gather.", "_wait.", "as_completed.", "_AsCompletedIterator.")
+"""The functions of asyncio that wait for tasks, and may leave them running."""
+
+
+class Scope:
+    """What some code has started and is still running."""
+
+    __slots__ = ("call", "is_lasting", "loop", "parent", "primitives", "tasks", "threads")
+
+    def __init__(self, is_lasting: bool, call: Any = None, parent: Scope | None = None) -> None:
+        self.is_lasting = is_lasting
+        """Its coroutines outlive it."""
+        self.call = call
+        """Set in a shared runner; see ``shared.call``."""
+        self.parent = parent
+        """The scope of the workflow, for that of a step."""
+        self.loop: Any = None
+        """The event loop of an attempt's coroutine."""
+        self.tasks: set[asyncio.Task[Any]] = set()
+        self.threads: set[Any] = set()
+        """Threads, and futures of calls in thread pools."""
+        self.primitives: weakref.WeakValueDictionary[int, object] | None = None
+        """The locks, events and queues that it has created, by their ids."""
+
+    def add_task(self, task: asyncio.Task[Any]) -> None:
+        """Note a task that its code has created."""
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        if self.is_lasting:
+            lasting.add(task)
+
+    def awaited_tasks(self) -> list[asyncio.Task[Any]]:
+        """Return the tasks that it has waited for, which therefore are no background."""
+        return [
+            x
+            for x in self.tasks
+            if hasattr(x, "was_awaited") and not (hasattr(x, "is_shared") or x.done())
+        ]
+
+    def note_held_tasks(self, error: BaseException | None) -> None:
+        """Count as awaited the tasks in the variables of the functions that ``error`` has left."""
+        for frame, _ in traceback.walk_tb(error.__traceback__ if error is not None else None):
+            for value in frame.f_locals.values():
+                items = value.values() if type(value) is dict else value
+                for task in items if type(value) in (list, tuple, set, dict) else (value,):
+                    if type(task) is not tracked_task():
+                        break
+                    if task in self.tasks:
+                        task.was_awaited = True
+
+    def cancel_awaited(self) -> list[asyncio.Task[Any]]:
+        """Cancel and return those tasks. Each is cancelled once, so that it can clean up."""
+        tasks = self.awaited_tasks()
+        for task in tasks:
+            if not is_cancelling(task):
+                task.cancel()
+        return tasks
+
+
+current: ContextVar[Scope | None] = ContextVar("hustings_scope", default=None)
+lasting: weakref.WeakSet[asyncio.Task[Any]] = weakref.WeakSet()
+"""The tasks that outlive the attempt in which they were created."""
+
+
+def for_initializer() -> Scope:
+    """Return the scope of code whose coroutines and threads belong to the runner."""
+    outer = current.get()
+    return Scope(True, outer and outer.call)
+
+
+def for_step() -> Scope:
+    """Return the scope of a workflow's step."""
+    outer = current.get()
+    return Scope(True, outer and outer.call, outer)
+
+
+def own_work(loop: asyncio.AbstractEventLoop) -> tuple[set[asyncio.Task[Any]], list[Any]]:
+    """Return the tasks of the running attempt, and its callbacks and timers."""
+    scope, handles = current.get(), [*getattr(loop, "_ready", ()), *getattr(loop, "_scheduled", ())]
+    if scope is None or scope.loop is not loop:
+        return asyncio.all_tasks(loop), handles
+    tasks = scope.tasks if scope.is_lasting else asyncio.all_tasks(loop).difference(lasting)
+    return set(tasks), [x for x in handles if x._context.get(current) is scope]
+
+
+def is_cancelling(task: Any) -> bool:
+    """Return True if the task was asked to end."""
+    if hasattr(task, "cancelling"):  # Python 3.11
+        return bool(task.cancelling())
+    return bool(task._must_cancel or (task._fut_waiter and task._fut_waiter.cancelled()))
+
+
+@functools.cache
+def tracked_task() -> type[asyncio.Task[Any]]:
+    """Return the class of tasks that note whether they are waited for."""
+
+    class Task(asyncio.Task[Any]):
+        def add_done_callback(  # type: ignore[override,unused-ignore]
+            self, fn: Any, /, **options: Any
+        ) -> None:
+            if getattr(fn, "__qualname__", "").startswith(_WAITERS):
+                self.was_awaited = True
+            call = getattr(current.get(), "call", None)
+            if call is not None:
+                self.first_call: int = getattr(self, "first_call", call.seq)
+                if self.first_call != call.seq:
+                    self.is_shared = True  # another call needs it too
+            super().add_done_callback(fn, **options)
+
+    return Task

@@ -1,0 +1,72 @@
+"""Starts each task from a copy of the context variables that imports and initializers left."""
+
+from __future__ import annotations
+
+import contextvars
+import sys
+from typing import Any
+
+from . import scope
+
+_left: dict[contextvars.ContextVar[Any], Any] = {}
+"""What was set by imports and initializers that ran inside of a task."""
+_is_installed = False
+
+
+def install() -> None:
+    """Watch the imports of this process, which is a runner."""
+    global _is_installed
+    _is_installed, bootstrap = True, vars(sys.modules["importlib._bootstrap"])
+    load = bootstrap["_load_unlocked"]
+
+    def _load_unlocked(spec: Any) -> Any:
+        if scope.current.get() is None:
+            return load(spec)
+        with Initializing():
+            return load(spec)
+
+    # Tracebacks and warnings skip the frames of this file.
+    _load_unlocked.__code__ = _load_unlocked.__code__.replace(co_filename=load.__code__.co_filename)
+    bootstrap["_load_unlocked"] = _load_unlocked
+
+
+def for_attempt(own: scope.Scope) -> contextvars.Context:
+    """Return the context for an attempt with this scope."""
+    while _left:
+        variable, value = _left.popitem()
+        variable.set(value)
+    context = contextvars.copy_context()
+    if context:
+        for variable, value in list(context.items()):
+            if _is_changed_in_place(variable):
+                context.run(variable.set, value.copy())
+    context.run(scope.current.set, own)
+    return context
+
+
+def _is_changed_in_place(variable: contextvars.ContextVar[Any]) -> bool:
+    decimal = sys.modules.get("_decimal")
+    return decimal is not None and type(variable.get(None)) is decimal.Context
+
+
+class Initializing:
+    """A block that runs once in a runner. What it sets and starts is kept for later tasks."""
+
+    depth = 0
+    """The number of such blocks that run."""
+
+    def __enter__(self) -> None:
+        Initializing.depth += 1
+        self._token = scope.current.set(scope.for_initializer())
+        self._before = contextvars.copy_context()
+        self._texts = {x: repr(x.get()) for x in self._before if _is_changed_in_place(x)}
+
+    def __exit__(self, *_: object) -> None:
+        Initializing.depth -= 1
+        for variable, value in contextvars.copy_context().items() if _is_installed else ():
+            if _is_changed_in_place(variable):
+                if repr(value) != self._texts.get(variable):
+                    _left[variable] = value.copy()
+            elif self._before.get(variable, _left) is not value:
+                _left[variable] = value
+        scope.current.reset(self._token)

@@ -1,0 +1,233 @@
+"""One attempt in a shared runner."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable
+from types import CoroutineType
+from typing import Any, Protocol
+
+from ... import _core
+from ..._base import tracing
+from ..._serialization import names
+from ...errors import TooManyParentsError
+from .. import alarm, branches, execution, preemption
+from ..leftovers import scope, threads, variables
+from . import output
+from .children import Children
+from .watch import Watch
+
+
+class Host(Protocol):
+    """See ``runner.Runner``."""
+
+    loop: asyncio.AbstractEventLoop
+    watch: Watch
+    ending: dict[Call, float]
+
+    def end(self, call: Call) -> None: ...
+    def flush_soon(self) -> None: ...
+
+
+class Call:
+    """Its coroutine runs, then what it has started ends, and then it answers."""
+
+    is_over = is_cancelled = is_timed_out = is_interrupted = False
+    progress_at = 0.0
+    lines = ("", "")
+    """Its unfinished lines of stdout and stderr."""
+    _timer: asyncio.TimerHandle | None = None
+    _value: Any = None
+    _error: BaseException | None = None
+    _programs: tuple[subprocess.Popen[Any], ...] = ()
+    _waits = 0
+
+    def __init__(self, host: Host, run: _core.SharedRun, info: dict[str, Any]) -> None:
+        self._host, self._run, self.seq, self.info = host, run, run.seq, info
+        self._scope = scope.Scope(True, self)
+        self.started_at = time.time()
+        self.children = Children()
+        info["call"] = self
+
+    def begin(self, fn: Any, codec: str, payload: Any) -> None:
+        """Create its task."""
+        try:
+            fn, args, kwargs = execution.open_call(fn, codec, payload, self.info)
+        except BaseException as error:
+            return self._answer(execution.failure_of(self.info, self.info["codec"], error))
+        # What the script must hear of its state is kept by thread, which all calls share.
+        here = names.here
+        self._state, here.warnings, here.verification = (here.warnings, here.verification), (), None
+        self._context = variables.for_attempt(self._scope)
+        create = functools.partial(self._create_task, self._call(fn, args, kwargs))
+        return self._context.run(tracing.within(self.info["traceparent"], create))
+
+    def _create_task(self, coroutine: Any) -> None:
+        self.task = asyncio.Task(coroutine, loop=self._host.loop)
+        branches.begin(self.task)
+        self.task.add_done_callback(self._on_returned)
+
+    async def _call(self, fn: Any, args: Any, kwargs: Any) -> None:
+        try:
+            if timeout := self.info["timeout_s"]:
+                self.started_at, self._end = time.time(), self._host.watch.running_time() + timeout
+                self._timer = self._host.loop.call_later(timeout, self._check_timeout)
+            value = fn(*args, **kwargs)
+            self._value = await value if isinstance(value, CoroutineType) else value
+        except BaseException as error:  # SystemExit too ends only this call
+            self._error = error
+
+    # --- interruptions
+
+    def _check_timeout(self) -> None:
+        if (left := self._end - self._host.watch.running_time()) > 0:
+            self._timer = self._host.loop.call_later(left, self._check_timeout)
+        elif not self.is_interrupted:
+            self.is_timed_out = True
+            self._interrupt()
+
+    def note_blocking(self, seconds: float, *, may_raise: bool) -> None:
+        """It has blocked the loop, which counts only against its own timeout."""
+        if self._timer is None:
+            return
+        self._end -= seconds
+        if may_raise and not self.is_interrupted and self._end <= self._host.watch.running_time():
+            self.is_timed_out = True
+            self._interrupt()
+            raise alarm.over(self.info["timeout_s"])
+
+    def cancel(self) -> None:
+        """It is not wanted any more."""
+        self.is_cancelled = self.info["knows_cancel"] = True
+        self._interrupt()
+
+    def refuse_wait(self) -> None:
+        """It may not wait for other tasks."""
+        self._interrupt()
+
+    def _interrupt(self) -> None:
+        if not self.is_interrupted:
+            self.is_interrupted = True
+            self._host.ending.setdefault(self, self._host.watch.running_time())
+            if asyncio.current_task(self._host.loop) is not self.task:
+                self.task.cancel()
+
+    def note_program(self, program: subprocess.Popen[Any]) -> None:
+        """Its code has started a process. One of an initializer belongs to the runner."""
+        own = scope.current.get()
+        if own is not None and self._scope in (own, own.parent):
+            self._programs = (*(x for x in self._programs if x.returncode is None), program)
+
+    # --- waiting for other tasks
+
+    def begin_wait(self) -> Callable[..., None]:
+        """Free its part of the slot until the returned function is called, in any thread."""
+
+        def count(change: int, *_: object) -> None:
+            if asyncio._get_running_loop() is self._host.loop:
+                self._count_wait(change)
+            else:
+                self._host.loop.call_soon_threadsafe(self._count_wait, change)
+
+        count(1)
+        return functools.partial(count, -1)
+
+    def _count_wait(self, change: int) -> None:
+        had_waits, self._waits = self._waits > 0, self._waits + change
+        if had_waits != (self._waits > 0) and not self.is_over:
+            self._run.pause(not had_waits)
+            self._host.flush_soon()
+
+    # --- the end
+
+    def _on_returned(self, _: object) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._error is None and not self.is_interrupted and not self.children.futures:
+            self._conclude()
+        else:
+            self._winding_up = asyncio.Task(self._wind_up())
+
+    async def _wind_up(self) -> None:
+        try:
+            # A call that is suspended has not failed.
+            if self.is_interrupted or isinstance(
+                self._error, (Exception, asyncio.CancelledError, SystemExit)
+            ):
+                await self._end_rest()
+            self._host.ending.pop(self, None)
+            await self.children.answered()
+        finally:
+            self._conclude()
+
+    async def _end_rest(self) -> None:
+        self._host.ending.setdefault(self, self._host.watch.running_time())
+        if self.is_cancelled or "has_retries" in self.info:
+            self._scope.note_held_tasks(self._error)
+        if tasks := self._scope.cancel_awaited():
+            await asyncio.wait(tasks)
+        for program in self._programs if self.is_interrupted else ():
+            if program.returncode is None:
+                _core.end_descendants(program.pid)
+                with contextlib.suppress(OSError):
+                    os.kill(program.pid, signal.SIGKILL)
+        if self.is_interrupted or "has_retries" in self.info:
+            threads.cancel_unstarted(self._scope)
+            while self._scope.threads:
+                await asyncio.sleep(0.01)
+
+    def give_up(self) -> None:
+        """Answer although it goes on, since the runner is about to end."""
+        what = "its threads" if self._scope.threads else "its coroutines"
+        self._context.run(
+            logging.getLogger("hustings").warning,
+            "the call is over, but %s go on; its runner is replaced",
+            what,
+        )
+        self._context.run(self._conclude)
+
+    def _outcome(self) -> Any:
+        error = self._error
+        if error is None and (self.task.cancelled() or not self.task.done()):
+            error = asyncio.CancelledError("the task was cancelled")
+        if error is None:
+            return self._value
+        if isinstance(error, asyncio.CancelledError) and self.is_timed_out:
+            raise alarm.over(self.info["timeout_s"]) from error
+        if (
+            isinstance(error, asyncio.CancelledError)
+            and self.is_interrupted
+            and not self.is_cancelled
+        ):
+            raise TooManyParentsError(
+                "too many runners of this node are full of calls that wait for other tasks "
+                "(limits.waiting_parents); raise it, or concurrency="
+            )
+        raise error
+
+    def _conclude(self) -> None:
+        names.here.warnings, names.here.verification = self._state
+        try:
+            answer = execution.conclude(self.info, self.info["codec"], self._outcome)
+        except BaseException as error:
+            answer = execution.failure_of(self.info, self.info["codec"], error)
+        self._answer(answer)
+
+    def _answer(self, answer: execution.Answer) -> None:
+        output.end_lines(self)
+        preemption.check()
+        self.is_over = True
+        self._run.end(answer)
+        self._host.end(self)
+        # Its background coroutines refer to it, and must not keep its values.
+        self._value = self._error = None
+        self._scope.tasks.clear()
+        del self.info, self._run, self._scope
+        vars(self).pop("_context", None)

@@ -1,0 +1,78 @@
+"""Checks and converts values with pydantic."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any
+
+from .sent import misfit
+
+_LEAST_VERSION = (2, 11)
+
+
+@functools.cache
+def _pydantic() -> Any:
+    try:
+        import pydantic
+    except ImportError:
+        found = "none"
+    else:
+        found = pydantic.VERSION
+        if tuple(map(int, found.split(".")[:2])) >= _LEAST_VERSION:
+            return pydantic
+    raise misfit(
+        f"typed values without pickle need pydantic 2.11 or later; this process has {found}"
+    )
+
+
+def as_data(value: Any) -> Any:
+    """Return a URL, a path or the like as plain data; ``None`` if pydantic cannot."""
+    if hasattr(value, "get_secret_value"):
+        return value.get_secret_value()
+    try:
+        return _pydantic().TypeAdapter(Any).dump_python(value, mode="json", fallback=str)
+    except ValueError:
+        return None
+
+
+class Validator:
+    """Validates values of one annotation. It takes all if pydantic does not understand that."""
+
+    def __init__(self, hint: Any) -> None:
+        pydantic, self._validate = _pydantic(), None
+        try:
+            # A class that has a configuration of its own takes none, but a tuple of it does.
+            adapter = pydantic.TypeAdapter(tuple[hint], config={"arbitrary_types_allowed": True})
+            self.imports = _imports(adapter.core_schema, set())
+            self._validate = adapter.validator.validate_python
+        except Exception:
+            self.imports = False
+
+    def validate(self, value: Any, path: str) -> Any:
+        """Return the value as pydantic converts it."""
+        self.refuse_imports(path)
+        if self._validate is None:
+            return value
+        try:
+            return self._validate((value,), by_alias=False, by_name=True)[0]
+        except _pydantic().ValidationError as error:
+            errors = error.errors(include_input=False)
+        if not isinstance(value, dict) and all(x["type"].endswith("_future") for x in errors):
+            return value  # the time has passed while its task waited
+        first = errors[0]
+        steps = "".join(f"[{x}]" if type(x) is int else f".{x}" for x in first["loc"][1:])
+        raise misfit(f"{path}{steps} does not fit its annotation: {first['msg']}")
+
+    def refuse_imports(self, path: str) -> None:
+        """Raise if the data could name something to import."""
+        if self.imports:
+            raise misfit(f"{path} has an ImportString, which would let data choose what to import")
+
+
+def _imports(schema: Any, seen: set[int]) -> bool:
+    if not isinstance(schema, (dict, list, tuple)):
+        return getattr(schema, "__name__", None) == "import_string"
+    if id(schema) in seen:
+        return False
+    seen.add(id(schema))
+    return any(_imports(x, seen) for x in (schema.values() if isinstance(schema, dict) else schema))

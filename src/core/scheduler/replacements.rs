@@ -1,0 +1,73 @@
+//! Lets a task that has replaced another one wait until that one's attempt has ended, while its node answers.
+//!
+//! The leader asks the node for the replaced task. After the answer, which proves that the node has seen its
+//! assignment, the first status that lacks the task shows its end.
+
+use super::workers::Workers;
+use crate::ids::{NodeId, TaskId};
+use crate::messages::{ToLeader, ToWorker};
+use crate::outbox::Outbox;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(super) struct Replacements(BTreeMap<(TaskId, NodeId), Wait>);
+
+#[derive(Debug)]
+struct Wait {
+    successor: TaskId,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Unasked,
+    Asked,
+    Answered,
+    Ended,
+}
+
+impl Replacements {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// An earlier successor was replaced itself, so only the last one waits.
+    pub(super) fn wait(&mut self, successor: TaskId, replaced: (TaskId, NodeId)) {
+        self.0.entry(replaced).or_insert(Wait { successor, stage: Stage::Unasked }).successor =
+            successor;
+    }
+
+    pub(super) fn on_message(&mut self, from: NodeId, message: &ToLeader) {
+        for ((task, _), wait) in self.0.iter_mut().filter(|((_, node), _)| *node == from) {
+            wait.stage = match (wait.stage, message) {
+                (_, ToLeader::Inventory { .. }) => Stage::Unasked,
+                (Stage::Asked, ToLeader::Kept(tasks) | ToLeader::Released(tasks))
+                    if tasks.contains(task) =>
+                {
+                    Stage::Answered
+                }
+                (Stage::Answered, ToLeader::Status(status)) if !status.running.contains(task) => {
+                    Stage::Ended
+                }
+                (stage, _) => stage,
+            };
+        }
+    }
+
+    /// Asks the nodes, and returns the successors that may start.
+    pub(super) fn check(&mut self, workers: &Workers, out: &mut Outbox) -> Vec<TaskId> {
+        let mut free = Vec::new();
+        self.0.retain(|&(task, node), wait| {
+            let worker = workers.get(&node).filter(|worker| !worker.lost && !worker.is_silent);
+            if wait.stage == Stage::Unasked && worker.is_some_and(|worker| worker.open) {
+                out.tell_worker(node, ToWorker::Revoke(vec![task]));
+                out.tell_worker(node, ToWorker::Kill(vec![task]));
+                wait.stage = Stage::Asked;
+            }
+            let waits = worker.is_some() && wait.stage != Stage::Ended;
+            free.extend((!waits).then_some(wait.successor));
+            waits
+        });
+        free
+    }
+}
