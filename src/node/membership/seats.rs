@@ -31,7 +31,9 @@ impl Seats {
     /// Runs as long as the node.
     pub(crate) async fn call_replacements(self: Arc<Self>, consensus: Arc<Consensus>) {
         loop {
-            let seats = consensus.refusing_voters().await;
+            let mut seats = consensus.refusing_voters().await;
+            // A voter that has announced another address has not lost its data.
+            seats.retain(|to| consensus.address_of(to.node).is_some_and(|it| *it == *to.address));
             let calls = seats.iter().map(|to| self.admission.call_seat(&to.address, &to.name));
             // The answers do not matter here. One that names a recovery restarts this node.
             futures::future::join_all(calls).await;

@@ -212,7 +212,17 @@ impl Consensus {
     /// Returns an error if `new` cannot become a voter and waiting would not help.
     pub(crate) fn check_seat(&self, new: &Member) -> Result<()> {
         let seat = VoterInfo { name: new.name.clone(), address: new.address.clone() };
-        match self.group().plan_seat(new.id, &seat) {
+        let group = self.group();
+        // The log learns of a move late. Until then a node at the old address would pass as the voter's replacement.
+        for (id, voter) in group.voters.iter().filter(|(id, _)| **id != new.id) {
+            let moved =
+                self.address_of(*id).filter(|it| *it != voter.address && *it != new.address);
+            let is_rival = voter.name == new.name && group.reachable.contains(id);
+            if let Some(address) = moved.filter(|_| is_rival) {
+                return Err(Error::NodeNameInUse { name: new.name.clone(), address });
+            }
+        }
+        match group.plan_seat(new.id, &seat) {
             Err(refusal @ Refusal::TooMany { .. }) => Err(refused(refusal)),
             _ => Ok(()),
         }

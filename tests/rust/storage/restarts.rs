@@ -127,9 +127,13 @@ async fn another_cluster_at_a_voters_earlier_address_keeps_nobody_out() {
     let places: Vec<String> = cluster.nodes.iter().map(|n| n.address().to_owned()).collect();
     cluster.nodes.iter().for_each(|node| node.abort());
     let others = [SimulatedDisk::default(), SimulatedDisk::default(), SimulatedDisk::default()];
-    let _strangers = start(&others, &places).await;
+    let strangers = start(&others, &places).await;
+    // Without work of their own they would be the voters themselves after a loss of data, and rejoin.
+    accept(&strangers.client().await, 2).await;
+    accepted_everywhere(&strangers, 2).await;
     let cluster = start(&disks, &anywhere()).await;
     accepted_everywhere(&cluster, 1).await;
+    accepted_everywhere(&strangers, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
