@@ -12,7 +12,7 @@ INSTALLED := $(PEERS)/installed/.built
 MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
-ALL := tasks kill failover leadership values workflows cache footprint
+ALL := tasks kill failover leadership values workflows coroutines cache footprint
 .PHONY: all $(ALL) peers builds memory election sim makespan runners ssh
 
 all: $(ALL)
@@ -39,6 +39,11 @@ values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
 workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on PostgreSQL
 	$(call debian,pg_ctlcluster,postgresql)
 	$(MEASURE) benches/workflows.py steps --dbos $(PEERS)/dbos/bin/python --rounds 3
+
+coroutines: $(INSTALLED) $(PEERS)/coroutines/.done  ## tasks that wait, beside TaskIQ and SAQ on Redis
+	$(call debian,redis-server,redis-server)
+	$(MEASURE) -m pip install --quiet psutil
+	$(MEASURE) benches/coroutines.py --peers $(PEERS)/coroutines/bin/python
 
 cache: $(INSTALLED)  ## a second run of cached calls beside joblib.Memory
 	$(MEASURE) -m pip install --quiet joblib
@@ -89,6 +94,7 @@ PACKAGES_ray := ray numpy
 PACKAGES_dask := distributed numpy
 PACKAGES_celery := 'celery[redis]'
 PACKAGES_taskiq := taskiq taskiq-redis
+PACKAGES_coroutines := taskiq taskiq-redis saq hiredis
 PACKAGES_nats := nats-py
 PACKAGES_ssh := distributed asyncssh
 
