@@ -55,6 +55,8 @@ async def echo(value):
 async def misbehave(how):
     if how == "exit":
         raise SystemExit(3)
+    if how == "result":
+        return misbehave.options(timeout=3).submit("wait").result()
     if how == "crash":
         os._exit(1)
     if how == "block":

@@ -194,7 +194,7 @@ class Bound:
                 lineage = self._describe_id(call, snapshot, (args, kwargs), has_inputs=bool(inputs))
             send = _sender(cluster, call, self._codec, snapshot, bundle, expected, digest, lineage)
             if is_child:
-                send = parent.task.watching(send)
+                send = parent.task.watching(send, may_share=bool(call._options.concurrency))
         else:
             sent, identity = self._sent, None if snapshot is None else snapshot.identity
             if (

@@ -70,7 +70,7 @@ class ParentTask:
         """Return the ``TaskSpec`` fields that make a call a child of the task."""
         return {}
 
-    def watching(self, send: Callable[..., Any]) -> Callable[..., Any]:
+    def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
         """Return ``send``, such that the task knows the child that it submits."""
         return send
 

@@ -445,7 +445,13 @@ def arguments_of(
         from .preparation import prepare_for
 
         prepare_for(kwargs.pop(_EXECUTOR_INITIALIZER))
-    return typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
+    try:
+        return typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
+    except Exception as error:
+        if "is_workflow" not in attempt and type(getattr(fn, WORKFLOW_MARK, None)) is not str:
+            raise
+        attempt["unbuilt"] = error  # a workflow that has begun waits for fitting code
+        return (), {}
 
 
 def decode_value(codec: str, body: Any, expected: typed.Expected | None = None) -> Any:

@@ -77,9 +77,12 @@ class _RunningTask(parent.ParentTask):
             api.note_fallback()
         return describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
 
-    def watching(self, send: Callable[..., Any]) -> Callable[..., Any]:
+    def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
         call = (self.attempt() or {}).get("call")
-        return send if call is None else functools.partial(call.children.submit, send)
+        if call is None:
+            return send
+        call.children.may_share |= may_share
+        return functools.partial(call.children.submit, send)
 
     def send_signal(
         self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]

@@ -67,6 +67,12 @@ def test_the_neighbours_of_a_call_that_does_not_end_run_again(
     assert len(hs.gather(*others, timeout=60)) == 2
 
 
+def test_a_blocking_wait_for_a_child_on_the_same_loop_raises():
+    with hs.Cluster.local(1, slots=1, on_exit="cancel"):
+        future = app.misbehave.submit("result")
+        assert ("`await future`" in str(future.exception(60)), future.attempt) == (True, 1)
+
+
 def test_large_values_pass_between_other_calls(service):
     values = [os.urandom(size) for size in (10, 70_000, 3_000_000) * 15]
     assert list(app.echo.map(values, timeout=90)) == values

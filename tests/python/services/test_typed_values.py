@@ -21,6 +21,8 @@ import hustings as hs
 import service_tasks as app
 from harness import eventually, run_command
 from hustings._serialization import typed
+from processes import free_ports
+from service_node import node_at
 from service_tasks import Parcel, Speed
 
 T = TypeVar("T")
@@ -223,6 +225,13 @@ def test_attributes_and_results_of_validators_are_not_computed_again():
     assert (travel(ticket, Ticket).id, travel(login, Login)) == (ticket.id, login)
 
 
+def test_the_sender_refuses_an_attribute_that_would_be_reset():
+    order = Order()
+    order._note = Speed.FAST
+    with pytest.raises(hs.NotSerializableError, match=r"value\._note would be lost"):
+        typed.dumps(order, "value", 1 << 20, typed.Expected("value", lambda: Order, ""))
+
+
 def test_the_sender_refuses_a_class_that_would_behave_differently():
     base = make_dataclass("Event", ["cents"], namespace={"sign": lambda self: 1})
     refund = make_dataclass("Refund", [], bases=(base,), namespace={"sign": lambda self: -1})
@@ -233,7 +242,7 @@ def test_the_sender_refuses_a_class_that_would_behave_differently():
 
 @pytest.mark.parametrize("kind", ["model", "dataclass"])
 def test_a_new_default_does_not_change_the_call_of_an_id(service, kind):
-    call = service.options(task_id=f"order-{kind}", delay=3600)
+    call = service.options(task_id=uuid.uuid4(), delay=3600)
     old, new = version(kind, a=...), version(kind, a=..., b=7)
     for job in (old(a=1), new(a=1)):
         call.submit("service_tasks.plain", value=job).accepted(60)
@@ -252,3 +261,32 @@ def test_a_new_field_does_not_make_validators_refuse_their_own_results():
     changed.notes.append("urgent")
     with pytest.raises(hs.NotSerializableError, match=r"value\.notes would be lost"):
         travel(changed, Order)
+
+
+JOBS = """
+import dataclasses, hustings as hs
+
+Job = dataclasses.make_dataclass("Job", {})
+
+@hs.workflow(concurrency=5)
+async def work(job: Job):
+    return job.a + await hs.get_context().wait_for("more")
+"""
+
+
+def test_a_begun_workflow_waits_for_code_that_can_build_its_arguments(tmp_path):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+
+    def deploy(*fields):
+        (tmp_path / "jobs.py").write_text(JOBS.format(fields))
+        return node_at(tmp_path, address, "--tasks", "jobs", "--data-dir", "data")
+
+    with deploy("a"), hs.Cluster.connect(address) as cluster:
+        task_id = cluster.submit("jobs.work", version("dataclass", a=...)(1)).task_id
+        eventually(lambda: cluster.why(task_id).kind == "waiting")
+    with deploy("a", "b"), hs.Cluster.connect(address) as cluster:
+        cluster.signal(task_id, "more", 2)
+        eventually(lambda: cluster.why(task_id).kind == "paused")
+        assert "args[0].b is missing" in str(cluster.why(task_id))
+    with deploy("a"), hs.Cluster.connect(address) as cluster:
+        assert cluster.future(task_id).result(60) == 3

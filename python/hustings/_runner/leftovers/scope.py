@@ -58,7 +58,7 @@ class Scope:
                     if type(task) is not tracked_task():
                         break
                     if task in self.tasks:
-                        task.was_awaited = True
+                        task.was_awaited = True  # type: ignore[attr-defined]
 
     def cancel_awaited(self) -> list[asyncio.Task[Any]]:
         """Cancel and return those tasks. Each is cancelled once, so that it can clean up."""

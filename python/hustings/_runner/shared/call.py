@@ -48,6 +48,8 @@ class Call:
     _error: BaseException | None = None
     _programs: tuple[subprocess.Popen[Any], ...] = ()
     _waits = 0
+    _has_not_yielded = False
+    """The loop has not run since it began to wait for another task."""
 
     def __init__(self, host: Host, run: _core.SharedRun, info: dict[str, Any]) -> None:
         self._host, self._run, self.seq, self.info = host, run, run.seq, info
@@ -137,7 +139,18 @@ class Call:
                 self._host.loop.call_soon_threadsafe(self._count_wait, change)
 
         count(1)
+        if asyncio._get_running_loop() is self._host.loop:
+            self._has_not_yielded = True
+            self._host.loop.call_soon(setattr, self, "_has_not_yielded", False)
         return functools.partial(count, -1)
+
+    def refuse_deadlock(self) -> None:
+        """It has long blocked the loop. Raise if it waits for a child that may need this loop."""
+        if self._has_not_yielded and self._waits and self.children.may_share:
+            raise RuntimeError(
+                "this wait blocks the event loop that a child with concurrency= may need; "
+                "use `await future` instead of result()"
+            )
 
     def _count_wait(self, change: int) -> None:
         had_waits, self._waits = self._waits > 0, self._waits + change

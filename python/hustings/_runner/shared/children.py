@@ -17,11 +17,13 @@ _LEAST_KEPT = 64
 class Children:
     """The children that are not known to be accepted."""
 
-    __slots__ = ("_most", "futures")
+    __slots__ = ("_most", "futures", "may_share")
 
     def __init__(self) -> None:
         self.futures: list[Future[Any]] = []
         self._most = _LEAST_KEPT
+        self.may_share = False
+        """Some child has ``concurrency=``."""
 
     def submit(self, send: Callable[..., Future[Any]], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Submit a child by ``send``."""

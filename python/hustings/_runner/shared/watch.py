@@ -75,6 +75,8 @@ class Watch:
             self._line.beat()
         elif now - self._since >= _WARN_AFTER_S:
             self._warn(frame)
+            if (blocker := messages.shared_call()) is not None:
+                blocker.refuse_deadlock()
         if (call := messages.shared_call()) is not None:
             call.note_blocking(seconds, may_raise=is_same and task is not None and not is_ours)
 

@@ -46,6 +46,8 @@ def _call(attempt: running.Running, log: Log, fn: Any, args: Any, kwargs: Any) -
     info = attempt.info
     if log.standing != "live":
         raise Suspended
+    if "unbuilt" in info and not (log.run_id and log.entries):
+        raise info["unbuilt"]
     if not log.run_id:
         if log.entries or info.get("is_replay") or (info["attempt"] > 1 and _has_workflows(log)):
             info["began_as_task"] = True
@@ -62,6 +64,8 @@ def _call(attempt: running.Running, log: Log, fn: Any, args: Any, kwargs: Any) -
     run = Run(attempt, log, can_pause=_can_be_deployed(attempt, fn, is_sent=log.is_sent))
     info["workflow"] = workflow = Workflow(run)
     info["journal"] = _Ending(workflow)
+    if "unbuilt" in info:
+        run.differ(f"its arguments cannot be built: {info['unbuilt']}")
     run.await_cleanups()
     value = fn(*args, **kwargs)
     if isinstance(value, CoroutineType):

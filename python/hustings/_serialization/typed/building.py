@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import functools
+from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, get_args, get_origin
 
@@ -80,7 +81,7 @@ class Builder:
         made = _validator_of(options[0]).validate(data, path)
         if type(made) is type(data) and type(data) is not dict:
             raise _other_class(sent, options, path)
-        return made
+        return deque(made, sent.fields["maxlen"]) if "maxlen" in sent.fields else made
 
 
 def _shown(key: Any) -> str:
@@ -124,7 +125,7 @@ def _choose(sent: Sent, options: list[Any], path: str) -> Any:
             raise misfit(f"{path} is a {sent.name}, and its annotation has several of that name")
         if named:
             return next(iter(named.values()))
-    if len(alike) != 1 or (sent.is_own and sent.is_record()):
+    if len(alike) != 1:
         raise _other_class(sent, options, path)
     return alike[0]
 
@@ -175,4 +176,10 @@ def _record(sent: Sent, hint: Any, path: str) -> Any:
                 f"{path}.{name}",
             )
         fields[name] = value
-    return layout.make(sent, fields, path)
+    if sent.is_own and own != sent.name:  # a subclass would silently become its base class
+        raise _other_class(sent, [hint], path)
+    made = layout.make(sent, fields, path)
+    if sent.is_own and sent.unsent:
+        for name, _ in sent.unsent.items() - layout.describe(made).unsent.items():
+            raise misfit(f"{path}.{name} would be lost; make it a field of {own}")
+    return made

@@ -38,6 +38,8 @@ def _find(value: Any, is_field: bool) -> Sent | None:
         return Sent([PLAIN], {"value": plain})
     if not is_field:
         return None
+    if cls is deque and value.maxlen is not None:
+        return Sent([OTHER, name_of(cls)], {"value": list(value), "maxlen": value.maxlen})
     if cls.__module__ == "collections" and isinstance(value, (deque, Mapping)):
         return Sent([OTHER, name_of(cls)], {"value": (list if cls is deque else dict)(value)})
     if cls.__module__.partition(".")[0] in _OF_PYDANTIC and not isinstance(value, type):

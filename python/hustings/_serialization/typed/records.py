@@ -13,7 +13,6 @@ import inspect
 import re
 import sys
 import zlib
-from types import FunctionType
 from typing import Annotated, Any
 
 from ... import _core
@@ -53,15 +52,6 @@ def _is_default(value: Any, default: Any) -> bool:
         return False
 
 
-def _overrides(cls: type, base: type) -> bool:
-    """Return True if an instance would behave differently as one of its base class."""
-    return any(
-        inspect.getattr_static(cls, name) is not member
-        for name, member in vars(base).items()
-        if isinstance(member, (FunctionType, property)) and not name.startswith(("_", "model_"))
-    )
-
-
 class Layout:
     """The fields of a class."""
 
@@ -71,9 +61,7 @@ class Layout:
     def __init__(self, cls: Any, annotations: dict[str, Any], defaults: dict[str, Any]) -> None:
         self.cls, self.annotations, self._defaults = cls, annotations, defaults
         self._bases = [
-            name_of(x)
-            for x in cls.__mro__[1:-1]
-            if x.__name__ not in ("BaseModel", "tuple") and not _overrides(cls, x)
+            name_of(x) for x in cls.__mro__[1:-1] if x.__name__ not in ("BaseModel", "tuple")
         ]
         self._unchecked: set[str] = set()
         self._validators: dict[str, Validator] = {}
@@ -99,6 +87,8 @@ class Layout:
                 " ".join([self.version, *attributes]),
                 unset,
                 self._bases,
+                [],
+                {x: _digest(vars(value)[x]) for x in attributes},
             ],
             fields,
         )
@@ -226,7 +216,10 @@ class _Model(Layout):
             fields[PRIVATE] = plain
             unset.append(PRIVATE)
         version = self.version if len(plain) == len(private) else self._rules
-        return Sent([MODEL, name_of(self.cls), version, unset, self._bases, changed], fields)
+        unsent = {k: _digest(x) for k, x in private.items() if k not in plain}
+        return Sent(
+            [MODEL, name_of(self.cls), version, unset, self._bases, changed, unsent], fields
+        )
 
     def _was_changed(self, name: str, value: Any) -> bool:
         if not (isinstance(value, (list, dict, set)) or layout_of(value.__class__)):

@@ -16,7 +16,18 @@ PRIVATE = "\0private"
 class Sent:
     """Its head is a list, whose end may be missing."""
 
-    __slots__ = ("bases", "defaults", "detail", "fields", "head", "is_own", "kind", "name", "unset")
+    __slots__ = (
+        "bases",
+        "defaults",
+        "detail",
+        "fields",
+        "head",
+        "is_own",
+        "kind",
+        "name",
+        "unsent",
+        "unset",
+    )
 
     def __init__(self, head: list[Any], fields: dict[str, Any]) -> None:
         if type(head) is not list or not all(type(name) is str for name in fields):
@@ -24,7 +35,7 @@ class Sent:
         self.head, self.fields = head, fields
         self.is_own = False
         """Its sender checks it, so no class can have been renamed."""
-        whole: list[Any] = [*head, *(-1, "", "", (), (), ())[len(head) :]]
+        whole: list[Any] = [*head, *(-1, "", "", (), (), (), ())[len(head) :]]
         self.kind: int = whole[0]
         self.name = str(whole[1])
         """Of its class, without the module."""
@@ -34,6 +45,8 @@ class Sent:
         """The fields that its constructor was not given."""
         self.defaults = set(self.unset).difference(whole[5])
         """Those of them that were not changed in place."""
+        self.unsent: dict[str, str] = dict(whole[6])
+        """Digests of the attributes that the receiver's constructor must make again."""
         self.bases: list[str] = list(whole[4])
 
     def is_record(self) -> bool:
