@@ -211,6 +211,22 @@ async def connect(path):
     return await hangs_once(path)
 
 
+@hs.per_runner
+async def batcher(path, gate):
+    async def send():
+        future = await unshared.submit_async(gate)
+        await future.accepted_async()
+        note(path, future.task_id)
+
+    yield asyncio.create_task(send())
+
+
+@hs.task(concurrency=10)
+async def open_batcher(path, gate):
+    await batcher(path, gate)
+    await opened(gate)
+
+
 class ReplyError(Exception):
     def __str__(self):
         return f"{self.parcel.grams} g"

@@ -179,13 +179,10 @@ def test_a_failure_is_not_remembered(tmp_path):
 
 
 def test_what_cannot_give_a_value_is_refused():
-    async def connect(): ...
-
     def empty():
         yield from ()
 
-    for bad in (connect, 3):
-        with pytest.raises(TypeError, match="per_runner"):
-            hs.per_runner(bad)
+    with pytest.raises(TypeError, match="per_runner"):
+        hs.per_runner(3)
     with pytest.raises(RuntimeError, match="did not yield"):
         hs.per_runner(empty)()

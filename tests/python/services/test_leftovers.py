@@ -67,6 +67,14 @@ def test_a_pool_that_hangs_once_is_opened_anew(service, ledger):
     assert (second.result(60), second.attempt) == ("open", 1)
 
 
+def test_tasks_of_a_pool_are_no_children_of_the_call_that_opened_it(service, ledger, gate):
+    opener = app.open_batcher.submit(ledger, gate.path)
+    (task_id,) = eventually(lambda: words(ledger))
+    assert opener.cancel(kill=True)
+    gate.open()
+    assert service.future(task_id).result(60) is None
+
+
 def test_another_task_cancels_its_coroutines_with_one_warning():
     with (
         hs.Cluster.local(1, slots=1),

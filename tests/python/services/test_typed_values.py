@@ -290,3 +290,8 @@ def test_a_begun_workflow_waits_for_code_that_can_build_its_arguments(tmp_path):
         assert "args[0].b is missing" in str(cluster.why(task_id))
     with deploy("a"), hs.Cluster.connect(address) as cluster:
         assert cluster.future(task_id).result(60) == 3
+
+
+def test_combined_flags_keep_their_names_when_they_are_renumbered():
+    new = enum.Flag("Access", "ADMIN READ WRITE")
+    assert travel(Access.READ | Access.WRITE, new) == new.READ | new.WRITE

@@ -27,7 +27,8 @@ class Keeper:
         """It has failed or is cleaned up, so the next caller needs another."""
         self._stop = asyncio.Event()
         context = contextvars.copy_context()
-        context.run(scope.current.set, scope.for_initializer())
+        self._scope = scope.for_initializer()
+        context.run(scope.current.set, self._scope)
         self._task = context.run(asyncio.Task, self._keep(call, on_ready))
         scope.lasting.add(self._task)
         self._is_abandoned = False
@@ -62,6 +63,7 @@ class Keeper:
             else:
                 self.ready.set_exception(error)
             return
+        self._scope.call = None  # its background coroutines serve all calls
         self.ready.set_result(value)
         if isinstance(made, AsyncGeneratorType):
             with contextlib.suppress(asyncio.CancelledError):  # its loop or its task group ends

@@ -57,7 +57,8 @@ class Initializing:
 
     def __enter__(self) -> None:
         Initializing.depth += 1
-        self._token = scope.current.set(scope.for_initializer())
+        self._scope = scope.for_initializer()
+        self._token = scope.current.set(self._scope)
         self._before = contextvars.copy_context()
         self._texts = {x: repr(x.get()) for x in self._before if _is_changed_in_place(x)}
 
@@ -69,4 +70,5 @@ class Initializing:
                     _left[variable] = value.copy()
             elif self._before.get(variable, _left) is not value:
                 _left[variable] = value
+        self._scope.call = None  # what it has started serves all calls
         scope.current.reset(self._token)

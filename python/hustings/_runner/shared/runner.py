@@ -7,6 +7,7 @@ import logging
 import os
 import subprocess
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from ... import _core
@@ -16,6 +17,8 @@ from . import output
 from .call import Call
 from .watch import Watch
 
+MAX_THREADS = 256
+"""For ``asyncio.to_thread``, whose usual few threads would make the calls wait for each other."""
 _OVERDUE_S = 1.5
 """A call that goes on for so long after its end closes the runner for further calls."""
 
@@ -63,6 +66,8 @@ class Runner:
     def _open(self) -> None:
         self._is_open, self.loop = True, coroutine.open_loop(is_standard=True)
         branches.watch(self.loop)
+        if getattr(self.loop, "_default_executor", None) is None:
+            self.loop.set_default_executor(ThreadPoolExecutor(MAX_THREADS, "asyncio"))
         messages.begin_attempt()
         if execution._shipped is not None:
             execution._shipped.copy.begin_attempt()

@@ -147,7 +147,11 @@ def _member(sent: Sent, cls: Any, path: str) -> Any:
     # The name decides, since `auto()` renumbers the members behind a new one.
     if named is not None and (is_same or named.value == sent.fields.get("value")):
         return named
-    if is_same and (issubclass(cls, enum.Flag) or isinstance(sent.fields.get("value"), str)):
+    if is_same and issubclass(cls, enum.Flag):
+        bits = sent.fields["bits"]
+        unnamed = sent.fields["value"] & ~sum(set(bits.values()))
+        return cls(unnamed | sum({cls[name].value for name in bits}))
+    if is_same and isinstance(sent.fields.get("value"), str):
         return cls(sent.fields["value"])
     raise misfit(f"{path} is {sent.name}.{sent.detail}, which is no member of {cls.__name__} here")
 

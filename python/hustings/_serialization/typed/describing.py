@@ -30,6 +30,12 @@ def _find(value: Any, is_field: bool) -> Sent | None:
         return zones.describe(value)
     if isinstance(value, enum.Enum):
         fields = {"value": value._value_} if records.is_plain(value._value_) else {}
+        if isinstance(value, enum.Flag):
+            fields["bits"] = {
+                k: x.value
+                for k, x in cls.__members__.items()
+                if x.value.bit_count() == 1 and x in value
+            }
         return Sent([ENUM, name_of(cls), value._name_ or ""], fields)
     if (layout := records.layout_of(cls)) is not None:
         return layout.describe(value)
