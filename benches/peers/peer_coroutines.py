@@ -59,7 +59,9 @@ class Saq:
 
     async def work(self, concurrency: int) -> None:
         """Run tasks for ever."""
-        await saq.Worker(self._queue, [("wait", wait)], concurrency=concurrency).start()
+        await saq.Worker(
+            self._queue, [("wait", wait)], concurrency=concurrency, timers={"sweep": 3600}
+        ).start()
 
     async def submit(self, number: int) -> Any:
         """Return the handle of a new task."""
@@ -90,7 +92,9 @@ async def measure(peer: Any, count: int) -> float:
     """Return tasks a second, after a first few."""
     for numbers in (list(range(200)), list(range(count))):
         began = time.perf_counter()
-        assert await for_all(peer.result, await for_all(peer.submit, numbers)) == numbers
+        results = await for_all(peer.result, await for_all(peer.submit, numbers))
+    # The sweep of a starting SAQ worker can abort some of the first.
+    assert results == numbers
     return count / (time.perf_counter() - began)
 
 
