@@ -227,6 +227,26 @@ async def open_batcher(path, gate):
     await opened(gate)
 
 
+@hs.task(concurrency=10, timeout=0.5, retries=30)
+async def connect_hastily(path):
+    await slow_lock(path)
+
+
+BACKGROUND = set()
+
+
+@hs.task(concurrency=10, retries=1)
+async def audit_and_fail(path):
+    task = asyncio.create_task(write_later(path))
+    BACKGROUND.add(task)
+    raise ValueError
+
+
+async def write_later(path):
+    await asyncio.sleep(0.1)
+    note(path, "audit")
+
+
 class ReplyError(Exception):
     def __str__(self):
         return f"{self.parcel.grams} g"

@@ -129,18 +129,22 @@ class Values:
     async def _get_async(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> Any:
         while True:
             made = self._made.get(key)
-            keeper = known = None if made is None else made.keeper
+            keeper = None if made is None else made.keeper
             if (
                 made is None
                 or keeper is None
                 or keeper.is_over
                 or (keeper.ready.done() and not made.reads.is_current(fn))
             ):
-                keeper = self._make_async(key, fn, args, kwargs)
-            if await keeper.wait(has_started_it=keeper is not known):
+                keeper = self._make_async(
+                    key, fn, args, kwargs, keeper.next_patience_s if keeper else 0
+                )
+            if await keeper.wait():
                 return keeper.ready.result()
 
-    def _make_async(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> Keeper:
+    def _make_async(
+        self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any, patience_s: float
+    ) -> Keeper:
         from .leftovers.keeper import Keeper
 
         def on_ready() -> None:
@@ -153,7 +157,7 @@ class Values:
         for other, old in list(self._made.items()):
             if old.keeper is not None and old.keeper.loop.is_closed():
                 self._made.pop(other, None)
-        keeper = Keeper(functools.partial(fn, *args, **kwargs), on_ready)
+        keeper = Keeper(functools.partial(fn, *args, **kwargs), on_ready, patience_s)
         made = self._made[key] = _Made(None, None, reads, (args, kwargs), keeper)
         return keeper
 

@@ -75,6 +75,15 @@ def test_tasks_of_a_pool_are_no_children_of_the_call_that_opened_it(service, led
     assert service.future(task_id).result(60) is None
 
 
+def test_a_pool_opens_although_that_takes_longer_than_the_timeout(service, ledger):
+    assert app.connect_hastily.submit(ledger).exception(90) is None
+
+
+def test_a_coroutine_in_a_global_outlives_a_failed_attempt(service, ledger):
+    assert isinstance(app.audit_and_fail.submit(ledger).exception(60), ValueError)
+    eventually(lambda: words(ledger) == ["audit", "audit"])
+
+
 def test_another_task_cancels_its_coroutines_with_one_warning():
     with (
         hs.Cluster.local(1, slots=1),

@@ -295,3 +295,9 @@ def test_a_begun_workflow_waits_for_code_that_can_build_its_arguments(tmp_path):
 def test_combined_flags_keep_their_names_when_they_are_renumbered():
     new = enum.Flag("Access", "ADMIN READ WRITE")
     assert travel(Access.READ | Access.WRITE, new) == new.READ | new.WRITE
+
+
+def test_a_class_that_still_exists_was_not_renamed():
+    assert travel(make_dataclass("Spot", ["x"])(1), Point) == Point(1)
+    with pytest.raises(hs.NotSerializableError, match="is a Price, which does not fit"):
+        travel(make_dataclass("Price", ["x"])(1), Point)

@@ -20,7 +20,9 @@ from . import scope
 class Keeper:
     """One evaluation, in the running event loop."""
 
-    def __init__(self, call: Callable[[], Any], on_ready: Callable[[], None]) -> None:
+    def __init__(
+        self, call: Callable[[], Any], on_ready: Callable[[], None], patience_s: float
+    ) -> None:
         self.loop, self._thread = asyncio.get_running_loop(), threading.get_ident()
         self.ready: asyncio.Future[Any] = self.loop.create_future()
         self.is_over = False
@@ -31,17 +33,22 @@ class Keeper:
         context.run(scope.current.set, self._scope)
         self._task = context.run(asyncio.Task, self._keep(call, on_ready))
         scope.lasting.add(self._task)
+        self._began_at, self._patience_s = self.loop.time(), patience_s
+        self.next_patience_s = 0.0
+        """Twice its age when it was given up, so that a slow function completes in the end."""
         self._is_abandoned = False
         self._task.add_done_callback(lambda _: self.ready.cancel())
 
-    async def wait(self, *, has_started_it: bool) -> bool:
-        """Return False if the caller that started it was cancelled, so that another must try.
+    async def wait(self) -> bool:
+        """Return False if it was given up with a cancelled caller, so that another must try.
         Otherwise a connection that hangs once would hold up every later call."""
         try:
             if not self.ready.done():
                 await asyncio.wait([self.ready])
         except asyncio.CancelledError:
-            if has_started_it and not self.ready.done():
+            age = self.loop.time() - self._began_at
+            if age >= self._patience_s and not (self.is_over or self.ready.done()):
+                self.next_patience_s = 2 * age
                 self._is_abandoned = self.is_over = True
                 self._task.cancel()
             raise

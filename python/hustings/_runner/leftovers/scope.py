@@ -6,6 +6,7 @@ import functools
 import traceback
 import weakref
 from contextvars import ContextVar
+from types import FrameType
 from typing import Any
 
 from ..._base.imports import asyncio
@@ -57,7 +58,7 @@ class Scope:
                 for task in items if type(value) in (list, tuple, set, dict) else (value,):
                     if type(task) is not tracked_task():
                         break
-                    if task in self.tasks:
+                    if task in self.tasks and not _is_in_global(task, frame):
                         task.was_awaited = True  # type: ignore[attr-defined]
 
     def cancel_awaited(self) -> list[asyncio.Task[Any]]:
@@ -72,6 +73,17 @@ class Scope:
 current: ContextVar[Scope | None] = ContextVar("hustings_scope", default=None)
 lasting: weakref.WeakSet[asyncio.Task[Any]] = weakref.WeakSet()
 """The tasks that outlive the attempt in which they were created."""
+
+
+def _is_in_global(task: object, frame: FrameType) -> bool:
+    """That is how programs keep their background tasks."""
+    for value in map(frame.f_globals.get, frame.f_code.co_names):
+        if type(value) in (list, dict):
+            if any(x is task for x in (value.values() if isinstance(value, dict) else value or ())):
+                return True
+        elif value is task or (type(value) is set and task in value):
+            return True
+    return False
 
 
 def for_initializer() -> Scope:

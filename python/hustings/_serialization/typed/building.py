@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import functools
+import sys
 from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, get_args, get_origin
@@ -180,7 +181,9 @@ def _record(sent: Sent, hint: Any, path: str) -> Any:
                 f"{path}.{name}",
             )
         fields[name] = value
-    if sent.is_own and own != sent.name:  # a subclass would silently become its base class
+    # Another name is taken for a renaming only if that class does not exist here.
+    module = getattr(sys.modules.get(layout.cls.__module__), "__dict__", {})
+    if own != sent.name and (sent.is_own or module.get(sent.name, layout.cls) is not layout.cls):
         raise _other_class(sent, [hint], path)
     made = layout.make(sent, fields, path)
     if sent.is_own and sent.unsent:
