@@ -51,17 +51,23 @@ class TaskIQ:
         return (await handle.wait_result(check_interval=0.05)).return_value
 
 
+class UnsweptQueue(RedisQueue):
+    """SAQ's sweep can take a job that a busy worker has just fetched for a lost one."""
+
+    async def sweep(self, *_: Any, **__: Any) -> list[str]:
+        """Find no job."""
+        return []
+
+
 class Saq:
     """The same for SAQ."""
 
     def __init__(self, url: str) -> None:
-        self._queue = RedisQueue(redis.from_url(url, max_connections=10_000))
+        self._queue = UnsweptQueue(redis.from_url(url, max_connections=10_000))
 
     async def work(self, concurrency: int) -> None:
         """Run tasks for ever."""
-        await saq.Worker(
-            self._queue, [("wait", wait)], concurrency=concurrency, timers={"sweep": 3600}
-        ).start()
+        await saq.Worker(self._queue, [("wait", wait)], concurrency=concurrency).start()
 
     async def submit(self, number: int) -> Any:
         """Return the handle of a new task."""
@@ -92,9 +98,7 @@ async def measure(peer: Any, count: int) -> float:
     """Return tasks a second, after a first few."""
     for numbers in (list(range(200)), list(range(count))):
         began = time.perf_counter()
-        results = await for_all(peer.result, await for_all(peer.submit, numbers))
-    # The sweep of a starting SAQ worker can abort some of the first.
-    assert results == numbers
+        assert await for_all(peer.result, await for_all(peer.submit, numbers)) == numbers
     return count / (time.perf_counter() - began)
 
 
