@@ -60,6 +60,9 @@ def test_a_caught_timeout_is_reported_and_not_cached(cluster, cached, run_in, si
         except OSError:
             return bytes(size)
 
+    # The first cached call of a process reads the project's code, which may outlast the timeout.
+    cluster.options(cache=True, run_in=run_in).submit(token).result(60)
+    cluster.clear_cache()
     future = cluster.options(cache=True, timeout=1.5, run_in=run_in).submit(read)
     with pytest.warns(hs.HustingsWarning, match="caught its timeout"):
         assert future.result(30) == bytes(size)

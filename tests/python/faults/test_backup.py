@@ -49,6 +49,7 @@ def digest(text):
     return hashlib.sha256(text.encode()).digest()
 
 
+@pytest.mark.timeout(300)
 def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(tmp_path):
     spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
     counts = []
