@@ -78,7 +78,7 @@ class CallsBar:
 
 
 class Bar(Protocol):
-    """What shows progress."""
+    """A display of progress."""
 
     total: int | None
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 open_clusters: weakref.WeakValueDictionary[str, Cluster] = weakref.WeakValueDictionary()
 """Every open cluster of this process by name, oldest first."""
 kept: set[Cluster] = set()
-"""Those that stay open without a reference; see ``cluster.connections`` for the others."""
+"""The clusters that stay open without a reference; see ``cluster.connections``."""
 dropped: dict[object, tuple[int, Callable[[], Cluster]]] = {}
 """For each set of addresses, the serial number of its last dropped connection, and how to open that
 again. It is the current cluster once all newer ones are closed."""

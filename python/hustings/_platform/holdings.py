@@ -1,4 +1,4 @@
-"""What this process holds: memory and devices. Runners ask often, so it imports little."""
+"""The memory and devices of this process. Runners ask often, so it imports little."""
 
 from __future__ import annotations
 

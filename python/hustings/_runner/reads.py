@@ -153,7 +153,7 @@ class _Read:
 
 
 class Reads:
-    """What a function is about to read."""
+    """The state that a function is about to read."""
 
     def __init__(self, fn: FunctionType) -> None:
         self._fn = fn

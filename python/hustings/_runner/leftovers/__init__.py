@@ -1,1 +1,1 @@
-"""What an attempt leaves in its process: coroutines, threads, context variables and garbage."""
+"""The coroutines, threads, context variables and garbage that an attempt leaves."""

@@ -16,7 +16,7 @@ _WAITERS = ("gather.", "_wait.", "as_completed.", "_AsCompletedIterator.")
 
 
 class Scope:
-    """What some code has started and is still running."""
+    """The running coroutines and threads of an attempt, a step or an initializer."""
 
     __slots__ = ("call", "is_lasting", "loop", "parent", "primitives", "tasks", "threads")
 

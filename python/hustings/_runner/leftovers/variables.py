@@ -9,7 +9,7 @@ from typing import Any
 from . import scope
 
 _left: dict[contextvars.ContextVar[Any], Any] = {}
-"""What was set by imports and initializers that ran inside of a task."""
+"""The variables set by imports and initializers that ran inside of a task."""
 _is_installed = False
 
 

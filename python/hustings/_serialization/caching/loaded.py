@@ -67,7 +67,7 @@ def other_modules(listed: bytes, reloaded: Mapping[str, str]) -> list[str]:
 
 
 def edited_modules(listed: bytes) -> list[str]:
-    """Return the loaded modules whose files are no longer as listed, for runners that start now."""
+    """Return the loaded modules whose files differ from the list, for runners that start now."""
     from ..shipping.project import own_source_of
 
     found = []

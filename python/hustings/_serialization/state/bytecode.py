@@ -41,9 +41,9 @@ class Accesses:
     assigned: set[str] = field(default_factory=set)
     """Globals that are bound by way of a ``global`` statement."""
     stored: set[str] = field(default_factory=set)
-    """Names of the attributes, keys and containers that are changed, whoever has them."""
+    """Names of the attributes, keys and containers that are changed, on any object."""
     attributes: set[str] = field(default_factory=set)
-    """Names of the attributes that are read or imported, whoever has them."""
+    """Names of the attributes that are read or imported, on any object."""
     texts: set[str] = field(default_factory=set)
     imports: set[str] = field(default_factory=set)
     """Imported modules; relative ones begin with dots."""
