@@ -14,7 +14,7 @@ CHECKED := python benches tests docs/site examples
 
 # A notebook may take minutes on a busy machine; warnings of the kernel's own packages are not ours.
 RUN_NOTEBOOKS := $(PYTEST) -o timeout=900 -o filterwarnings=default --numprocesses $(JOBS) \
-	--nbmake --nbmake-timeout=600 examples/notebooks
+	-p kernels --nbmake --nbmake-timeout=600 examples/notebooks
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
 # The Rust tests link the libraries that the extension was built from, so only the test programs are compiled for them.
