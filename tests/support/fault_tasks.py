@@ -42,6 +42,14 @@ def echo(text: str) -> str:
 
 
 @hs.task
+def ask_child_later(path: str) -> tuple[str, int]:
+    """Submits a child once the gate is open. Returns its result and the number of this attempt."""
+    Path(f"{path}.node").write_text(os.environ["HUSTINGS_NODE_NAME"])
+    wait_here(path)
+    return echo.submit("child").result(), hs.get_context().attempt
+
+
+@hs.task
 def answer(size: int) -> str:
     """That many characters."""
     return "x" * size

@@ -237,6 +237,11 @@ pub(crate) fn calling_worker() -> Option<Arc<Identity>> {
     }
 }
 
+/// True if that request comes from a task of this node. Unlike every certificate, its identity names no cluster.
+pub(crate) fn is_own_task() -> bool {
+    matches!(caller(), Caller::Known(them) if them.cluster.is_empty())
+}
+
 /// The refusal of a call that the caller's certificate does not allow.
 pub(crate) fn denied(problem: String) -> Status {
     tracing::warn!("refused a call: {problem}");

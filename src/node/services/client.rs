@@ -136,9 +136,10 @@ impl ClientService for Client {
         let (outbox, answers) = mpsc::channel(OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
         let requests = self.injector.heard(from, request.into_inner());
+        let is_own_task = access::is_own_task();
         spawn(async move {
             let _permit = permit;
-            streams.read_submissions(requests, outbox).await;
+            streams.read_submissions(requests, outbox, is_own_task).await;
         });
         Ok(self.answers(from, answers))
     }

@@ -4,7 +4,7 @@ use crate::driver::sessions::{OutcomesOutbox, SubmitOutbox};
 use crate::driver::{DriverHandle, Input, intake};
 use crate::membership::Lifecycle;
 use crate::net::delayed_stream::DelayedStream;
-use crate::net::wire;
+use crate::net::{access, wire};
 use crate::proto as pb;
 use futures::StreamExt;
 use hustings_core::config::Config;
@@ -56,9 +56,10 @@ impl ClientStreams {
         })
     }
 
-    /// Returns an error if this node takes no new work.
+    /// Returns an error if this node takes no new work. Its own tasks need their children to finish, and reach no other
+    /// node.
     pub(super) fn refuse_when_stopping(&self) -> Result<(), Status> {
-        match self.lifecycle.stopping.load(Ordering::Acquire) {
+        match self.lifecycle.stopping.load(Ordering::Acquire) && !access::is_own_task() {
             true => Err(Status::unavailable(self.stopping())),
             false => Ok(()),
         }
@@ -69,8 +70,13 @@ impl ClientStreams {
     }
 
     /// Converts valid tasks to an event for the leader, and rejects the others.
-    fn sort(&self, session: SessionId, request: pb::SubmitRequest) -> (Event, Vec<pb::Rejection>) {
-        if !self.lifecycle.refusing.load(Ordering::Acquire) {
+    fn sort(
+        &self,
+        session: SessionId,
+        request: pb::SubmitRequest,
+        is_own_task: bool,
+    ) -> (Event, Vec<pb::Rejection>) {
+        if is_own_task || !self.lifecycle.refusing.load(Ordering::Acquire) {
             return intake::check(&self.config.limits, self.allow_pickle, session, request);
         }
         let reject = |task: pb::TaskSpec| pb::Rejection {
@@ -89,6 +95,7 @@ impl ClientStreams {
         &self,
         mut requests: DelayedStream<Streaming<pb::SubmitRequest>>,
         outbox: SubmitOutbox,
+        is_own_task: bool,
     ) {
         let stream = self.driver.number_stream();
         let mut open: Option<SessionId> = None;
@@ -123,7 +130,7 @@ impl ClientStreams {
                 + 1;
             let room = kib.min(INTAKE_KIB as u32);
             let Ok(permit) = self.intake.clone().acquire_many_owned(room).await else { break };
-            let (event, rejected) = self.sort(session, request);
+            let (event, rejected) = self.sort(session, request, is_own_task);
             if !rejected.is_empty() {
                 let refused = pb::SubmitResponse { rejected, ..Default::default() };
                 if outbox.send(Ok(refused)).await.is_err() {

@@ -66,6 +66,26 @@ def test_a_stopping_node_finishes_what_runs_and_hands_back_what_waits(
         assert client.metrics()["reassigned"] == client.metrics()["late_completions"] == 0
 
 
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_task_on_a_stopping_node_gets_its_child(tmp_path, gate, leads):
+    with (
+        voters(tmp_path, slots=1, grace_s=100.0) as group,
+        hs.Cluster.connect(*group.places, timeout=60) as client,
+    ):
+        eventually(lambda: whole(client), 60)
+        future = client.submit("fault_tasks.ask_child_later", gate.path)
+        mark = Path(f"{gate.path}.node")
+        eventually(lambda: mark.exists() and mark.read_text(), 60)
+        node = group[mark.read_text()]
+        if (client.wait_leader().name == node.name) != leads:
+            client.handover(next(x.name for x in group if (x is node) == leads))
+        node.terminate()
+        eventually(lambda: any(member.draining for member in client.members()), 60)
+        gate.open()
+        assert future.result(60) == ("child", 1)
+        assert node.wait() == 0
+
+
 @pytest.mark.parametrize("how", ["the grace ends", "a second signal"])
 def test_what_is_cut_off_runs_elsewhere_and_the_code_says_so(
     tmp_path: Path, gate: Any, how: str
