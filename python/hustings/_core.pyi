@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping, S
 from concurrent.futures import Future as StdFuture
 from mmap import mmap
 from types import GenericAlias
-from typing import Any, Generic, NoReturn, TypeVar, final
+from typing import Any, Generic, TypeVar, final
 
 from typing_extensions import Self, disjoint_base
 
@@ -962,11 +962,9 @@ class Future(Generic[_R]):
     def result_async(self, timeout: Duration | None = None) -> Coroutine[Any, Any, _R]:
         """``result`` for a coroutine. Unlike with ``await future``, a wait that is cancelled or
         times out leaves the task alone, and the result is decoded in a thread."""
-    def state_async(self, *args: NoReturn, **kwargs: NoReturn) -> Coroutine[Any, Any, str]:
+    def state_async(self) -> Coroutine[Any, Any, str]:
         """``state``, without blocking the event loop."""
-    def progress_async(
-        self, *args: NoReturn, **kwargs: NoReturn
-    ) -> Coroutine[Any, Any, Progress | None]:
+    def progress_async(self) -> Coroutine[Any, Any, Progress | None]:
         """``progress``, without blocking the event loop."""
     def cancel_async(self, kill: bool = False) -> Coroutine[Any, Any, bool]:
         """``cancel``, without blocking the event loop."""

@@ -633,22 +633,12 @@ impl Future {
         Self::in_python(slf, "result")?.call(args, kwargs)
     }
 
-    #[pyo3(signature = (*args, **kwargs))]
-    fn state_async<'py>(
-        slf: &Bound<'py, Self>,
-        args: &Bound<'py, PyTuple>,
-        kwargs: Option<&Bound<'py, PyDict>>,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        Self::in_python(slf, "state")?.call(args, kwargs)
+    fn state_async<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "state")?.call0()
     }
 
-    #[pyo3(signature = (*args, **kwargs))]
-    fn progress_async<'py>(
-        slf: &Bound<'py, Self>,
-        args: &Bound<'py, PyTuple>,
-        kwargs: Option<&Bound<'py, PyDict>>,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        Self::in_python(slf, "progress")?.call(args, kwargs)
+    fn progress_async<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "progress")?.call0()
     }
 
     #[pyo3(signature = (*args, **kwargs))]
