@@ -122,6 +122,8 @@ async def export(path, how):
     if how == "thread":
         threading.Thread(target=write_rows, args=(path, attempt), daemon=True).start()
         await fail_soon()
+    if how == "shielded":
+        await asyncio.shield(write_rows_async(path, attempt))
     if how == "created":
         tasks = [asyncio.create_task(write_rows_async(path, attempt)) for _ in range(2)]
         for task in tasks:

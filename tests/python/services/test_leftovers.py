@@ -15,8 +15,11 @@ BOTH = pytest.mark.parametrize("concurrency", [None, 10])
 @BOTH
 @pytest.mark.parametrize(
     ("task", "how"),
-    [(app.export, how) for how in ("to_thread", "thread", "program", "gather", "created")]
-    + [(app.export_in_step, how) for how in ("to_thread", "gather", "created")],
+    [
+        (app.export, how)
+        for how in ("to_thread", "thread", "program", "gather", "created", "shielded")
+    ]
+    + [(app.export_in_step, how) for how in ("to_thread", "gather", "created", "shielded")],
 )
 def test_nothing_writes_beside_a_retry(service, ledger, task, how, concurrency):
     task.options(concurrency=concurrency).submit(ledger, how).result(90)

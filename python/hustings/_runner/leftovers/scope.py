@@ -31,7 +31,7 @@ class Scope:
         """The event loop of an attempt's coroutine."""
         self.tasks: set[asyncio.Task[Any]] = set()
         self.threads: set[Any] = set()
-        """Threads, and futures of calls in thread pools."""
+        """Work that cannot be cancelled: threads, calls in thread pools, shielded tasks."""
         self.primitives: weakref.WeakValueDictionary[int, object] | None = None
         """The locks, events and queues that it has created, by their ids."""
 
@@ -41,6 +41,14 @@ class Scope:
         task.add_done_callback(self.tasks.discard)
         if self.is_lasting:
             lasting.add(task)
+
+    def note_shielded(self, task: Any) -> None:
+        """Wait for one of its tasks as for a thread."""
+        for scope in (self, self.parent) if task in self.tasks else ():
+            if scope is not None and scope.is_lasting:
+                scope.threads.add(task)
+                task.add_done_callback(scope.threads.discard)
+                task.shielded_in += (scope.threads,)
 
     def awaited_tasks(self) -> list[asyncio.Task[Any]]:
         """Return the tasks that it has waited for, which therefore are no background."""
@@ -119,16 +127,23 @@ def tracked_task() -> type[asyncio.Task[Any]]:
     """Return the class of tasks that note whether they are waited for."""
 
     class Task(asyncio.Task[Any]):
+        shielded_in: tuple[set[Any], ...] = ()
+
         def add_done_callback(  # type: ignore[override,unused-ignore]
             self, fn: Any, /, **options: Any
         ) -> None:
-            if getattr(fn, "__qualname__", "").startswith(_WAITERS):
+            waiter, scope = getattr(fn, "__qualname__", ""), current.get()
+            if waiter.startswith(_WAITERS):
                 self.was_awaited = True
-            call = getattr(current.get(), "call", None)
+            elif waiter.startswith("shield.") and scope and not hasattr(self, "is_shared"):
+                scope.note_shielded(self)
+            call = getattr(scope, "call", None)
             if call is not None:
                 self.first_call: int = getattr(self, "first_call", call.seq)
                 if self.first_call != call.seq:
                     self.is_shared = True  # another call needs it too
+                    for waited_for in self.shielded_in:
+                        waited_for.discard(self)
             super().add_done_callback(fn, **options)
 
     return Task

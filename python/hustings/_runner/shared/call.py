@@ -198,7 +198,8 @@ class Call:
 
     def give_up(self) -> None:
         """Answer although it goes on, since the runner is about to end."""
-        what = "its threads" if self._scope.threads else "its coroutines"
+        has_threads = not all(map(asyncio.isfuture, list(self._scope.threads)))
+        what = "its threads" if has_threads else "its coroutines"
         self._context.run(
             logging.getLogger("hustings").warning,
             "the call is over, but %s go on; its runner is replaced",
