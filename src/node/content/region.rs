@@ -176,8 +176,8 @@ impl Region {
         if let Some(found) = Region::find_open(blob.id) {
             return Ok(found);
         }
-        let mut draft = Draft::begin(blob)?;
-        pieces.into_iter().try_for_each(|piece| draft.write(piece))?;
+        let draft = Draft::begin(blob)?;
+        draft.file.fill(&Vec::from_iter(pieces))?;
         draft.file.seal()?;
         Region::map(blob, Arc::new(draft.file))
     }

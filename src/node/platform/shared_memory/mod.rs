@@ -1,5 +1,7 @@
 //! Files that the processes of one user on one machine share, in order to map them. Windows has none.
 
+#[cfg(target_os = "linux")]
+mod huge_pages;
 #[cfg(unix)]
 mod named;
 #[cfg(target_os = "linux")]
@@ -8,7 +10,7 @@ mod unnamed;
 use super::System;
 use super::system::lacks;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 
 /// A file that is written once and then sealed. Other processes can open it as long as this value exists.
 #[derive(Debug)]
@@ -47,6 +49,15 @@ impl SharedFile {
 
     pub(crate) fn file(&self) -> &File {
         &self.file
+    }
+
+    /// Writes the whole content. That may wait until the kernel has compacted its memory.
+    pub(crate) fn fill(&self, pieces: &[&[u8]]) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if self.name.is_none() {
+            return huge_pages::fill(&self.file, pieces);
+        }
+        pieces.iter().try_for_each(|piece| self.file().write_all(piece))
     }
 
     /// Forbids further changes.
