@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// Time between checks for results that are delivered.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// So many delivered bytes cause a check at once, so that the next results can reuse the memory of dropped ones.
+const CHECK_AFTER_BYTES: u64 = 8 << 20;
 /// Time between sweeps, and between checks for a deadlock.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// A result whose download no client will confirm is protected from eviction for this long. Its client may be
@@ -33,8 +35,10 @@ const DELIVERED_PER_COMMAND: usize = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct ValueTracker {
     uploads: Uploads,
-    /// Connected clients that confirm their downloads, with the results that they have not confirmed yet.
-    downloads: BTreeMap<SessionId, BTreeSet<TaskId>>,
+    /// Connected clients that confirm their downloads, with the sizes of the results that they have not confirmed yet.
+    downloads: BTreeMap<SessionId, BTreeMap<TaskId, u64>>,
+    /// Bytes that they have confirmed since the last check.
+    delivered_bytes: u64,
     /// Undelivered results, with the time from which they count as delivered unless a client downloads them.
     releases: BTreeMap<TaskId, MonotonicTime>,
     /// Functions whose tasks are not started, because too many of their results wait for room.
@@ -50,10 +54,11 @@ pub(super) struct ValueTracker {
 impl ValueTracker {
     /// An outcome was sent to a client.
     pub(super) fn on_delivery(&mut self, session: SessionId, finished: &Finished) {
-        if matches!(&finished.outcome, Outcome::Value(value) if value.blob.is_some())
+        if let Outcome::Value(value) = &finished.outcome
+            && let Some(blob) = value.blob
             && let Some(tasks) = self.downloads.get_mut(&session)
         {
-            tasks.insert(finished.task);
+            tasks.insert(finished.task, blob.size);
         }
     }
 
@@ -65,14 +70,18 @@ impl ValueTracker {
         tasks: &[TaskId],
     ) {
         let open = self.downloads.entry(session).or_default();
-        for task in tasks.iter().filter(|task| open.remove(task)) {
-            self.releases.insert(*task, now);
+        for (task, size) in tasks.iter().filter_map(|task| open.remove_entry(task)) {
+            self.releases.insert(task, now);
+            self.delivered_bytes += size;
+        }
+        if self.delivered_bytes >= CHECK_AFTER_BYTES {
+            self.next_check = now;
         }
     }
 
     pub(super) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
         let open = self.downloads.remove(&session).unwrap_or_default();
-        self.releases.extend(open.into_iter().map(|task| (task, now.after(UNCONFIRMED))));
+        self.releases.extend(open.into_keys().map(|task| (task, now.after(UNCONFIRMED))));
     }
 
     /// True if the task must stay queued until waiting results have found room. A task with large inputs may start,
@@ -85,7 +94,8 @@ impl ValueTracker {
     fn take_delivered(&mut self, now: MonotonicTime, state: &ClusterState) -> Vec<TaskId> {
         let undelivered = state.retention().undelivered();
         self.releases.retain(|task, _| undelivered.contains(task));
-        let downloading: BTreeSet<&TaskId> = self.downloads.values().flatten().collect();
+        let downloading: BTreeSet<&TaskId> =
+            self.downloads.values().flat_map(BTreeMap::keys).collect();
         let is_due = |task: &&TaskId| {
             let at = self.releases.entry(**task).or_insert(now.after(UNCONFIRMED));
             let is_due = *at <= now && !downloading.contains(task);
@@ -165,7 +175,7 @@ impl ValueTracker {
         if now < self.next_check {
             return;
         }
-        self.next_check = now.after(CHECK_EVERY);
+        (self.next_check, self.delivered_bytes) = (now.after(CHECK_EVERY), 0);
         self.throttle(state, workers, limit, pending);
         if !state.lists_uploads() {
             return;
@@ -300,4 +310,21 @@ pub(super) fn local_bytes<'a>(
     let all = spec.blobs().map(|blob| blob.size).sum();
     bytes.extend(voters.ids().iter().filter_map(host_of).map(|host| (host, all)));
     move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_downloads_are_released_without_waiting_for_the_next_check() {
+        let (now, session) = (MonotonicTime::default(), SessionId(1));
+        let sizes = [(TaskId(1), CHECK_AFTER_BYTES - 1), (TaskId(2), 1)];
+        let (downloads, next_check) = ([(session, sizes.into())].into(), now.after(CHECK_EVERY));
+        let mut tracker = ValueTracker { downloads, next_check, ..ValueTracker::default() };
+        tracker.on_downloaded(now, session, &[TaskId(1), TaskId(1), TaskId(3)]);
+        assert_eq!(tracker.next_check, next_check);
+        tracker.on_downloaded(now, session, &[TaskId(2)]);
+        assert_eq!(tracker.next_check, now);
+    }
 }
