@@ -118,7 +118,7 @@ impl Command {
         let id = |task: &TaskId| id_bytes(task.to_bytes());
         let command = match self {
             Command::Submit { spec, to } => C::Submit(pb::Submit {
-                task: Some(spec.to_proto()),
+                task: Some(Box::new(spec.to_proto())),
                 to_node: to.map_or(0, |node| node.0),
             }),
             Command::Assign { task, to, cause, replaces } => C::Assign(pb::Assign {
@@ -220,7 +220,7 @@ impl Command {
         Ok(match command.command {
             Some(C::Submit(submit)) => {
                 let Some(task) = submit.task else { return unknown("submit.task") };
-                let mut spec = TaskSpec::from_proto(task).map_err(|(_, text)| text)?;
+                let mut spec = TaskSpec::from_proto(*task).map_err(|(_, text)| text)?;
                 keep_arguments(&mut spec, keep);
                 let to = (submit.to_node != 0).then_some(NodeId(submit.to_node));
                 Command::Submit { spec: Arc::new(spec), to }

@@ -89,9 +89,10 @@ impl From<old::Command> for pb::Command {
         use old::Command as O;
         use pb::command::Command as C;
         let command = match command {
-            O::Submit { spec, to } => {
-                C::Submit(pb::Submit { task: Some(spec.into()), to_node: to.unwrap_or_default() })
-            }
+            O::Submit { spec, to } => C::Submit(pb::Submit {
+                task: Some(Box::new(spec.into())),
+                to_node: to.unwrap_or_default(),
+            }),
             O::Assign { task, to, cause, replaces } => {
                 let cause = match cause {
                     old::AssignCause::Placed => pb::AssignCause::Placed,
