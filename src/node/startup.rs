@@ -347,6 +347,7 @@ fn services(
             leader: leader.clone(),
             dialler: dialler.clone(),
             injector: injector.clone(),
+            kept: Default::default(),
         },
         status: status.clone(),
         faults: status.faults.clone(),

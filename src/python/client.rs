@@ -228,7 +228,8 @@ impl Client {
         let is_large = |body: &Bound<'_, PyBytes>| body.as_bytes().len() > INLINE_FUNCTION;
         let hash = match pickled {
             Some(body) if reference.is_none() && is_large(&body) && self.home.inline.is_none() => {
-                let (name, body) = (name.to_owned(), prepare_blob(py, &self.home, body.extract()?));
+                let (name, body) =
+                    (name.to_owned(), prepare_blob(py, &self.home, body.extract()?, false));
                 self.ask(py, |home| async move { home.client.store_function(&name, body).await })?
             }
             pickled => {
@@ -853,8 +854,11 @@ impl Call {
             task.payload = Bytes::copy_from_slice(payload.as_bytes());
             return Ok(());
         }
+        // The cluster compares the arguments of schedules, and of calls with an id or a key.
+        let is_compared = !task.checksummed_result || self.id.is_some() || !task.key.is_empty();
+        let is_single = !is_compared && task.codec == Codec::Pickle.to_proto();
         // Not copied: the Python object stays alive as long as it is needed.
-        let upload = prepare_blob(py, &self.home, payload.extract()?);
+        let upload = prepare_blob(py, &self.home, payload.extract()?, is_single);
         task.blob = Some(upload.blob.to_proto().into());
         attachments.values.push(upload);
         Ok(())
@@ -976,8 +980,8 @@ impl Call {
     }
 }
 
-pub(super) fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes) -> Upload {
-    py.detach(|| home.client.prepare_blob(content))
+pub(super) fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes, is_single: bool) -> Upload {
+    py.detach(|| home.client.prepare_blob(content, is_single))
 }
 
 /// Uploads a value for the next request; see [`client::Client::put_blob`].

@@ -4,7 +4,7 @@ use super::arguments::parse_codec;
 use super::client::{Home, prepare_blob, put_blob};
 use super::errors;
 use super::runner::codec_name;
-use super::runtime::process;
+use super::runtime::{SLICE, process};
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, TaskId};
@@ -174,10 +174,7 @@ pub(super) fn send(
             Some(inline) => {
                 inline.journal(request.clone()).map_err(|error| errors::raise(py, error))?
             }
-            None => {
-                let (home, request) = (home.clone(), request.clone());
-                process(py)?.block_on(py, async move { home.client.journal(request).await })?
-            }
+            None => ask_node(py, home, &request)?,
         };
         if answer.missing_blob {
             continue;
@@ -196,6 +193,26 @@ pub(super) fn send(
         };
         (request.from, request.after_key) = (last.entry.number + 1, last.entry.key.clone());
     }
+}
+
+fn ask_node(
+    py: Python<'_>,
+    home: &Arc<Home>,
+    request: &StepsRequest,
+) -> PyResult<pb::StepsResponse> {
+    home.client.check(py, "client")?;
+    let first = || home.client.call_journal(request, SLICE).map(|mut call| (call.wait(), call));
+    if let Ok((mut waited, mut call)) = py.detach(first) {
+        while let Ok(answer) = waited {
+            if let Some(answer) = answer {
+                return Ok(answer);
+            }
+            py.check_signals()?;
+            waited = py.detach(|| call.wait());
+        }
+    }
+    let (home, request) = (home.clone(), request.clone());
+    process(py)?.block_on(py, async move { home.client.journal(request).await })
 }
 
 /// Sends a signal. Returns false if its task has ended.
@@ -252,7 +269,7 @@ fn payload(
     let codec = parse_codec(py, &codec)?.to_proto();
     let mut value = pb::Payload { codec, ..Default::default() };
     let is_large = body.as_bytes().len() > home.client.payload_limit();
-    let upload = if is_large { Some(prepare_blob(py, home, body.extract()?)) } else { None };
+    let upload = if is_large { Some(prepare_blob(py, home, body.extract()?, false)) } else { None };
     match &upload {
         Some(upload) => value.blob = Some(upload.blob.to_proto()),
         None => value.body = Bytes::copy_from_slice(body.as_bytes()),

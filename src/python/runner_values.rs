@@ -86,8 +86,7 @@ pub(super) fn deliver(
     is_checksummed: bool,
 ) -> PyResult<()> {
     let (blob, region) = py.detach(|| {
-        let nonce = is_checksummed.then(|| uuid::Uuid::now_v7().as_u64_pair().1.to_be_bytes());
-        let mut naming = nonce.map_or_else(Naming::by_hash, Naming::by_checksum);
+        let mut naming = if is_checksummed { Naming::unique() } else { Naming::by_hash() };
         pieces.iter().for_each(|piece| naming.add(memory(piece)));
         let blob = naming.name();
         (blob, Region::make(blob, pieces.iter().map(memory)).ok())

@@ -2,10 +2,11 @@
 
 use super::{Client, Shared};
 use crate::clock::Clock;
-use crate::content::naming::name;
+use crate::content::naming::{Naming, name};
 use crate::content::region::{LEAST, Region};
 use crate::net::blob_calls::BlobPeer;
 use crate::net::value_transport::{Put, TransferError};
+use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::client::{DownloadId, Event, stopped};
 use hustings_core::error::{Error, Result};
@@ -40,7 +41,10 @@ impl Upload {
     /// Hashes `content`, and copies it to shared memory if `is_shared`. That blocks, so it is not for the threads that
     /// carry a client's other tasks.
     pub fn new(content: Bytes, is_shared: bool) -> Self {
-        let blob = name(&content);
+        Upload::named(name(&content), content, is_shared)
+    }
+
+    fn named(blob: BlobRef, content: Bytes, is_shared: bool) -> Self {
         let region = is_shared.then(|| Region::make(blob, [&*content]).ok()).flatten();
         Upload { blob, content: region.map_or(content, |region| region.content()) }
     }
@@ -53,8 +57,18 @@ impl Client {
     }
 
     /// Prepares an upload; see [`Upload::new`].
-    pub fn prepare_blob(&self, content: Bytes) -> Upload {
+    ///
+    /// `is_single`: nothing compares its id, so it needs a hash only if an equal value came before.
+    pub fn prepare_blob(&self, content: Bytes, is_single: bool) -> Upload {
         let is_shared = content.len() > LEAST && self.shared.peers.are_near();
+        if is_single && is_shared && self.lists_uploads() {
+            let mut naming = Naming::unique();
+            naming.add(&content);
+            let blob = naming.name();
+            if lock(&self.shared.recent_values).insert(blob.id) {
+                return Upload::named(blob, content, true);
+            }
+        }
         Upload::new(content, is_shared)
     }
 

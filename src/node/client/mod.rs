@@ -14,6 +14,7 @@ mod found;
 mod handle;
 mod identity;
 mod journal;
+mod journal_socket;
 pub mod json;
 mod large_functions;
 mod loopback;
@@ -30,6 +31,7 @@ pub use blobs::Upload;
 pub use completion::CompletionQueue;
 pub use handle::{Handle, Phase};
 pub use hustings_core::client::{MAX_BODY, MAX_KEY, MAX_QUEUED_BYTES, Settled, Submitted};
+pub use journal_socket::JournalCall;
 pub use large_functions::INLINE_FUNCTION;
 pub use parts::SharedPart;
 pub use reader::{Item, Reader};
@@ -50,8 +52,10 @@ pub use crate::proto::change_schedule_request::Change as ScheduleChange;
 pub use crate::proto::{Refusal, Schedule, TaskSpec};
 
 use crate::clock::Clock;
+use crate::content::naming::RecentValues;
 use crate::net::address;
 use crate::net::dialling::Dialler;
+use crate::platform::sockets::BlockingStream;
 use crate::platform::watch::{Sender, channel};
 use crate::platform::{lock, spawn};
 use crate::proto::{Record, StatusResponse};
@@ -135,6 +139,9 @@ struct Shared {
     read: Mutex<Vec<TaskId>>,
     /// See [`dropped`]. A handle may be dropped while `state` is locked.
     dropped: Mutex<Vec<TaskId>>,
+    recent_values: Mutex<RecentValues>,
+    /// Idle connections; see [`journal_socket`].
+    journal_sockets: Mutex<Vec<BlockingStream>>,
     on_warning: OnceLock<Box<dyn Fn(String) + Send + Sync>>,
     deadline_moved: Notify,
     /// Closed together with the client, which wakes all waiting tasks.
@@ -171,6 +178,8 @@ impl Shared {
             ids_ready: Notify::new(),
             read: Mutex::default(),
             dropped: Mutex::default(),
+            recent_values: Mutex::default(),
+            journal_sockets: Mutex::default(),
             on_warning: OnceLock::new(),
             deadline_moved: Notify::new(),
             closing: Semaphore::new(0),

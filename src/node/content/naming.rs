@@ -2,15 +2,19 @@
 //!
 //! Arguments are named by their hash, so that equal ones are stored once. A result is stored once anyway. Its id is
 //! unique through a random part, so a checksum is enough to detect damage, and that is several times faster.
+//! Pickled calls rarely repeat, so the first one with some content is named like a result.
 
 use hustings_core::ids::{BlobId, BlobRef};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use xxhash_rust::xxh3::{Xxh3, Xxh3Default};
 
 /// The start of an id with a checksum.
 const CHECKSUMMED: &[u8; 8] = b"hs-xxh3:";
 /// Bytes that are hashed without a pause.
 const STEP: usize = 256 << 10;
+/// Maximum number of [`RecentValues`].
+const MAX_RECENT: usize = 16_384;
 
 /// The id and size of a content that comes piece by piece.
 pub struct Naming {
@@ -30,6 +34,11 @@ impl Naming {
 
     pub fn by_checksum(nonce: [u8; 8]) -> Self {
         Naming { state: State::Checksum { nonce, checksum: Box::default() }, size: 0 }
+    }
+
+    /// A naming by checksum, with a random part.
+    pub fn unique() -> Self {
+        Naming::by_checksum(uuid::Uuid::now_v7().as_u64_pair().1.to_be_bytes())
     }
 
     /// A naming that results in `id` if it gets the right content.
@@ -63,6 +72,20 @@ impl Naming {
             }
         };
         BlobRef { id: BlobId(id), size: self.size }
+    }
+}
+
+/// The checksums of values that a client has named lately.
+#[derive(Default)]
+pub(crate) struct RecentValues(BTreeSet<[u8; 16]>);
+
+impl RecentValues {
+    /// Returns false if an earlier id had the same checksum.
+    pub(crate) fn insert(&mut self, id: BlobId) -> bool {
+        if self.0.len() >= MAX_RECENT {
+            self.0.clear();
+        }
+        id.0.last_chunk().is_some_and(|checksum| self.0.insert(*checksum))
     }
 }
 

@@ -506,7 +506,7 @@ impl ClientService for Client {
         &self,
         request: Request<pb::StepsRequest>,
     ) -> Result<Response<pb::StepsResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+        if let Route::Leader(way) = self.forwarder.route_frequent(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.steps(request).await };
             return self.forwarder.ask(way, request.into_inner(), call).await;
         }

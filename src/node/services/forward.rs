@@ -4,9 +4,10 @@ use super::client_streams::StreamPermit;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle};
 use crate::net::access::FORWARDED;
-use crate::net::dialling::Dialler;
+use crate::net::dialling::{Dialler, tune};
 use crate::net::fault_injector::FaultInjector;
-use crate::net::succession;
+use crate::net::succession::{self, LeaderHint};
+use crate::platform::lock;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::raft::Replica;
@@ -15,7 +16,7 @@ use hustings_core::feature::FIRST_LEVEL;
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -33,6 +34,8 @@ const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
 const LAST_ANSWER: Duration = Duration::from_secs(1);
 /// Connection timeout for a nearby leader.
 const CONNECT: Duration = Duration::from_millis(500);
+/// HTTP/2 window of one call on the shared connection, in bytes.
+const WINDOW: u32 = 2 << 20;
 
 /// The node that serves a call.
 pub(crate) enum Route {
@@ -42,6 +45,7 @@ pub(crate) enum Route {
 }
 
 /// A connection to the leader.
+#[derive(Clone)]
 pub(crate) struct Way {
     node: NodeId,
     term: u64,
@@ -82,17 +86,41 @@ pub(crate) struct Forwarder {
     pub leader: Arc<LeaderTracker>,
     pub dialler: Dialler,
     pub(crate) injector: FaultInjector,
+    /// The connection that frequent calls share, with the leader's address.
+    pub(crate) kept: Mutex<Option<(String, Way)>>,
 }
 
 impl Forwarder {
     /// Decides which node serves a call. Waits for a leader if there is none.
     pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+        let Some(leader) = self.other_leader(metadata).await? else { return Ok(self.here().await) };
+        let channel = self.dialler.lazily(&self.endpoint(&leader)?);
+        Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
+    }
+
+    /// Like [`Forwarder::route`], for short and frequent calls. They share one connection to each leader.
+    pub(crate) async fn route_frequent(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+        let Some(leader) = self.other_leader(metadata).await? else { return Ok(self.here().await) };
+        let mut kept = lock(&self.kept);
+        if let Some((address, way)) = &*kept
+            && (address, way.node, way.term) == (&leader.address, leader.node, leader.term)
+        {
+            return Ok(Route::Leader(way.clone()));
+        }
+        let channel = self.dialler.between_nodes(&tune(self.endpoint(&leader)?, WINDOW));
+        let way = Way { node: leader.node, term: leader.term, channel };
+        *kept = Some((leader.address, way.clone()));
+        Ok(Route::Leader(way))
+    }
+
+    /// `None`: this node leads.
+    async fn other_leader(&self, metadata: &MetadataMap) -> Result<Option<LeaderHint>, Status> {
         self.injector.hear(origin(metadata)).await;
         if let Some(term) = succession::expected_in(metadata) {
             self.leader.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
         }
         if self.leader.leads() {
-            return Ok(self.here().await);
+            return Ok(None);
         }
         if metadata.contains_key(FORWARDED) {
             return Err(Status::unavailable(format!("{} does not lead (any more)", self.me.name)));
@@ -102,14 +130,13 @@ impl Forwarder {
                 format!("{} knows no leader; a majority of the voters may be down", self.me.name);
             return Err(Status::unavailable(text));
         };
-        if leader.node == self.me.id {
-            return Ok(self.here().await);
-        }
+        Ok((leader.node != self.me.id).then_some(leader))
+    }
+
+    fn endpoint(&self, leader: &LeaderHint) -> Result<Endpoint, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{}", leader.address))
             .map_err(|e| Status::internal(e.to_string()))?;
-        let within = CONNECT + self.dialler.way(&leader.address);
-        let channel = self.dialler.lazily(&endpoint.connect_timeout(within));
-        Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
+        Ok(endpoint.connect_timeout(CONNECT + self.dialler.way(&leader.address)))
     }
 
     /// Waits until a new cluster has its feature level, so that the first calls can use everything.

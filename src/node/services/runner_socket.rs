@@ -1,19 +1,23 @@
 //! Lets a node's own tasks use the cluster, over a local socket that only its runners can open. They need no address
 //! and no certificate. A task may do what a script with a client certificate may do.
 
+use super::client::Client;
 use super::server;
 use crate::net::acceptor::Acceptor;
 use crate::net::access::{Caller, Entrance};
-use crate::net::local_socket::{PAUSE, RESUME, WAITS, YES};
+use crate::net::local_socket::{JOURNAL, PAUSE, RESUME, WAITS, YES, with_length};
 use crate::net::socket::{Socket, Wire};
 use crate::platform::sockets::{LocalListener, LocalStream};
 use crate::platform::spawn;
+use crate::proto::StepsRequest;
+use crate::proto::client_service_server::ClientService;
 use crate::runner::Pool;
 use crate::tls::{Identity, Role};
 use hustings_core::error::{Error, Result};
+use prost::Message;
 use std::io;
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -44,6 +48,7 @@ impl RunnerSocket {
     pub(crate) fn serve(self, node: &str, services: server::Services, pool: Arc<Pool>) {
         let (sender, sockets) = mpsc::channel(WAITING);
         let sockets = ReceiverStream::new(sockets);
+        let client = services.client.clone();
         spawn(server::serve_all(services, sockets, Entrance::Common));
         let name = format!("tasks of {node}");
         let me = Arc::new(Identity {
@@ -52,13 +57,14 @@ impl RunnerSocket {
             name,
             terms: Default::default(),
         });
-        spawn(self.accept(me, pool, sender));
+        spawn(self.accept(me, pool, client, sender));
     }
 
     async fn accept(
         self,
         me: Arc<Identity>,
         pool: Arc<Pool>,
+        client: Arc<Client>,
         sender: mpsc::Sender<io::Result<Socket>>,
     ) {
         let places = Arc::new(Semaphore::new(Acceptor::NODE.connections));
@@ -69,6 +75,7 @@ impl RunnerSocket {
             };
             let Ok(place) = places.clone().try_acquire_owned() else { continue };
             let (me, pool, sender) = (me.clone(), pool.clone(), sender.clone());
+            let client = client.clone();
             spawn(async move {
                 let found = tokio::time::timeout(Acceptor::NODE.patience, caller.identify()).await;
                 let found = found.ok().flatten().filter(|(_, process)| runs_tasks(*process, &pool));
@@ -83,6 +90,7 @@ impl RunnerSocket {
                         // Ends with the runner.
                         let _ = hear_waits(stream, process, &pool).await;
                     }
+                    Ok(Ok(JOURNAL)) => drop(serve_journal(stream, &client).await),
                     Ok(Ok(first)) => {
                         let caller = Caller::Known(me);
                         let patience = Acceptor::NODE.patience;
@@ -99,6 +107,25 @@ impl RunnerSocket {
 /// True for a runner, and for this process because of its thread tasks.
 fn runs_tasks(process: u32, pool: &Pool) -> bool {
     process == std::process::id() || pool.processes().contains(&process)
+}
+
+async fn serve_journal(stream: LocalStream, client: &Client) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let length = stream.read_u32().await?;
+        if u64::from(length) > client.config.limits.message_bytes {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut body = vec![0; length as usize];
+        stream.read_exact(&mut body).await?;
+        let request = tonic::Request::new(StepsRequest::decode(&body[..])?);
+        let answer = tokio::select! { biased;
+            // The caller was interrupted. Its request must not wait for a leader and then overtake the next one.
+            _ = stream.read_u8() => return Ok(()),
+            answer = client.steps(request) => answer.map_err(io::Error::other)?,
+        };
+        stream.write_all(&with_length(answer.get_ref())).await?;
+    }
 }
 
 async fn hear_waits(mut stream: LocalStream, process: u32, pool: &Pool) -> io::Result<()> {
