@@ -35,6 +35,8 @@ from .. import _core
 from .._base import tracing
 from .._base.imports import asyncio
 from .._base.seeds import ignoring_seeds
+from .._platform.allocator import REUSED_BYTES as REUSED_BYTES
+from .._platform.allocator import reuse_large_blocks as _reuse_large_blocks
 from .._serialization import attempts, edits, future_arguments, names, typed
 from .._serialization.names import WORKFLOW_MARK, class_names, find, unwrap
 from .._serialization.portable import PortableFunction, load
@@ -61,9 +63,6 @@ SUSPENDED = -2
 """The same, for a task that waits for its journal."""
 _CHILDREN_TIMEOUT_S = 366 * 86_400.0
 """A cluster without a leader is no error of the task, so its children are waited for."""
-
-REUSED_BYTES = 8 << 20
-"""Freed blocks of up to this size are used again by later tasks."""
 
 Answer = tuple[bool, str, attempts.Body, str, str, str, tuple[str, ...], "int | None"]
 
@@ -273,13 +272,6 @@ def failure_of(attempt: dict[str, Any], codec: str, error: BaseException) -> Ans
     return describe_failure(error, codec, is_child=bool(attempt.get("depth")))
 
 
-@functools.cache
-def _reuse_large_blocks() -> None:
-    """glibc keeps twice as much free memory as the largest block that was freed; see mallopt(3).
-    Arguments and result together are more, so each task would pay for fresh pages."""
-    bytes(REUSED_BYTES)
-
-
 def as_workflow(fn: Any, attempt: dict[str, Any]) -> Any:
     """Return what calls a function under the rules of workflows."""
     if "is_workflow" not in attempt and type(getattr(fn, WORKFLOW_MARK)) is not str:
@@ -351,7 +343,7 @@ def answer_of(attempt: dict[str, Any], codec: str, value: Any, marks: int | None
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
     try:
-        if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+        if type(value) in (GeneratorType, AsyncGeneratorType):
             raise StreamUnreadError(
                 f"the function returned a generator, {value.__qualname__}, which is no result: "
                 "return a list, or make the function yield and submit it by stream()"

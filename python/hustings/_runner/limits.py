@@ -68,7 +68,7 @@ def pickle_allowed() -> bool:
 
 def require_pickle(what: str) -> None:
     """Raises ``CodecRefusedError`` where pickle is not allowed."""
-    if not pickle_allowed():
+    if not (here.seat or of_process()).allow_pickle:
         raise CodecRefusedError(
             f"{what}: pickle is refused on this node; start it with allow_pickle=True, or register "
             "an importable function (module:qualname) and pass plain JSON values"

@@ -74,9 +74,15 @@ def encode_result(codec: str, value: Any, limit: int, what: str) -> bytes:
 
 def pickle_result(value: Any, limit: int) -> Body:
     """Like ``encode_result``, but large buffers are not copied."""
-    buffers = mapped_pickle.LargeBuffers()
-    body = _pickle(value, buffers)
-    pieces = mapped_pickle.join(body, buffers) if buffers else None
+    kind, pieces = type(value), None
+    if kind is bytes and len(value) >= mapped_pickle.MIN_BUFFER_BYTES:
+        body, pieces = b"", mapped_pickle.of_bytes(value)
+    elif kind in _PLAIN:
+        body = pickle.dumps(value, 5)
+    else:
+        buffers = mapped_pickle.LargeBuffers()
+        body = _pickle(value, buffers)
+        pieces = mapped_pickle.join(body, buffers) if buffers else None
     size = sum(map(len, pieces)) if pieces else len(body)
     if size > limit:
         raise _too_large(f"{size} bytes", limit)

@@ -39,7 +39,7 @@ from ..errors import (
     TaskTimeoutError,
 )
 from . import exceptions, mapped_pickle, typed
-from .names import here
+from .names import SCALARS, here
 
 CODECS = ("safe", "json", "pickle")
 MAX_SAFE = (1 << 32) - 1
@@ -101,7 +101,7 @@ def encode_pickle(
     except Exception:
         pass
     else:
-        if is_plain_pickle(body):
+        if (not kwargs and SCALARS.issuperset(map(type, args))) or is_plain_pickle(body):
             return body, _NO_NAMES
     from .pickling import dumps
 

@@ -48,6 +48,12 @@ def join(body: bytes, buffers: list[memoryview]) -> list[bytes | memoryview]:
     return [*pieces, _BEFORE_BODY + len(body).to_bytes(_LENGTH, "little"), body, _TAIL]
 
 
+def of_bytes(value: bytes) -> list[bytes | memoryview]:
+    """Returns the pieces of a pickle of ``value``, which is one of them."""
+    head = pickle.PROTO + b"\x05" + pickle.BINBYTES8 + len(value).to_bytes(_LENGTH, "little")
+    return [head, value, pickle.STOP]
+
+
 def split(encoded: Any) -> tuple[Any, list[memoryview] | None]:
     """Returns a pickle and the buffers to load it with, which are parts of ``encoded``."""
     if type(encoded) is bytes:

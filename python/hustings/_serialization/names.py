@@ -33,6 +33,8 @@ class _Here(threading.local):
 
 here = _Here()
 
+SCALARS = frozenset({type(None), bool, int, float, str, bytes})
+"""Types whose values never change and refer to nothing."""
 WORKFLOW_MARK = "_hustings_workflow"
 """Attribute of a workflow's function, with its options as JSON, for calls by name."""
 

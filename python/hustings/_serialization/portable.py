@@ -425,9 +425,12 @@ class PortableFunction:
 
     def enter(self, shared: Shared = None) -> Callable[..., Any]:
         """Makes the script's main module that of this process. Returns the function to call."""
-        _reload(self)
+        if self.modules:
+            _reload(self)
+        main = here.main
         if self.script is not None:
-            main = _main_module_of(self.script)
+            if main is None or main._current is not self:
+                main = _main_module_of(self.script)
             if here.main is not main or sys.modules["__main__"] is not main.module:
                 here.main = main
                 sys.modules["__main__"] = sys.modules["__mp_main__"] = main.module
@@ -455,7 +458,9 @@ class PortableFunction:
         """Returns the function to call. The main module must be in place."""
         kind, what = self.target
         if kind == "name":
-            return unwrap(getattr(*_owner(main_module(), what)))
+            module = main_module()
+            found = getattr(*_owner(module, what)) if "." in what else getattr(module, what)
+            return found if type(found) is FunctionType else unwrap(found)
         if kind == "import":
             return unwrap(find(what))
         if kind == "pickled":
@@ -569,7 +574,7 @@ def entered(fn: Callable[..., Any], shared: Shared = None) -> Iterator[Callable[
 def load(body: bytes | mmap, buffers: Iterable[Any] | None = None) -> Any:
     """Unpickles a value for the script whose task runs in this thread. ``buffers``: those that
     travelled apart from it."""
-    if here.main is None or here.main.module is sys.modules["__main__"]:
+    if (main := here.main) is None or main.module is sys.modules["__main__"]:
         return pickle.loads(body, buffers=buffers)
     return _Unpickler(io.BytesIO(body), buffers=buffers).load()
 

@@ -19,6 +19,7 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from .. import _core
+from .._platform.allocator import reuse_large_blocks
 from ..errors import NotSerializableError
 from . import codec, parts
 from .names import here, is_task
@@ -280,6 +281,7 @@ class ArgumentPickler:
             whole = codec.encode_pickle(args, kwargs, carried, parts.set_aside, parts.forget)
             if len(whole[0]) < LARGE_BYTES:
                 return whole
+            reuse_large_blocks()
         try:
             found = self._pickle_apart(args, kwargs, bool(carried) and self._is_fixed) or whole
         except NotSerializableError:

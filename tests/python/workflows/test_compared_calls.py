@@ -130,3 +130,13 @@ def test_exceptions_of_libraries_keep_their_class_and_fields():
     assert stored(json.JSONDecodeError("bad", "{x", 1)).pos == 1
     assert stored(FileNotFoundError(2, "gone", "a.txt")).filename == "a.txt"
     assert stored(urllib.error.URLError(ConnectionRefusedError(111, "no"))).reason.errno == 111
+
+
+@pytest.mark.parametrize("parameters", ["", "a", "a, b=2", "a, /, b=[]", "a, *, b=2", "a=1, *b"])
+@pytest.mark.parametrize("count", range(4))
+def test_a_call_is_described_alike_with_and_without_inspect(parameters, count):
+    names = {}
+    exec(f"def f({parameters}): local = 1", names)
+    plain = calls.of_function("step", names["f"], (1, 2, 3)[:count], {})
+    names["f"].is_decorated = True
+    assert calls.of_function("step", names["f"], (1, 2, 3)[:count], {}) == plain

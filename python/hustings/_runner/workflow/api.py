@@ -75,8 +75,9 @@ class Workflow:
         if name is not None:
             describe = functools.partial(calls.of_values, "named_step", name)
         declared = policy_fields(fn._options) if is_task(fn) else {}
-        policy = self._policy._replace(**{**declared, **own})
+        policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
         step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
+        step.may_change_arguments = name is None and not calls.is_immutable(fn, args, kwargs)
         step.place.expected = typed.of_step(step.place.call.name, fn, args)
         if self.loop is None:
             return step.call()
@@ -297,6 +298,8 @@ class Workflow:
 
 
 def _is_async(fn: Any) -> bool:
+    if inspect.isfunction(fn) and not vars(fn):
+        return bool(fn.__code__.co_flags & inspect.CO_COROUTINE)
     while isinstance(fn := unwrap(fn), functools.partial):
         fn = fn.func
     is_marked = getattr(fn, "_is_coroutine", 0) is getattr(asyncio.coroutines, "_is_coroutine", 1)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ... import _core
 from ..._serialization.capture.digest import hash_of
-from ..._serialization.names import in_one_line, unwrap
+from ..._serialization.names import SCALARS, in_one_line, unwrap
 from ..._serialization.plain_errors import SECRET
 from ...errors import StepError, TaskTimeoutError
 from .arguments import Digester, fields_of, name_of, variables_of
@@ -26,6 +26,7 @@ MAX_NAME = 60
 _MAX_ARGUMENTS = 40
 """Further ones are compared together."""
 _DIGEST_BYTES = 12
+_VARIADIC = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
 GIVEN, AS_DEFAULT, OMITTED = range(3)
 
 
@@ -110,7 +111,14 @@ def of_function(
         held["self"] = _owner(inner)
     bound = [*_bind(fn, args, kwargs), *((f"**{k}", x, _NONE) for k, x in held.items())]
     module = "" if name else str(getattr(fn, "__module__", None) or "")
-    return _describe(kind, name or name_of(fn)[-MAX_NAME:], bound)._replace(module=module)
+    return _describe(kind, name or name_of(fn)[-MAX_NAME:], bound, module)
+
+
+def is_immutable(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+    """Return True if a step has nothing in its description that it could change."""
+    if type(fn) is not FunctionType or fn.__closure__ or fn.__kwdefaults__ or vars(fn):
+        return False
+    return SCALARS.issuperset(map(type, (*args, *kwargs.values(), *(fn.__defaults__ or ()))))
 
 
 def _owner(value: Any) -> Any:
@@ -131,6 +139,9 @@ _Bound = tuple[str, Any, Any]
 
 
 def _bind(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Iterator[_Bound]:
+    if not kwargs and (parameters := _positional_parameters(fn, len(args))) is not None:
+        yield from itertools.zip_longest(parameters[0], args, parameters[1], fillvalue=_NONE)
+        return
     try:
         signature = inspect.signature(fn)
         given = signature.bind(*args, **kwargs).arguments
@@ -145,14 +156,28 @@ def _bind(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Iterator
             yield name, given.get(name, _NONE), parameter.default
 
 
-def _describe(kind: str, name: str, bound: list[_Bound]) -> Call:
+def _positional_parameters(fn: Any, count: int) -> tuple[tuple[str, ...], tuple[Any, ...]] | None:
+    """Return the names and defaults of an undecorated function that has only positional parameters
+    and takes so many arguments. ``inspect`` would take a quarter of the time of a step."""
+    if type(fn) is not FunctionType or vars(fn):
+        return None
+    code, defaults = fn.__code__, fn.__defaults__ or ()
+    required = code.co_argcount - len(defaults)
+    has_more = code.co_kwonlyargcount or code.co_flags & _VARIADIC
+    if has_more or not 0 <= required <= count <= code.co_argcount:
+        return None
+    return code.co_varnames[: code.co_argcount], (_NONE,) * required + defaults
+
+
+def _describe(kind: str, name: str, bound: list[_Bound], module: str = "") -> Call:
     if len(bound) > _MAX_ARGUMENTS or any(len(x[0]) > MAX_NAME for x in bound):
         bound = [("arguments", {key: x for key, x, _ in bound if x is not _NONE}, _NONE)]
     arguments, shown = {}, []
     for key, value, default in bound:
         usual = b""
-        with contextlib.suppress(TypeError, RuntimeError):
-            usual = b"" if default is _NONE else Digester().of(default)[:_DIGEST_BYTES]
+        if default is not _NONE:
+            with contextlib.suppress(TypeError, RuntimeError):
+                usual = Digester().of(default)[:_DIGEST_BYTES]
         if value is _NONE:
             arguments[key] = usual, OMITTED
             continue
@@ -168,7 +193,7 @@ def _describe(kind: str, name: str, bound: list[_Bound]) -> Call:
         arguments[key] = found, AS_DEFAULT if found == usual else GIVEN
         shown.append(_brief.named(key.lstrip("*"), value, 2))
     text = in_one_line(f"{kind} {name}({', '.join(shown)})".removeprefix(f"{name} "))
-    return Call(kind, name, text[:MAX_TEXT], arguments=arguments)
+    return Call(kind, name, text[:MAX_TEXT], module, arguments)
 
 
 class _Brief(reprlib.Repr):

@@ -93,6 +93,7 @@ class Step:
             self.place.call = self.place.call._replace(task_key=task_key)
         self.is_withdrawn = False
         """The coroutine that awaited it was cancelled."""
+        self.may_change_arguments = False
         self.timeout_s: float | None = None
         self.began_at = 0.0
         self.scope = scope.for_step()
@@ -274,9 +275,10 @@ class Step:
             )
         except Exception as error:  # its work is done, so no retry helps
             return place.record("raised", outcomes.encode_error(error))
-        with contextlib.suppress(StepError):
-            changed = self._describe().other_arguments(self._call)
-            place.call = place.call._replace(changed=", ".join(changed))
+        if self.may_change_arguments:
+            with contextlib.suppress(StepError):
+                changed = self._describe().other_arguments(self._call)
+                place.call = place.call._replace(changed=", ".join(changed))
         return place.record("returned", stored)
 
     def _failed(self, error: BaseException) -> Record:

@@ -28,7 +28,6 @@ from ..pickling import Pickler, global_names
 from ..state.bytecode import globals_in_texts
 from ..unpickling import script_globals
 
-SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _AS_PICKLED = frozenset({type(None), bool, int, float, list, dict})
 _LOCKS = (type(threading.Lock()), type(threading.RLock()))
 _CACHED = type(functools.lru_cache(lambda: None))

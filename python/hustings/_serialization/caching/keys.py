@@ -16,13 +16,13 @@ from ...errors import NotSerializableError
 from .. import initializers
 from ..capture.digest import hash_of
 from ..capture.watch import ABSENT
-from ..names import is_named, unwrap
+from ..names import SCALARS, is_named, unwrap
 from ..state.bytecode import Path, name_of
 from ..state.source import Source, source_of
 from ..state.suspects import MAX_WATCHED, Watched
 from ..state.values import Summary, look_up
 from . import loaded
-from .contents import READS_ARGUMENTS, SCALARS, Code, content_digest
+from .contents import READS_ARGUMENTS, Code, content_digest
 
 if TYPE_CHECKING:
     from ..capture.script import FunctionSnapshot

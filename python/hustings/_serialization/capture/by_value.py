@@ -6,10 +6,10 @@ import marshal
 from typing import Any
 
 from .. import parts
+from ..names import SCALARS
 from . import digest
 from .layout import contents_of
 
-SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _WITHOUT_REFERENCES = 2
 """The version of ``marshal`` in which the identity of objects does not show."""
 

@@ -1,0 +1,105 @@
+"""Bounds on calls, wake-ups, connections and copies. Unlike times, they hold on a busy machine."""
+
+import os
+import pickle
+import platform
+import re
+from pathlib import Path
+
+import psutil
+import pytest
+
+import cost_tasks as tasks
+import hustings as hs
+from harness import eventually
+from hustings._platform import IS_LINUX
+from hustings._serialization import attempts, mapped_pickle
+
+pytestmark = pytest.mark.skipif(not IS_LINUX, reason="platform: the counts are in /proc")
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """One runner, on a node that does not lead."""
+    config = hs.Config.ci(limits=hs.Limits(payload_bytes=64 << 10))
+    with hs.Cluster.local(1, name="costs", slots=1, config=config) as made:
+        made.add_node(slots=1)
+        made.drain("n1")
+        eventually(lambda: any(member.draining for member in made.members()))
+        yield made
+
+
+def test_an_empty_task_makes_few_python_calls(cluster):
+    cluster.submit(tasks.same, 0).result(60)
+    cluster.submit(tasks.begin_count).result(60)
+    tasks.begin_count()
+    try:
+        results = [x.result(60) for x in [cluster.submit(tasks.same, i) for i in range(2000)]]
+    finally:
+        in_script = tasks.end_count()
+        in_runner = cluster.submit(tasks.end_count).result(60)
+    assert results == list(range(2000))
+    assert 5 < in_script / 2000 < 19
+    assert 5 < in_runner / 2000 < 25
+
+
+def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster):
+    port = int(cluster.nodes[0].address.rpartition(":")[2])
+
+    def connections():  # closed ones stay listed for a minute
+        ends = ({x.laddr.port, x.raddr.port} for x in psutil.net_connections("tcp") if x.raddr)
+        return {frozenset(ports) for ports in ends if port in ports}
+
+    before = connections()
+    calls, wakeups = cluster.submit(tasks.cost_of_steps, 500).result(90)
+    assert 50 < calls < 165
+    assert wakeups < 1
+    assert len(connections() - before) < 50
+
+
+def test_a_large_call_is_hashed_only_if_it_repeats(cluster):
+    cluster.submit(len, os.urandom(100_000)).result(60)
+    halves = os.urandom(40_000), os.urandom(40_000)
+    (first,), (second,), (third,) = (
+        cluster.submit(tasks.ids_of_values, *halves).result(60) for _ in range(3)
+    )
+    assert first.startswith(b"hs-xxh3:")
+    assert second == third != first
+
+
+@pytest.mark.parametrize("excess", [-1, 0, 1 << 20])
+def test_large_bytes_are_not_copied_into_a_pickle(cluster, excess):
+    value = os.urandom(mapped_pickle.MIN_BUFFER_BYTES + excess)
+    body = attempts.pickle_result(value, 1 << 30)
+    pieces = [body] if isinstance(body, bytes) else body
+    assert any(piece is value for piece in pieces) == (excess >= 0)
+    assert pickle.loads(b"".join(pieces)) == value
+    result = cluster.submit(tasks.same, cluster.submit(tasks.same, value)).result(60)
+    assert (type(result), result) == (bytes, value)
+    with pytest.raises(hs.PayloadTooLargeError):
+        attempts.pickle_result(value, len(value))
+
+
+def has_huge_pages():
+    folder = Path("/sys/kernel/mm/transparent_hugepage")
+    return (
+        [int(x) for x in re.findall(r"\d+", platform.release())[:2]] >= [6, 1]
+        and folder.exists()
+        and "[never]" not in (folder / "enabled").read_text()
+        and "[deny]" not in (folder / "shmem_enabled").read_text()
+        and int((folder / "hpage_pmd_size").read_text()) == 2 << 20
+        and "THP_enabled:\t0" not in Path("/proc/self/status").read_text()
+    )
+
+
+@pytest.mark.skipif(not has_huge_pages(), reason="platform: the kernel gives no huge pages")
+def test_a_large_result_asks_for_huge_pages(cluster):
+    def requests():
+        counts = re.findall(
+            r"thp_(?:collapse|file)_alloc\w* (\d+)", Path("/proc/vmstat").read_text()
+        )
+        return sum(map(int, counts))
+
+    before = requests()
+    assert cluster.submit(bytes, 9 << 20).result(60) == bytes(9 << 20)
+    assert requests() > before
