@@ -335,3 +335,19 @@ def ship_as_task(parcel: Parcel) -> list[Parcel]:
 @hs.task
 def apply(path, number, body):
     note(path, number)
+
+
+@hs.per_runner
+def scratch():
+    return [], asyncio.Event()
+
+
+@hs.task(concurrency=8)
+async def fill_scratch(number):
+    values, all_came = scratch()
+    values.append(number)
+    if len(values) == 8:
+        all_came.set()
+    await all_came.wait()
+    values[:] = [number]
+    return values

@@ -29,6 +29,10 @@ def test_so_many_calls_by_name_share_a_slot_and_each_keeps_its_own(service, ledg
     ]
 
 
+def test_a_result_is_encoded_before_other_calls_can_change_it(service):
+    assert list(app.fill_scratch.map(range(8), timeout=60)) == [[n] for n in range(8)]
+
+
 def test_timeouts_exits_and_cancellations_end_only_their_own_call(service, ledger, gate):
     others = begin_calls(ledger, gate)
     for how in ("wait", "block"):

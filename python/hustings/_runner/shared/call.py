@@ -39,7 +39,7 @@ class Host(Protocol):
 class Call:
     """Its coroutine runs, then what it has started ends, and then it answers."""
 
-    is_over = is_cancelled = is_timed_out = is_interrupted = False
+    is_over = is_cancelled = is_timed_out = is_interrupted = _has_returned = False
     progress_at = 0.0
     lines = ("", "")
     """Its unfinished lines of stdout and stderr."""
@@ -85,6 +85,11 @@ class Call:
             self._value = await value if isinstance(value, CoroutineType) else value
         except BaseException as error:  # SystemExit too ends only this call
             self._error = error
+        if self._is_settled() and "journal" not in self.info:
+            # At once, since other calls would run before the callback, and may change the value.
+            self.task.remove_done_callback(self._on_returned)
+            self._has_returned = True
+            self._on_returned(None)
 
     # --- interruptions
 
@@ -160,10 +165,13 @@ class Call:
 
     # --- the end
 
+    def _is_settled(self) -> bool:
+        return self._error is None and not self.is_interrupted and not self.children.futures
+
     def _on_returned(self, _: object) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        if self._error is None and not self.is_interrupted and not self.children.futures:
+        if self._is_settled():
             self._conclude()
         else:
             self._winding_up = asyncio.Task(self._wind_up())
@@ -209,7 +217,7 @@ class Call:
 
     def _outcome(self) -> Any:
         error = self._error
-        if error is None and (self.task.cancelled() or not self.task.done()):
+        if error is None and (self.task.cancelled() or not (self._has_returned or self.task.done())):
             error = asyncio.CancelledError("the task was cancelled")
         if error is None:
             return self._value
