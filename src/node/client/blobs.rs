@@ -76,12 +76,22 @@ impl Client {
     /// cluster will ask for the value, so that a large task is queued like a small one.
     pub async fn put_blob(&self, upload: &Upload, purpose: Purpose, lease: Lease) -> Result<()> {
         self.check_open()?;
-        if self.lists_uploads() && (self.connected_to().is_none() || self.leaderless().is_some()) {
-            return Ok(());
-        }
+        // A frozen node takes an upload and never answers. The client's streams notice that much sooner.
+        let node = self.connected_to();
+        let has_leader =
+            || node.is_some() && self.connected_to() == node && self.leaderless().is_none();
+        let outage = async {
+            while !self.lists_uploads() || has_leader() {
+                tokio::time::sleep(ROUND).await;
+            }
+        };
         // A client that connected while the cluster was founded may learn this only during the upload.
         let patience = || if self.lists_uploads() { SHORT_PATIENCE } else { PATIENCE };
-        match self.shared.upload(upload, (purpose, lease), patience).await {
+        let uploaded = tokio::select! { biased;
+            () = outage => Ok(()),
+            uploaded = self.shared.upload(upload, (purpose, lease), patience) => uploaded,
+        };
+        match uploaded {
             Err(Error::NoQuorum { .. }) if self.lists_uploads() => Ok(()),
             uploaded => uploaded,
         }

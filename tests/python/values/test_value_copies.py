@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -140,3 +141,21 @@ def test_a_worker_is_ready_and_a_voter_shows_its_copies(tmp_path):
             lines = answer.read().decode().splitlines()
         assert {"hustings_values_stored 1", "hustings_values_missing 0"} <= set(lines)
         assert [member.missing_copies for member in cluster.members()] == [0, 0]
+
+
+def test_a_large_call_is_queued_while_frozen_voters_hold_its_upload():
+    with (
+        hs.Cluster.local(3, isolated=True, slots=1, config=hs.Config.ci()) as cluster,
+        ThreadPoolExecutor(1) as thread,
+    ):
+        assert cluster.submit(len, os.urandom(100_000)).result(60) == 100_000
+        eventually(lambda: whole(cluster))
+        for node in cluster.nodes:
+            cluster.freeze(node)
+        try:
+            # The upload itself would wait over ten seconds for each voter.
+            future = thread.submit(cluster.submit, len, os.urandom(200_000)).result(28)
+        finally:
+            for node in cluster.nodes:
+                cluster.resume(node)
+        assert future.result(60) == 200_000
