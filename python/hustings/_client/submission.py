@@ -633,8 +633,8 @@ def check_options(options: Mapping[str, Any]) -> TaskOptions:
 
 
 @Task
-def _NOTHING() -> None:
-    """Placeholder task for validating options."""
+async def _NOTHING() -> None:
+    """Placeholder task for validating options. Only a coroutine takes all of them."""
 
 
 def task_of(fn: Callable[..., Any] | str | NamedCall) -> Task[..., Any] | NamedCall:

@@ -33,6 +33,13 @@ def test_a_result_is_encoded_before_other_calls_can_change_it(service):
     assert list(app.fill_scratch.map(range(8), timeout=60)) == [[n] for n in range(8)]
 
 
+def test_the_options_of_a_cluster_take_concurrency(service, gate):
+    gate.open()
+    assert service.options(concurrency=8).submit(app.unshared, gate.path).result(60) is None
+    with pytest.raises(TypeError, match=r"plain.*needs an `async def`"):
+        service.options(concurrency=8).submit(app.plain, 1)
+
+
 def test_timeouts_exits_and_cancellations_end_only_their_own_call(service, ledger, gate):
     others = begin_calls(ledger, gate)
     for how in ("wait", "block"):
