@@ -43,7 +43,7 @@ MAX_KEPT_BYTES = 128 << 20
 Pickled = tuple[bytes, Mapping[str, None]]
 """A payload, and the globals of the script that it refers to."""
 
-_lock = threading.Lock()
+_lock = threading.RLock()  # a signal's handler may close a cluster
 _serial = itertools.count()
 _seen: dict[int, int] = {}
 """Numbers large values in the order of their first calls, by a fingerprint of their first bytes."""
@@ -148,6 +148,11 @@ class _Uploads:
             self._kept[key] = found
         return found
 
+    def release_all(self) -> None:
+        """Release all pickles."""
+        with _lock:
+            self._kept.clear()
+
     def release_oldest(self, used: list[bytes | parts.Uploaded]) -> None:
         """Release pickles other than the ``used`` ones, until the bounds hold."""
         with _lock:
@@ -155,6 +160,12 @@ class _Uploads:
             for key in [key for key, x in self._kept.items() if x not in used]:
                 if len(self._kept) > MAX_KEPT or size > MAX_KEPT_BYTES:
                     size -= self._kept.pop(key).size
+
+
+def release(client: _core.Client) -> None:
+    """Free the pickles of a closed client. Its tasks refer to it for as long as they exist."""
+    if (uploads := _uploads.get(client)) is not None:
+        uploads.release_all()
 
 
 def _continued(body: bytes) -> bytes:

@@ -21,6 +21,7 @@ from .._client.callbacks import after_callbacks
 from .._client.earlier_work import EarlierWork
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._client.stream import Stream
+from .._serialization import repeated
 from ..errors import HustingsError, UnacceptedError
 from .deployment import STATUS_TIMEOUT_S, Deployment
 
@@ -108,6 +109,7 @@ class Shutdown:
             finally:
                 try:
                     self._client.close(cancel)
+                    repeated.release(self._client)
                 finally:
                     self._deployment.close()
                     while self.cleanups:

@@ -103,3 +103,12 @@ def test_a_large_result_asks_for_huge_pages(cluster):
     before = requests()
     assert cluster.submit(bytes, 9 << 20).result(60) == bytes(9 << 20)
     assert requests() > before
+
+
+def test_a_closed_cluster_keeps_no_repeated_argument():
+    before, value = set(tasks.ids_of_values()), os.urandom(200_000)
+    with hs.Cluster.local(1, name="closed", isolated=True, slots=1) as cluster:
+        for _ in range(3):
+            assert cluster.submit(len, value).result(60) == len(value)
+        assert set(tasks.ids_of_values()) - before
+    eventually(lambda: set(tasks.ids_of_values()) <= before)

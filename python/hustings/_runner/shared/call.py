@@ -217,7 +217,9 @@ class Call:
 
     def _outcome(self) -> Any:
         error = self._error
-        if error is None and (self.task.cancelled() or not (self._has_returned or self.task.done())):
+        if error is None and (
+            self.task.cancelled() or not (self._has_returned or self.task.done())
+        ):
             error = asyncio.CancelledError("the task was cancelled")
         if error is None:
             return self._value
