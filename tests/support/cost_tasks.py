@@ -1,5 +1,6 @@
 """Tasks that count what tasks and steps cost in their runner."""
 
+import gc
 import os
 import sys
 import threading
@@ -52,3 +53,10 @@ def ids_of_values(*_):
     """Return the ids of the large values that this runner has mapped."""
     names = (x.split()[0] for x in Path("/proc/self/maps").read_text().split("memfd:hustings-")[1:])
     return [bytes.fromhex(name) for name in names if name != "batch"]
+
+
+@hs.task(concurrency=100)
+async def count_cycles(collects):
+    """Return the objects that only a garbage collection frees, and make no other."""
+    gc.disable()
+    return gc.collect() if collects else 0

@@ -57,6 +57,13 @@ def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster)
     assert len(connections() - before) < 50
 
 
+def test_a_shared_call_leaves_no_cycle():
+    with hs.Cluster.local(1, name="cycles", slots=1) as cluster:
+        cluster.submit(tasks.count_cycles, True).result(60)
+        list(cluster.map(tasks.count_cycles, [False] * 1000, timeout=60))
+        assert cluster.submit(tasks.count_cycles, True).result(60) < 1000
+
+
 def test_a_large_call_is_hashed_only_if_it_repeats(cluster):
     cluster.submit(len, os.urandom(100_000)).result(60)
     halves = os.urandom(40_000), os.urandom(40_000)

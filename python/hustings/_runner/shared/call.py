@@ -90,6 +90,7 @@ class Call:
             self.task.remove_done_callback(self._on_returned)
             self._has_returned = True
             self._on_returned(None)
+            del self.task  # its context refers to this call, and collecting cycles is slow
 
     # --- interruptions
 
