@@ -34,7 +34,7 @@ leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its su
 	$(MEASURE) benches/leadership.py takeover
 
 values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
-	for section in chain distinct; do $(BESIDE) $$section --systems hustings-pickle,ray --rounds 3; done
+	for section in chain distinct; do $(BESIDE) $$section --systems hustings-local,hustings-pickle,ray --rounds 3; done
 
 workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on PostgreSQL
 	$(call debian,pg_ctlcluster,postgresql)

@@ -79,6 +79,31 @@ class HustingsWithPickle(Hustings):
     allow_pickle = True
 
 
+class LocalHustings(Hustings):
+    """``Cluster.local``, which frees the results whose futures are gone, as Ray does."""
+
+    name = "hustings, local"
+
+    def start(self) -> None:
+        import hustings as hs
+
+        self.client = hs.Cluster.local(self.slots, slots=1, isolated=True)
+        self.collect(self.submit("noop", [1]), 60)
+
+    def submit(self, function: str, arguments: Sequence[Any]) -> list[Any]:
+        return [self.client.submit(getattr(peer_work, function), x) for x in arguments]
+
+    def head(self) -> int:
+        leader = self.client.wait_leader().name
+        return next(node.pid for node in self.client.nodes if node.name == leader)
+
+    def worker(self) -> int:
+        return next(node.pid for node in self.client.nodes if node.pid != self.head())
+
+    def stop(self) -> None:
+        System.stop(self)
+
+
 class HustingsOnDisk(Hustings):
     """The same, every change synced to three disks before it is confirmed."""
 
@@ -388,6 +413,7 @@ def _ray_value(ray: Any, ref: Any) -> Any:
 
 SYSTEMS = {
     "hustings": Hustings,
+    "hustings-local": LocalHustings,
     "hustings-pickle": HustingsWithPickle,
     "hustings-disk": HustingsOnDisk,
     "multiprocessing": Multiprocessing,
