@@ -103,7 +103,7 @@ class Call:
 
     def note_blocking(self, seconds: float, *, may_raise: bool) -> None:
         """It has blocked the loop, which counts only against its own timeout."""
-        if self._timer is None:
+        if self._timer is None or self._has_returned:
             return
         self._end -= seconds
         if may_raise and not self.is_interrupted and self._end <= self._host.watch.running_time():
