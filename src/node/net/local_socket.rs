@@ -4,8 +4,8 @@
 //! wait, the runner sends `p`; the node answers `y`, or `n` and the maximum number of waiting tasks. After the wait,
 //! the runner sends `r`; the node answers `y` once there is a free slot.
 //!
-//! On a connection that starts with `J`, each `StepsRequest` gets a `StepsResponse`, and each follows its length in four
-//! bytes. After any error the node closes the connection, and the runner repeats the request by gRPC.
+//! On a connection that starts with `J`, each `StepsRequest` gets a `StepsResponse`, and each follows its length in
+//! four bytes. After any error the node closes the connection, and the runner repeats the request by gRPC.
 
 /// Environment variable with the name of the socket, for runners.
 pub const SOCKET_VARIABLE: &str = "HUSTINGS_TASK_DOOR";

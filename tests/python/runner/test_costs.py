@@ -4,6 +4,7 @@ import os
 import pickle
 import platform
 import re
+import textwrap
 from pathlib import Path
 
 import psutil
@@ -11,7 +12,7 @@ import pytest
 
 import cost_tasks as tasks
 import hustings as hs
-from harness import eventually
+from harness import eventually, run_script
 from hustings._platform import IS_LINUX
 from hustings._serialization import attempts, mapped_pickle
 
@@ -29,18 +30,24 @@ def cluster():
         yield made
 
 
-def test_an_empty_task_makes_few_python_calls(cluster):
-    cluster.submit(tasks.same, 0).result(60)
-    cluster.submit(tasks.begin_count).result(60)
-    tasks.begin_count()
-    try:
-        results = [x.result(60) for x in [cluster.submit(tasks.same, i) for i in range(2000)]]
-    finally:
-        in_script = tasks.end_count()
-        in_runner = cluster.submit(tasks.end_count).result(60)
-    assert results == list(range(2000))
-    assert 5 < in_script / 2000 < 19
-    assert 5 < in_runner / 2000 < 25
+def test_an_empty_task_makes_few_python_calls():
+    # A process of its own, since OpenTelemetry and IPython add calls once they are imported.
+    script = """
+        import cost_tasks as tasks, hustings as hs
+        config = hs.Config.ci(limits=hs.Limits(payload_bytes=64 << 10))
+        with hs.Cluster.local(1, slots=1, config=config) as c:
+            c.submit(tasks.same, 0).result()
+            c.submit(tasks.begin_count).result()
+            tasks.begin_count()
+            results = [x.result() for x in [c.submit(tasks.same, i) for i in range(2000)]]
+            print(tasks.end_count(), c.submit(tasks.end_count).result())
+            assert results == list(range(2000))
+    """
+    ran = run_script(textwrap.dedent(script))
+    assert ran.returncode == 0, ran.stderr
+    in_script, in_runner = (int(calls) / 2000 for calls in ran.stdout.split())
+    assert 5 < in_script < 19
+    assert 5 < in_runner < 25
 
 
 def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster):
