@@ -107,7 +107,7 @@ def test_a_cluster_stays_while_the_laptop_is_away_and_hosts_reboot(hosts):
     up = run_command("up", "--ssh", "a,b,c,c", "--slots", "1", "--json")
     assert up.returncode == 0, up.stderr
     nodes = {node["name"]: node["voter"] for node in json.loads(up.stdout)["nodes"]}
-    assert nodes == {"a": True, "b": True, "c": True, "c-2": False}
+    assert nodes == {"a": True, "b": True, "c": True, "c-2": False}, up.stderr
     assert not list(hosts.folder.glob("*home*/**/ca.key"))
     Path("helper.py").write_text("def twice(x):\n    return 2 * x\n")
     Path("leave.py").write_text(
