@@ -54,9 +54,13 @@ class HostError(Exception):
     """The host cannot be used; the text is the reason."""
 
 
+_ABI = sysconfig.get_config_var("SOABI")
+"""Read at import: before Python 3.12, a thread gets ``None`` while another one loads them all."""
+
+
 def this_platform() -> str:
     """Return what must be equal on two machines that run the same extension module."""
-    return f"{sysconfig.get_config_var('SOABI')}-{platform.machine()}"
+    return f"{_ABI}-{platform.machine()}"
 
 
 def _base(variable: str, default: str) -> Path:
