@@ -4,17 +4,18 @@
 use super::Client;
 use crate::net::local_socket::{JOURNAL, with_length};
 use crate::platform::lock;
-use crate::platform::sockets::{BlockingStream, dial};
+use crate::platform::sockets::{BlockingStream, dial, read_answer};
 use crate::proto::{StepsRequest, StepsResponse};
 use prost::Message;
 use std::io::ErrorKind::{Interrupted, NotConnected, TimedOut, UnexpectedEof, WouldBlock};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::time::Duration;
 
 /// A request that waits for its answer. Dropping it withdraws the request, unless the leader has it already.
 pub struct JournalCall<'a> {
     client: &'a Client,
     socket: Option<BlockingStream>,
+    slice: Duration,
     received: Vec<u8>,
 }
 
@@ -38,7 +39,7 @@ impl Client {
             }
         };
         socket.write_all(&with_length(request))?;
-        Ok(JournalCall { client: self, socket: Some(socket), received: Vec::new() })
+        Ok(JournalCall { client: self, socket: Some(socket), slice, received: Vec::new() })
     }
 }
 
@@ -46,10 +47,12 @@ impl JournalCall<'_> {
     /// Waits for more of the answer. `None`: it is not complete yet.
     pub fn wait(&mut self) -> io::Result<Option<StepsResponse>> {
         let mut piece = [0; 8 << 10];
-        let socket = self.socket.as_mut().ok_or(NotConnected)?;
-        let read = match socket.read(&mut piece) {
+        let socket = self.socket.as_ref().ok_or(NotConnected)?;
+        let read = match read_answer(socket, &mut piece, self.slice) {
             // The signal's handler may raise, and a finished step should be stored first.
-            Err(error) if error.kind() == Interrupted => socket.read(&mut piece),
+            Err(error) if error.kind() == Interrupted => {
+                read_answer(socket, &mut piece, self.slice)
+            }
             read => read,
         };
         match read {

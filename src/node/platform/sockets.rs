@@ -6,7 +6,7 @@
 use super::random::random_u64;
 use hyper_util::client::legacy::connect::HttpConnector;
 use socket2::Socket;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 use subtle::ConstantTimeEq;
@@ -90,6 +90,24 @@ impl Unidentified {
 
 /// A connection to a local socket whose reads and writes block.
 pub type BlockingStream = Socket;
+
+/// Reads from a stream that has this `timeout`. Linux wakes a thread in `read` also when the other side takes what it
+/// has sent, but not one in `poll`.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub(crate) fn read_answer(
+    mut stream: &BlockingStream,
+    into: &mut [u8],
+    timeout: Duration,
+) -> io::Result<usize> {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::event::{PollFd, PollFlags, poll};
+        if poll(&mut [PollFd::new(stream, PollFlags::IN)], timeout.try_into().ok().as_ref())? == 0 {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+    }
+    stream.read(into)
+}
 
 pub fn dial(name: &str) -> io::Result<BlockingStream> {
     #[cfg(target_os = "linux")]
