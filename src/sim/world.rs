@@ -94,16 +94,11 @@ impl Incarnation {
 
     /// Waits while the node is paused. Returns false if it ends first.
     pub(crate) async fn awake(&self) -> bool {
-        loop {
-            let changed = self.changed.notified();
-            if self.has_ended() {
-                return false;
-            }
-            if !self.is_frozen() {
-                return true;
-            }
-            changed.await;
+        // A simulation has one thread, so nothing changes between the check and the wait.
+        while self.is_frozen() && !self.has_ended() {
+            self.changed.notified().await;
         }
+        !self.has_ended()
     }
 
     pub(crate) async fn over(&self) {

@@ -30,11 +30,12 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 53 261, 20 685 and 874 959 (valgrind 3.19).
+/// At most 10 % above the measured values: 54 610, 21 068, 796 204 and 41 276 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
     Bound { workload: "entry", tasks: (2_560, 12_800), most: 22_700.0 },
-    Bound { workload: "commit", tasks: (100, 400), most: 883_000.0 },
+    Bound { workload: "commit", tasks: (100, 400), most: 875_000.0 },
+    Bound { workload: "heartbeat", tasks: (1_000, 3_000), most: 45_000.0 },
 ];
 
 /// The core alone: a leader with three workers, and the replicated state. Tasks arrive one after the other.
@@ -110,11 +111,19 @@ fn commit(tasks: usize) {
     assert!(run.verdict.findings.is_empty() && run.verdict.accepted > 0, "{:?}", run.verdict);
 }
 
+/// Five idle voters, for as long as their leader takes to send so many heartbeats, which stand for the tasks here.
+fn heartbeat(count: usize) {
+    let spec = Spec { nodes: 5, seed: 1, writes: 0.0, ..Spec::default() };
+    let duration = spec.config.election.heartbeat * (count / 4) as u32;
+    assert!(simulate(Spec { duration, ..spec }).unwrap().violations.is_empty());
+}
+
 fn perform(workload: &str, tasks: usize) {
     match workload {
         "core" => core(tasks),
         "entry" => entry(tasks),
         "commit" => commit(tasks),
+        "heartbeat" => heartbeat(tasks),
         other => panic!("no workload {other:?}"),
     }
 }

@@ -1,20 +1,19 @@
 //! Sends all heartbeats to one peer over a single long stream. Answers arrive in the order of the heartbeats.
 //!
 //! ```text
-//!   ask ──▶ [waiting callers, oldest first] ──one stream──▶ peer      each answer goes to the oldest caller
-//!           too many waiting, or the stream ends ──▶ all of them get an error; the next heartbeat opens a new stream
+//!  send ──▶ [waiting callers, oldest first] ──one stream──▶ peer      each answer goes to the oldest caller
+//!           too many waiting, or the stream ends ──▶ none gets an answer; the next heartbeat opens a new stream
 //! ```
 //!
 //! So a late answer reaches its own heartbeat's caller, who may have given up, and never another one.
 
-use crate::net::grpc_raft_transport::unreachable;
-use crate::net::raft_transport::{AppendReplies, PeerError, Reply, Target};
-use crate::platform::spawn;
-use futures::StreamExt;
+use crate::net::raft_transport::{AppendReplies, PeerError, Reply};
+use crate::platform::{lock, spawn};
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use hustings_core::proto as pb;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
@@ -22,19 +21,19 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 /// Maximum number of unanswered heartbeats. With more, the peer is frozen or the stream broken, and the stream is
 /// closed.
-pub(crate) const MAX_WAITING: usize = 16;
-/// Longest wait for an answer; as long as a connection may leave data unacknowledged.
-const ANSWER_TTL: Duration = Duration::from_secs(2);
+pub(crate) const MAX_WAITING: usize = 100;
 
-type Answer = Result<pb::AppendResult, PeerError>;
+pub(crate) type Answer = Result<pb::AppendResult, PeerError>;
+/// Receives the answer to one heartbeat. It is dropped if the stream ends without an error.
+pub(crate) type OnAnswer = Box<dyn FnOnce(Answer) + Send>;
 
 /// Callers that wait for answers, oldest first; `None` once the stream has ended.
-type Waiting = Arc<Mutex<Option<VecDeque<oneshot::Sender<Answer>>>>>;
+type Waiting = Arc<Mutex<Option<VecDeque<OnAnswer>>>>;
 
 /// The stream to one peer. A heartbeat opens it if there is none.
 pub(crate) struct Beats {
-    to: Target,
-    line: Mutex<Option<Line>>,
+    linger: Duration,
+    line: Option<Line>,
 }
 
 struct Line {
@@ -42,71 +41,61 @@ struct Line {
     requests: mpsc::UnboundedSender<pb::AppendEntries>,
     waiting: Waiting,
     pump: AbortHandle,
-}
-
-impl Drop for Line {
-    fn drop(&mut self) {
-        self.pump.abort();
-    }
-}
-
-// Each value changes in one step, so it is valid even after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    _in_use: oneshot::Sender<()>,
 }
 
 impl Beats {
-    pub(crate) fn new(to: Target) -> Self {
-        Beats { to, line: Mutex::default() }
+    /// After it is dropped, the last heartbeats have `linger` to arrive.
+    pub(crate) fn new(linger: Duration) -> Self {
+        Beats { linger, line: None }
     }
 
-    /// Sends one heartbeat and waits for its answer, at most [`ANSWER_TTL`]. `open` is called if there is no stream.
-    pub(crate) async fn ask(
-        &self,
+    /// Sends one heartbeat. `open` is called if there is no stream.
+    pub(crate) fn send(
+        &mut self,
         beat: pb::AppendEntries,
         open: impl FnOnce(BoxStream<'static, pb::AppendEntries>) -> Reply<AppendReplies>,
-    ) -> Answer {
-        let answer = self.send(beat, open);
-        match tokio::time::timeout(ANSWER_TTL, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(unreachable(&self.to, "the stream of heartbeats broke")),
-            Err(_) => Err(unreachable(&self.to, &format!("no answer within {ANSWER_TTL:?}"))),
+        on_answer: OnAnswer,
+    ) {
+        if self.unanswered().is_none_or(|count| count >= MAX_WAITING) {
+            self.close();
         }
-    }
-
-    fn send(
-        &self,
-        beat: pb::AppendEntries,
-        open: impl FnOnce(BoxStream<'static, pb::AppendEntries>) -> Reply<AppendReplies>,
-    ) -> oneshot::Receiver<Answer> {
-        let (answer, answered) = oneshot::channel();
-        // The lock covers both steps, so that callers wait in the order of their heartbeats.
-        let mut line = lock(&self.line);
-        if line.as_ref().is_some_and(|line| !line.has_room()) {
-            *line = None;
-        }
-        let line = line.get_or_insert_with(|| Line::open(open));
+        let line = self.line.get_or_insert_with(|| Line::open(open, self.linger));
         if let Some(waiting) = lock(&line.waiting).as_mut() {
-            waiting.push_back(answer);
+            waiting.push_back(on_answer);
             let _ = line.requests.send(beat);
         }
-        answered
+    }
+
+    /// The number of heartbeats that wait for their answers; `None` without a stream.
+    pub(crate) fn unanswered(&self) -> Option<usize> {
+        lock(&self.line.as_ref()?.waiting).as_ref().map(VecDeque::len)
+    }
+
+    /// Gives up the stream and its unanswered heartbeats.
+    pub(crate) fn close(&mut self) {
+        if let Some(line) = self.line.take() {
+            line.pump.abort();
+        }
     }
 }
 
 impl Line {
     fn open(
         open: impl FnOnce(BoxStream<'static, pb::AppendEntries>) -> Reply<AppendReplies>,
+        linger: Duration,
     ) -> Self {
-        let (requests, outgoing) = mpsc::unbounded_channel();
-        let waiting: Waiting = Arc::new(Mutex::new(Some(VecDeque::with_capacity(MAX_WAITING))));
-        let replies = open(UnboundedReceiverStream::new(outgoing).boxed());
-        let pump = spawn(pump(replies, waiting.clone())).abort_handle();
-        Line { requests, waiting, pump }
-    }
-
-    fn has_room(&self) -> bool {
-        lock(&self.waiting).as_ref().is_some_and(|waiting| waiting.len() < MAX_WAITING)
+        let ((requests, outgoing), (_in_use, dropped)) =
+            (mpsc::unbounded_channel(), oneshot::channel());
+        let waiting: Waiting = Arc::new(Mutex::new(Some(VecDeque::new())));
+        let answers = pump(open(UnboundedReceiverStream::new(outgoing).boxed()), waiting.clone());
+        let pump = spawn(async move {
+            tokio::select! { biased;
+                () = answers => {}
+                () = dropped.then(|_| tokio::time::sleep(linger)) => {}
+            }
+        });
+        Line { requests, waiting, pump: pump.abort_handle(), _in_use }
     }
 }
 
@@ -117,9 +106,9 @@ async fn pump(replies: Reply<AppendReplies>, waiting: Waiting) {
             match replies.next().await {
                 Some(Ok(answer)) => {
                     let asked = lock(&waiting).as_mut().and_then(VecDeque::pop_front);
-                    // The send fails if the caller gave up. An answer without a waiting caller ends the stream.
-                    let Some(asked) = asked else { break None };
-                    let _ = asked.send(Ok(answer));
+                    // An answer without a waiting caller ends the stream.
+                    let Some(on_answer) = asked else { break None };
+                    on_answer(Ok(answer));
                 }
                 Some(Err(problem)) => break Some(problem),
                 None => break None,
@@ -127,18 +116,15 @@ async fn pump(replies: Reply<AppendReplies>, waiting: Waiting) {
         },
         Err(problem) => Some(problem),
     };
-    for asked in lock(&waiting).take().unwrap_or_default() {
-        if let Some(problem) = &problem {
-            let _ = asked.send(Err(problem.clone()));
-        }
+    let unanswered = lock(&waiting).take().unwrap_or_default();
+    if let Some(problem) = problem {
+        unanswered.into_iter().for_each(|on_answer| on_answer(Err(problem.clone())));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt;
-    use hustings_core::ids::NodeId;
 
     /// The other end of each stream that was opened.
     #[derive(Clone, Default)]
@@ -177,12 +163,8 @@ mod tests {
         }
     }
 
-    fn beats() -> Arc<Beats> {
-        Arc::new(Beats::new(Target {
-            node: NodeId(2),
-            name: "b".into(),
-            address: "there:1".into(),
-        }))
+    fn beats() -> Beats {
+        Beats::new(Duration::from_secs(2))
     }
 
     /// A heartbeat that its term identifies.
@@ -196,17 +178,18 @@ mod tests {
         pb::AppendResult { matching, ..pb::AppendResult::default() }
     }
 
-    fn ask(beats: &Arc<Beats>, peer: &Peer, n: u64) -> tokio::task::JoinHandle<Answer> {
-        let (beats, open) = (beats.clone(), peer.opener());
-        spawn(async move { beats.ask(beat(n), open).await })
+    fn ask(beats: &mut Beats, peer: &Peer, n: u64) -> oneshot::Receiver<Answer> {
+        let (sender, answer) = oneshot::channel();
+        beats.send(beat(n), peer.opener(), Box::new(|answer| drop(sender.send(answer))));
+        answer
     }
 
     #[tokio::test(start_paused = true)]
     async fn all_share_one_stream_and_each_gets_its_own_answer() {
-        let (beats, peer) = (beats(), Peer::default());
+        let (mut beats, peer) = (beats(), Peer::default());
         let mut asking = Vec::new();
         for n in 0..5 {
-            asking.push(ask(&beats, &peer, n));
+            asking.push(ask(&mut beats, &peer, n));
             tokio::task::yield_now().await;
         }
         for n in 0..5 {
@@ -221,10 +204,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_answer_is_nobody_elses() {
-        let (beats, peer) = (beats(), Peer::default());
-        let early = ask(&beats, &peer, 1);
-        assert!(early.await.unwrap().is_err(), "no answer in time");
-        let late = ask(&beats, &peer, 2);
+        let (mut beats, peer) = (beats(), Peer::default());
+        drop(ask(&mut beats, &peer, 1));
+        let late = ask(&mut beats, &peer, 2);
         tokio::task::yield_now().await;
         peer.answer(0, Ok(result(101)));
         peer.answer(0, Ok(result(102)));
@@ -233,15 +215,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_broken_stream_fails_all_who_wait_and_the_next_one_opens_another() {
-        let (beats, peer) = (beats(), Peer::default());
-        let asking = [ask(&beats, &peer, 1), ask(&beats, &peer, 2)];
+        let (mut beats, peer) = (beats(), Peer::default());
+        let asking = [ask(&mut beats, &peer, 1), ask(&mut beats, &peer, 2)];
         tokio::task::yield_now().await;
-        let problem = unreachable(&beats.to, "reset");
+        let problem = PeerError::Unreachable { address: "there:1".into(), reason: "reset".into() };
         peer.answer(0, Err(problem.clone()));
         for asked in asking {
             assert_eq!(asked.await.unwrap(), Err(problem.clone()));
         }
-        let again = ask(&beats, &peer, 3);
+        let again = ask(&mut beats, &peer, 3);
         tokio::task::yield_now().await;
         assert_eq!((peer.opened(), peer.next_asked(1)), (2, Some(beat(3))));
         peer.answer(1, Ok(result(103)));
@@ -250,10 +232,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_frozen_peer_is_not_sent_more_than_a_bounded_number() {
-        let (beats, peer) = (beats(), Peer::default());
+        let (mut beats, peer) = (beats(), Peer::default());
         let mut asking = Vec::new();
         for n in 0..=MAX_WAITING as u64 {
-            asking.push(ask(&beats, &peer, n));
+            asking.push(ask(&mut beats, &peer, n));
             tokio::task::yield_now().await;
         }
         assert_eq!(peer.opened(), 2, "given up and opened anew");
@@ -261,7 +243,18 @@ mod tests {
         let last = asking.pop().unwrap();
         assert_eq!(last.await.unwrap(), Ok(result(200)));
         for asked in asking {
-            assert!(asked.await.unwrap().is_err());
+            assert!(asked.await.is_err());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dropped_stream_takes_answers_for_a_while_and_then_ends() {
+        let (mut beats, peer) = (beats(), Peer::default());
+        let [first, second] = [1, 2].map(|n| ask(&mut beats, &peer, n));
+        drop(beats);
+        tokio::task::yield_now().await;
+        peer.answer(0, Ok(result(101)));
+        assert_eq!(first.await.unwrap(), Ok(result(101)));
+        assert!(second.await.is_err());
     }
 }

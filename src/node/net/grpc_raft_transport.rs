@@ -1,8 +1,6 @@
 //! Sends Raft messages over gRPC. Each peer has one channel for heartbeats and one for entries, and each call has a
-//! timeout. All heartbeats to a peer share one stream: separate calls, fifty times a second, would be the main cost of
-//! an idle cluster.
+//! timeout.
 
-use super::beats::{Beats, MAX_WAITING};
 use super::dialling::{self, Dialler};
 use super::wire_raft;
 use crate::net::incarnations::{Incarnation, Incarnations};
@@ -22,9 +20,10 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::ErrorKind;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
@@ -42,7 +41,6 @@ pub struct GrpcRaftTransport {
     life: OnceLock<Incarnation>,
     lives: Mutex<Incarnations>,
     channels: Mutex<BTreeMap<(Target, Lane), Channel>>,
-    beats: Mutex<BTreeMap<Target, Arc<Beats>>>,
 }
 
 impl GrpcRaftTransport {
@@ -56,7 +54,6 @@ impl GrpcRaftTransport {
             life: OnceLock::new(),
             lives: Mutex::default(),
             channels: Mutex::default(),
-            beats: Mutex::default(),
         }
     }
 
@@ -78,15 +75,10 @@ impl GrpcRaftTransport {
     /// Closes the connections to all nodes for which `kept` returns false.
     pub fn retain(&self, kept: impl Fn(NodeId) -> bool) {
         self.lock().retain(|(target, _), _| kept(target.node));
-        self.lock_beats().retain(|target, _| kept(target.node));
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(Target, Lane), Channel>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock_beats(&self) -> MutexGuard<'_, BTreeMap<Target, Arc<Beats>>> {
-        self.beats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn envelope(&self, to: &Target) -> proto::Envelope {
@@ -128,27 +120,6 @@ impl GrpcRaftTransport {
         Ok(self.dialler.to_voter(&to.name).between_nodes(&endpoint))
     }
 
-    /// Sends heartbeats over the peer's shared stream, even if openraft opens several streams.
-    fn beat(
-        &self,
-        to: &Target,
-        requests: BoxStream<'static, proto::AppendEntries>,
-    ) -> Reply<AppendReplies> {
-        let beats = {
-            let mut all = self.lock_beats();
-            if all.len() >= MAX_CHANNELS && !all.contains_key(to) {
-                all.pop_first();
-            }
-            all.entry(to.clone()).or_insert_with(|| Arc::new(Beats::new(to.clone()))).clone()
-        };
-        let call = AppendCall::new(self, to, Lane::Heartbeat);
-        let replies = requests.map(move |beat| {
-            let (beats, call) = (beats.clone(), call.clone());
-            async move { beats.ask(beat, |requests| call.open(requests)).await }
-        });
-        future::ready(Ok(replies.buffered(MAX_WAITING).boxed())).boxed()
-    }
-
     /// Sends one request and waits at most `ttl` for the answer.
     fn unary<M, A, T, F>(
         &self,
@@ -178,7 +149,7 @@ impl GrpcRaftTransport {
     }
 }
 
-pub(super) fn unreachable(to: &Target, reason: &str) -> PeerError {
+fn unreachable(to: &Target, reason: &str) -> PeerError {
     PeerError::Unreachable { address: to.address.clone(), reason: reason.to_owned() }
 }
 
@@ -197,41 +168,6 @@ fn failure(to: &Target, status: &Status) -> PeerError {
             PeerError::Refused { address, reason }
         }
         _ => PeerError::Unreachable { address, reason },
-    }
-}
-
-/// Everything that is needed to open an Append stream.
-#[derive(Clone)]
-struct AppendCall {
-    to: Target,
-    lane: Lane,
-    client: Result<PeerServiceClient<Channel>, PeerError>,
-    envelope: proto::Envelope,
-}
-
-impl AppendCall {
-    fn new(peers: &GrpcRaftTransport, to: &Target, lane: Lane) -> Self {
-        let (client, envelope) = (peers.client(to, lane), peers.envelope(to));
-        AppendCall { to: to.clone(), lane, client, envelope }
-    }
-
-    fn open(self, requests: BoxStream<'static, proto::AppendEntries>) -> Reply<AppendReplies> {
-        let AppendCall { to, lane, client, envelope } = self;
-        let (mut envelope, mut heartbeat) = (Some(envelope), lane == Lane::Heartbeat);
-        let requests = requests.map(move |append| {
-            let heartbeat = std::mem::take(&mut heartbeat);
-            proto::AppendRequest { envelope: envelope.take(), heartbeat, append: Some(append) }
-        });
-        let requests = Requests(requests.boxed());
-        async move {
-            let answers = client?.append(requests).await.map_err(|s| failure(&to, &s))?;
-            let replies = answers.into_inner().map(move |answer| match answer {
-                Ok(answer) => told(&to, answer.result),
-                Err(status) => Err(failure(&to, &status)),
-            });
-            Ok(replies.boxed())
-        }
-        .boxed()
     }
 }
 
@@ -280,10 +216,27 @@ impl RaftTransport for GrpcRaftTransport {
         lane: Lane,
         requests: BoxStream<'static, proto::AppendEntries>,
     ) -> Reply<AppendReplies> {
-        if lane == Lane::Heartbeat {
-            return self.beat(to, requests);
+        let (to, client) = (to.clone(), self.client(to, lane));
+        let (mut envelope, mut heartbeat) = (Some(self.envelope(&to)), lane == Lane::Heartbeat);
+        let requests = requests.map(move |append| {
+            let heartbeat = std::mem::take(&mut heartbeat);
+            proto::AppendRequest { envelope: envelope.take(), heartbeat, append: Some(append) }
+        });
+        // hyper goes on reading requests when the answers are dropped, and would send heartbeats that were given up.
+        let (open, closed) = oneshot::channel::<()>();
+        let requests = Requests(match lane {
+            Lane::Heartbeat => requests.take_until(closed).boxed(),
+            Lane::Replication => requests.boxed(),
+        });
+        async move {
+            let answers = client?.append(requests).await.map_err(|s| failure(&to, &s))?;
+            let replies = answers.into_inner().map(move |answer| {
+                let _open = &open;
+                told(&to, answer.map_err(|status| failure(&to, &status))?.result)
+            });
+            Ok(replies.boxed())
         }
-        AppendCall::new(self, to, lane).open(requests)
+        .boxed()
     }
 
     fn install_snapshot(

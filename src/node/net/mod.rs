@@ -4,7 +4,7 @@
 pub mod acceptor;
 pub mod access;
 pub(crate) mod address;
-mod beats;
+pub(crate) mod beats;
 pub(crate) mod blob_calls;
 pub mod blob_connection;
 pub(crate) mod blob_wire;

@@ -9,11 +9,10 @@ use futures::stream::FuturesUnordered;
 use hustings_core::MonotonicTime;
 use hustings_core::election::RaftRole;
 use hustings_core::election::boundary::{ElectionEffect, PreVoteRequest};
-use hustings_core::election::lease::{Told, may_speak};
+use hustings_core::election::lease::Told;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::round_trips::Limit;
-use openraft::ServerState;
 use openraft::errors::Fatal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
@@ -113,34 +112,6 @@ impl Consensus {
         look.map_or(due, |look| due.min(look))
     }
 
-    /// Sends heartbeats while this node leads. They have their own loop, so that election decisions do not delay them.
-    pub(super) async fn run_heart(self: Arc<Self>) {
-        let mut server = self.raft.server_metrics();
-        let mut led_since = None;
-        loop {
-            let leads = server.value().state == ServerState::Leader;
-            if !leads {
-                led_since = None;
-                self.is_mute.store(false, SeqCst);
-                if !server.wait().await {
-                    return;
-                }
-                continue;
-            }
-            let now = self.clock.now();
-            let since = *led_since.get_or_insert(now);
-            let acked = self.last_quorum_ack().map_or(since, |at| at.max(since));
-            let lease = self.elector().lease();
-            let alone = || server.value().membership_config.membership().voter_ids().count() == 1;
-            let speaks = self.config.election.plain || may_speak(now, acked, lease) || alone();
-            self.is_mute.store(!speaks, SeqCst);
-            if speaks && self.raft.trigger().heartbeat().await.is_err() {
-                return;
-            }
-            self.clock.sleep(self.config.election.heartbeat).await;
-        }
-    }
-
     async fn perform(self: &Arc<Self>, effect: ElectionEffect) {
         // An error means that openraft has stopped; then the loop ends with its metrics.
         let _ = match effect {
@@ -152,6 +123,8 @@ impl Consensus {
             ElectionEffect::Campaign => self.raft.trigger().elect(false).await,
             ElectionEffect::TransferLeader { to } => {
                 self.release_leadership().await;
+                // openraft is silent during a transfer, so that the voters notice if it fails.
+                self.heartbeats.end_repetitions(self.raft_view().term);
                 self.raft.trigger().transfer_leader(to.0).await
             }
             ElectionEffect::Reclaim => self.reclaim().await,

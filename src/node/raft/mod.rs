@@ -10,6 +10,7 @@
 mod checks;
 mod compaction;
 mod elector;
+mod heartbeats;
 mod leadership;
 mod matched;
 mod membership;
@@ -38,6 +39,7 @@ use crate::storage::leader_id::LeaderId;
 use crate::storage::raft_types::{EncodedBatch, TypeConfig};
 use elector::InFlight;
 use futures::future::BoxFuture;
+use heartbeats::Heartbeats;
 use hustings_core::config::Config;
 use hustings_core::election::Elector;
 use hustings_core::election::addresses::Addresses;
@@ -133,8 +135,7 @@ pub struct Consensus {
     /// The disk hangs or is full, so the score is 0.
     is_unfit: AtomicBool,
     is_hung: AtomicBool,
-    /// See [`Network::is_mute`].
-    is_mute: Arc<AtomicBool>,
+    heartbeats: Arc<Heartbeats>,
     times: Times,
     leadership: leadership::Shared,
     changing: tokio::sync::Mutex<()>,
@@ -195,7 +196,7 @@ impl Consensus {
         let news = Arc::new(Notify::new());
         let elector = Elector::new(options.me, &options.config, random_u64());
         let elector = Arc::new(Mutex::new(elector));
-        let (matched, is_mute) = (Arc::<Matched>::default(), Arc::<AtomicBool>::default());
+        let (matched, heartbeats) = (Arc::<Matched>::default(), Arc::<Heartbeats>::default());
         let addresses = Arc::<Mutex<Addresses>>::default();
         let answers = Arc::<Mutex<Answers>>::default();
         let network = Network {
@@ -208,7 +209,7 @@ impl Consensus {
             log: options.stores.log.clone(),
             progress: progress.clone(),
             matched: matched.clone(),
-            is_mute: is_mute.clone(),
+            heartbeats: heartbeats.clone(),
         };
         let log = options.stores.log.clone();
         let raft = Raft::new(options.me.0, Arc::new(settings), network, log, machine)
@@ -243,7 +244,7 @@ impl Consensus {
             inconsistency: Latch::default(),
             is_unfit: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
-            is_mute,
+            heartbeats,
             times: Times::default(),
             leadership: leadership::Shared::new(options.me),
             changing: tokio::sync::Mutex::new(()),
@@ -260,7 +261,7 @@ impl Consensus {
             return;
         }
         self.keep(spawn(self.clone().run_elector()));
-        self.keep(spawn(self.clone().run_heart()));
+        self.keep(spawn(self.clone().run_heartbeats()));
     }
 
     /// True if the log contains the voters; then there is nothing to found.

@@ -1,5 +1,6 @@
 //! Implements openraft's network on top of `RaftTransport`.
 
+use super::heartbeats::{HeartbeatSender, Heartbeats};
 use super::matched::Matched;
 use super::state_machine::Progress;
 use crate::clock::Clock;
@@ -10,6 +11,7 @@ use crate::storage::log_store::LogStore;
 use crate::storage::raft_messages::{FromProto, ToProto, append_answer, transfer_answer, vote_in};
 use crate::storage::raft_types::{Snapshot, TypeConfig, Vote, Voter};
 use crate::storage::snapshots::SnapshotData;
+use futures::future::OptionFuture;
 use futures::{Stream, StreamExt, future, stream};
 use hustings_core::MonotonicTime;
 use hustings_core::election::Elector;
@@ -31,7 +33,6 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -59,15 +60,22 @@ pub(crate) struct Network {
     /// How far the other voters' logs match this one.
     pub(crate) matched: Arc<Matched>,
     pub(crate) answers: Arc<Mutex<Answers>>,
-    /// True while this node, as a leader without a quorum, must not be heard.
-    pub(crate) is_mute: Arc<AtomicBool>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
 }
 
 impl Network {
     fn link(&self, target: u64, node: &Voter, lane: Lane) -> Link {
         let Voter { name, address } = node.clone();
         let target = Target { node: NodeId(target), name, address };
-        Link { network: self.clone(), target, lane, backoff: self.clock.stretch(BACKOFF) }
+        let heartbeats =
+            (lane == Lane::Heartbeat).then(|| HeartbeatSender::new(self.clone(), target.clone()));
+        Link { network: self.clone(), target, heartbeats, backoff: self.clock.stretch(BACKOFF) }
+    }
+
+    /// The member at its present address. openraft keeps a link when the address changes.
+    pub(super) fn locate(&self, target: &Target) -> Target {
+        let address = lock(&self.addresses).of(target.node).unwrap_or(&target.address).to_owned();
+        Target { node: target.node, name: target.name.clone(), address }
     }
 }
 
@@ -87,40 +95,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub struct Link {
     network: Network,
     target: Target,
-    lane: Lane,
+    /// `None`: the link carries entries.
+    heartbeats: Option<Arc<HeartbeatSender>>,
     backoff: Duration,
 }
 
 impl Link {
-    /// The member at its present address. openraft keeps a link when the address changes.
     fn locate(&mut self) -> Target {
-        if let Some(address) = lock(&self.network.addresses).of(self.target.node) {
-            address.clone_into(&mut self.target.address);
-        }
+        self.target = self.network.locate(&self.target);
         self.target.clone()
-    }
-
-    /// Repeats a heartbeat of `term` while this node is in that term. openraft sends the next heartbeat only after the
-    /// answer to the last one, which is too rare for distant voters. Raft allows repeated messages.
-    async fn repeat(
-        &self,
-        term: Term,
-        mut requests: BoxStream<'static, pb::AppendEntries>,
-    ) -> BoxStream<'static, pb::AppendEntries> {
-        let Some(heartbeat) = requests.next().await else { return requests };
-        let every = lock(&self.network.elector).heartbeat(self.target.node);
-        let Network { clock, is_mute, log, .. } = &self.network;
-        let state = (heartbeat.clone(), clock.clone(), is_mute.clone(), log.clone());
-        let again = stream::unfold(state, move |state| async move {
-            let (heartbeat, clock, is_mute, log) = &state;
-            clock.sleep(every).await;
-            while is_mute.load(Ordering::Acquire) {
-                clock.sleep(every).await;
-            }
-            log.vote().filter(|vote| vote.leader_id().term == term)?;
-            Some((heartbeat.clone(), state))
-        });
-        stream::once(future::ready(heartbeat)).chain(again).boxed()
     }
 
     /// Sends `requests` and returns the answers.
@@ -129,23 +112,13 @@ impl Link {
         requests: BoxStream<'static, pb::AppendEntries>,
     ) -> Reply<AppendReplies> {
         let target = self.locate();
-        let answers = self.network.peers.append(&target, self.lane, requests).await;
+        let answers = self.network.peers.append(&target, Lane::Replication, requests).await;
         if answers.is_err() {
             // openraft waits for the backoff only before it sends a request. If the stream never opened, no request was
             // sent, and a dead peer would be dialled in a busy loop without this pause.
             tokio::time::sleep(self.backoff).await;
         }
         answers.map_err(unreachable)
-    }
-
-    /// Returns only the first answer to `heartbeats`. openraft would wait for it without a limit.
-    async fn first_answer(
-        &mut self,
-        heartbeats: BoxStream<'static, pb::AppendEntries>,
-        ttl: Duration,
-    ) -> Reply<AppendReplies> {
-        let first = async { Ok(stream::iter(self.open(heartbeats).await?.next().await).boxed()) };
-        tokio::time::timeout(ttl, first).await.map_err(unreachable)?
     }
 }
 
@@ -226,7 +199,7 @@ impl NetStreamAppend<TypeConfig> for Link {
                 term,
                 sent: Mutex::default(),
             });
-            let (sending, mut needs_outline) = (stream.clone(), self.lane == Lane::Replication);
+            let (sending, mut needs_outline) = (stream.clone(), self.heartbeats.is_none());
             let requests = stream::once(future::ready(first)).chain(worth_sending(input));
             let requests = requests.map(move |request| {
                 lock(&sending.sent).push_back(sending.network.clock.now());
@@ -238,12 +211,13 @@ impl NetStreamAppend<TypeConfig> for Link {
                 }
                 message
             });
-            let answers = match self.lane {
-                Lane::Heartbeat => {
-                    let heartbeats = self.repeat(term, requests.boxed()).await;
-                    self.first_answer(heartbeats, option.hard_ttl()).await?
+            let mut requests = requests.boxed();
+            let answers = match &self.heartbeats {
+                Some(sender) => {
+                    let asked = requests.next().await.map(|it| sender.ask(it, option.hard_ttl()));
+                    stream::iter(OptionFuture::from(asked).await).boxed()
                 }
-                Lane::Replication => self.open(requests.boxed()).await?,
+                None => self.open(requests).await?,
             };
             let news = self.network.news.clone();
             let results = answers.map(move |answer| {

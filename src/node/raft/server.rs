@@ -1,13 +1,17 @@
 //! Handles Raft messages from other voters. The gRPC service checks the envelopes first.
 
+use super::heartbeats::RENEWAL;
 use super::{Consensus, Inconsistency, stopped};
+use crate::net::beats::MAX_WAITING;
 use crate::net::raft_transport::{Heartbeat, HeartbeatReply, Lane};
+use crate::platform::lock;
 use crate::storage::leader_id::{LeaderId, NOBODY};
 use crate::storage::raft_messages::{FromProto, ToProto, append_result, transfer_result, vote_in};
 use crate::storage::raft_types::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote, position};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
+use hustings_core::MonotonicTime;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::membership::is_stranger;
 use hustings_core::election::voter::{Position, refusal};
@@ -21,12 +25,13 @@ use openraft::raft::{
 use openraft::vote::RaftLeaderId;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Maximum size of a received snapshot in bytes.
 const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
-/// Heartbeats of one stream that may wait for their answers.
-const HEARTBEATS: usize = 64;
+
+/// The content of a heartbeat that openraft has accepted, and until when a repetition needs no second look.
+type Accepted = Mutex<Option<((Vote, Option<LogId>, Option<LogId>), MonotonicTime)>>;
 
 fn stranger(node: NodeId) -> Error {
     Error::InvalidPeers { problem: format!("{node} is no voter of this group") }
@@ -133,31 +138,52 @@ impl Consensus {
             .boxed()
     }
 
-    /// Answers heartbeats. Each has a stream of its own, and openraft would start a task and a queue for every stream.
     fn answer_heartbeats(
         self: &Arc<Self>,
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
     ) -> impl Stream<Item = Result<AppendResult<TypeConfig>>> + Send + 'static {
-        let this = self.clone();
+        let shared = Arc::new((self.clone(), Accepted::default()));
         let answers = requests.map(move |request| {
-            let (this, previous) = (this.clone(), request.prev_log_id);
-            async move {
-                let answer = this.raft.append_entries(request).await.map_err(stopped)?;
-                // A heartbeat names the last entry that this voter has confirmed to its sender.
-                if matches!(answer, Err(AppendError::Conflict { .. })) {
-                    let index = position(previous.as_ref()).1;
-                    this.inconsistency.set(Inconsistency::RolledBack { index });
-                    return Err(stopped(format!("this voter has lost entry {index}")));
-                }
-                // A leader that cannot commit must lose its lease, so that clients are told.
-                if answer.is_ok() && this.is_hung.load(Relaxed) {
-                    return Err(stopped("the disk of this voter hangs"));
-                }
-                Ok(answer)
-            }
+            let shared = shared.clone();
+            async move { shared.0.answer_heartbeat(request, &shared.1).await }
         });
         // Later heartbeats are noticed while the first one waits, for example for a slow disk.
-        answers.buffered(HEARTBEATS)
+        answers.buffered(MAX_WAITING)
+    }
+
+    /// A repeated heartbeat gets the same answer without openraft, while this voter has the same vote and no further
+    /// entry. A later vote is stored before any other node learns that it was given.
+    async fn answer_heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        accepted: &Accepted,
+    ) -> Result<AppendResult<TypeConfig>> {
+        let (vote, previous, log) = (request.vote, request.prev_log_id, &self.stores.log);
+        let (content, now) = ((vote, previous, request.leader_commit), self.clock.now());
+        let is_repeated = request.entries.is_empty()
+            && lock(accepted).is_some_and(|(known, until)| known == content && now < until)
+            && (log.vote(), log.last()) == (Some(vote), previous)
+            && !self.stopping.load(Relaxed);
+        let answer = match is_repeated {
+            true => Ok(previous),
+            // Boxed, so that the future of a repetition is small.
+            false => Box::pin(self.raft.append_entries(request)).await.map_err(stopped)?,
+        };
+        match answer {
+            // A heartbeat names the last entry that this voter has confirmed to its sender.
+            Err(AppendError::Conflict { .. }) => {
+                let index = position(previous.as_ref()).1;
+                self.inconsistency.set(Inconsistency::RolledBack { index });
+                return Err(stopped(format!("this voter has lost entry {index}")));
+            }
+            // A leader that cannot commit must lose its lease, so that clients are told.
+            Ok(_) if self.is_hung.load(Relaxed) => {
+                return Err(stopped("the disk of this voter hangs"));
+            }
+            Ok(_) if !is_repeated => *lock(accepted) = Some((content, now.after(RENEWAL))),
+            Ok(_) | Err(AppendError::HigherVote(_)) => {}
+        }
+        Ok(answer)
     }
 
     fn note_append(

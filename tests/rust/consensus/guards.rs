@@ -42,6 +42,29 @@ fn is_confirmed(group: &Group, to: NodeId, append: pb::AppendEntries) -> bool {
 }
 
 #[test]
+fn a_repeated_heartbeat_is_refused_once_the_follower_has_a_later_term() {
+    let (group, follower, vote, last) = lone_follower();
+    let heartbeat = |term| pb::AppendEntries {
+        vote: Some(pb::Vote { term, ..vote }),
+        previous: Some(last),
+        committed: Some(last),
+        ..Default::default()
+    };
+    let (node, (sender, requests)) =
+        (&group.nodes[&follower], tokio::sync::mpsc::unbounded_channel());
+    let requests = tokio_stream::wrappers::UnboundedReceiverStream::new(requests).boxed();
+    let mut answers = node.consensus.on_append(Lane::Heartbeat, requests);
+    let mut repeat = || {
+        sender.send(Ok(heartbeat(vote.term))).unwrap();
+        let answer = node.runtime.as_ref().unwrap().block_on(answers.next()).unwrap().unwrap();
+        (answer.matching, answer.higher_vote.map(|vote| vote.term))
+    };
+    assert_eq!([repeat(), repeat()], [(Some(last), None); 2]);
+    assert!(is_confirmed(&group, follower, heartbeat(vote.term + 1)));
+    assert_eq!(repeat(), (None, Some(vote.term + 1)));
+}
+
+#[test]
 fn a_follower_takes_no_append_that_leaves_a_gap() {
     let (group, follower, vote, last) = lone_follower();
     let append = |steps: &[u64]| pb::AppendEntries {
