@@ -116,7 +116,7 @@ fn warn_of(py: Python<'_>, task: TaskId, marks: Marks) -> PyResult<()> {
     if marks.has(Marks::CHANGED_ARGUMENT) {
         let text = format!(
             "a step of workflow {task} or of its child changed one of its arguments. A replay does not repeat that, so \
-             the result may be wrong: let the step return the new value. The output names it"
+             the result may be wrong: let the step change and return a copy. See its output"
         );
         errors::warn(py, &text)?;
     }

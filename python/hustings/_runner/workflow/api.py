@@ -77,7 +77,9 @@ class Workflow:
         declared = policy_fields(fn._options) if is_task(fn) else {}
         policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
         step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
-        step.may_change_arguments = name is None and not calls.is_immutable(fn, args, kwargs)
+        if not calls.is_immutable(fn, args, kwargs):
+            step.may_change_arguments = name is None
+            step.check_sources()
         step.place.expected = typed.of_step(step.place.call.name, fn, args)
         if self.loop is None:
             return step.call()

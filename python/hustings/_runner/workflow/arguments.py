@@ -49,6 +49,10 @@ _STATEFUL = (
 """Modules whose objects hold no data of a call, and so count like clients."""
 _ORM_STATE = ("ModelState", "InstanceState")
 """The classes of the internal state that Django and SQLAlchemy attach to a row."""
+_CACHES = {"sklearn": "_stop_words_id", "pandas": "_cache"}
+"""By package, an attribute that changes when its object is merely used."""
+_TREES = ("sklearn.neighbors._kd_tree", "sklearn.neighbors._ball_tree")
+"""The state of their classes counts the queries."""
 _REQUIRED = inspect.Parameter.empty
 
 
@@ -111,6 +115,8 @@ class Digester(ValueDigester):
         if kind.__module__.startswith("sqlalchemy.") and hasattr(kind, "compile"):
             compiled = value.compile()  # its attributes have addresses
             return self.of((str(compiled), getattr(compiled, "params", None)))
+        if kind.__module__ in _TREES:
+            return self.of([x for x in value.__getstate__() if type(x) is not int])
         is_named, closes, is_library = _signs(kind)
         if (is_named and closes) or kind.__module__ in _STATEFUL:
             return self._of_client(value)
@@ -132,7 +138,7 @@ class Digester(ValueDigester):
         if (fields := fields_of(value)) is not None:
             defaults = _defaults(kind)
             before = self._resources
-            found = {name: self.of(x) for name, x in fields.items()}
+            found = {name: self.of(x) for name, x in _without_cache(kind, fields).items()}
             if self._resources > before:  # the keys for its connection may be rotated
                 found = {name: x for name, x in found.items() if not SECRET.search(name)}
             own = {
@@ -152,7 +158,18 @@ class Digester(ValueDigester):
         if isinstance(reduced, str):
             return self.of((kind.__name__, reduced))
         items = [x and list(x) for x in reduced[3:5]]
-        return self.of((kind.__name__, *reduced[1:3], *items))
+        return self.of((kind.__name__, *(_without_cache(kind, x) for x in reduced[1:3]), *items))
+
+
+def _without_cache(kind: Any, state: Any) -> Any:
+    caches = _caches_of(kind) if type(state) is dict else ()
+    return {name: x for name, x in state.items() if name not in caches} if caches else state
+
+
+@functools.lru_cache(maxsize=1_024)
+def _caches_of(kind: Any) -> set[str]:
+    packages = {str(base.__module__).partition(".")[0] for base in kind.__mro__}
+    return {name for package, name in _CACHES.items() if package in packages}
 
 
 def name_of(fn: Any) -> str:
@@ -199,6 +216,16 @@ def _is_plain(kind: Any) -> bool:
     """Return True if pickle would write the ``__dict__`` of its objects and nothing else."""
     ways = ("__reduce__", "__reduce_ex__", "__getstate__", "__new__", "__slots__")
     return not any(vars(base).get(way) for base in kind.__mro__[:-1] for way in ways)
+
+
+def is_named_like_client(kind: Any) -> bool:
+    """Return True for a class such as ``Session`` or ``Cursor``."""
+    return _signs(kind)[0]
+
+
+def is_own_class(kind: Any) -> bool:
+    """Return True for a class of the user's program."""
+    return not _signs(kind)[2] and kind.__module__.partition(".")[0] not in ("hustings", "builtins")
 
 
 @functools.lru_cache(maxsize=1_024)

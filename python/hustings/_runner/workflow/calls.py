@@ -47,6 +47,8 @@ class Call(NamedTuple):
     """Its idempotency key, if it may have run under the rules of tasks before."""
     is_awaited: bool = False
     """The step is a plain function that has returned an awaitable."""
+    stale: str = ""
+    """The class of an iterator that the step got after a replay; see ``sources``."""
 
     def encode(self) -> bytes:
         """Return it as the field ``call`` of an entry."""
@@ -104,11 +106,11 @@ def of_function(
     held: dict[str, Any] = {}
     if isinstance(fn, (MethodType, BuiltinFunctionType)):
         if not isinstance(fn.__self__, (ModuleType, type(None))):
-            held["self"] = _owner(fn.__self__)
+            held["self"] = name_or_object(fn.__self__)
     elif type(inner := inspect.unwrap(fn)) is FunctionType:
         held = variables_of(inner)
     elif not (fn is None or isinstance(fn, type)):
-        held["self"] = _owner(inner)
+        held["self"] = name_or_object(inner)
     bound = [*_bind(fn, args, kwargs), *((f"**{k}", x, _NONE) for k, x in held.items())]
     module = "" if name else str(getattr(fn, "__module__", None) or "")
     return _describe(kind, name or name_of(fn)[-MAX_NAME:], bound, module)
@@ -121,7 +123,7 @@ def is_immutable(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> b
     return SCALARS.issuperset(map(type, (*args, *kwargs.values(), *(fn.__defaults__ or ()))))
 
 
-def _owner(value: Any) -> Any:
+def name_or_object(value: Any) -> Any:
     """Return the object of a method, or its name if its class's module has made it, as that of
     ``random.random`` does. Its state then counts as little as the globals of a function."""
     names = vars(sys.modules.get(type(value).__module__, inspect))

@@ -235,7 +235,9 @@ class Child(Future[Any]):
         if self.state == "lost" or (isinstance(error, TaskNotFoundError) and not self.attempt):
             run.stop(
                 TaskIdExpiredError(
-                    f"the outcome of {text} was dropped; raise limits.journal_bytes ({error})"
+                    f"the outcome of {text} was dropped, since a replay needs the results of all "
+                    "children at once. Let them return less, or raise limits.journal_bytes, and "
+                    f"for large ones limits.blobs_bytes ({error})"
                 )
             )
         restore_fields(error)

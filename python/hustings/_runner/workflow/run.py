@@ -26,6 +26,7 @@ from .calls import Call
 from .log import Change, Log
 from .places import Branch, Place
 from .resuming import Failures
+from .sources import StaleSources
 
 if TYPE_CHECKING:
     from .log import Record
@@ -58,6 +59,7 @@ class Run:
         self.unreached = {key: x for key, x in log.entries.items() if not x.position}
         self.unreached_optional = log.entries.keys() - self.unreached.keys()
         self.failures = Failures()
+        self.stale_sources = StaleSources()
         self.is_stopped = False
         self.error: BaseException | None = None
         """Why it was stopped; ``None`` if it was suspended or replaced."""

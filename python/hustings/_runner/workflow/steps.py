@@ -118,6 +118,14 @@ class Step:
         self._counts[digest] += 1
         return as_task_id(hash_of(f"{self.idempotency_key} {self._counts[digest]}", [digest]))
 
+    def check_sources(self) -> None:
+        """Note if this step is about to run with an iterator that a replayed step has had."""
+        run, place = self.run, self.place
+        if run.log.state(place.key) in FINAL:
+            run.stale_sources.add(self._fn)
+        elif kind := run.stale_sources.find(self._fn):
+            place.call = place.call._replace(stale=kind)
+
     def begin(self) -> Record:
         """Return the entry that must be stored before the next attempt."""
         if self._awaitable is not None:
@@ -302,6 +310,13 @@ class Step:
                 "step %s changed %s, which a replay does not repeat",
                 place.call.name,
                 place.call.changed,
+            )
+        if place.call.stale and marks.add(run.running.info, marks.CHANGED_ARGUMENT):
+            _log.warning(
+                "step %s got a %s that a replay had not advanced, so it may have read the same "
+                "items as an earlier step; give each step an offset or a seed instead",
+                place.call.name,
+                place.call.stale,
             )
         value, self._value = self._value, _NOT_READ
         if run.log.state(place.key) == "returned":
