@@ -31,19 +31,30 @@ _GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())
 def reduce(error: BaseException, travels: Callable[[Any], bool]) -> Any:
     """Returns a reducer for pickle, or ``NotImplemented`` if the exception's own one works.
 
-    Attributes for which ``travels`` is false arrive as text.
+    Attributes for which ``travels`` is false arrive as text, and a note says so.
     """
     if _says_how(type(error)) and _is_faithful(error):
         return NotImplemented
     args, attributes, cause = parts(error)
-    state = {
-        "attributes": {name: _carried(value, travels) for name, value in attributes.items()},
-        "cause": cause,
-    }
+    replaced = []
+
+    def carry(name: str, value: Any) -> Any:
+        if travels(value):
+            return value
+        replaced.append(f"{name} ({type(value).__qualname__})")
+        return _text(value)
+
     # Members of a group are reduced one by one. The caller refuses texts that are too long.
     if not isinstance(error, _GROUP):
-        args = tuple(x if isinstance(x, (str, bytes)) else _carried(x, travels) for x in args)
-    return make, (type(error), args), state, None, None, fill
+        args = tuple(
+            x if isinstance(x, (str, bytes)) else carry(f"args[{at}]", x)
+            for at, x in enumerate(args)
+        )
+    attributes = {name: carry(name, value) for name, value in attributes.items()}
+    if replaced and isinstance(notes := attributes.get("__notes__", []), list):
+        note = f"hustings: too large or not picklable, so sent as text: {', '.join(replaced)}"
+        attributes["__notes__"] = [*notes, note[:MAX_TEXT]]
+    return make, (type(error), args), {"attributes": attributes, "cause": cause}, None, None, fill
 
 
 def parts(
@@ -190,7 +201,7 @@ def _members(error: BaseException) -> tuple[BaseException, ...]:
 
 def _row(error: BaseException) -> list[Any]:
     args, attributes, _ = parts(error)
-    carried = [_carried(x, _is_data) for x in (args[:1] if _members(error) else args)]
+    carried = [x if _is_data(x) else _text(x) for x in (args[:1] if _members(error) else args)]
     kept = {name: value for name, value in attributes.items() if _is_data(value)}
     text: str | None = ""
     with contextlib.suppress(Exception):
@@ -255,10 +266,6 @@ def _is_faithful(error: BaseException) -> bool:
         return type(copy) is type(error) and str(copy) == str(error)
     except Exception:
         return False
-
-
-def _carried(value: Any, travels: Callable[[Any], bool]) -> Any:
-    return value if travels(value) else _text(value)
 
 
 def _text(value: Any) -> str:

@@ -350,6 +350,7 @@ def test_what_of_an_exception_cannot_travel_arrives_as_text() -> None:
     lock = threading.Lock()
     made: Any = rebuilt(HeavyError(lock, b"x" * 100_000))
     assert (made.code, made.lock, len(made.page)) == (7, repr(lock), 1000)
+    assert made.__notes__[0].endswith("sent as text: args[0] (lock), lock (lock), page (bytes)")
 
 
 def test_an_exception_keeps_its_cause_and_its_notes() -> None:
