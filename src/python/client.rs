@@ -841,6 +841,7 @@ impl Call {
         payload: &Bound<'_, PyBytes>,
         task: &mut TaskSpec,
         attachments: &mut Attachments,
+        is_schedule: bool,
     ) -> PyResult<()> {
         let py = payload.py();
         attachments.parts.extend(self.bundle.clone());
@@ -855,7 +856,7 @@ impl Call {
             return Ok(());
         }
         // The cluster compares the arguments of schedules, and of calls with an id or a key.
-        let is_compared = !task.checksummed_result || self.id.is_some() || !task.key.is_empty();
+        let is_compared = is_schedule || self.id.is_some() || !task.key.is_empty();
         let is_single = !is_compared && task.codec == Codec::Pickle.to_proto();
         // Not copied: the Python object stays alive as long as it is needed.
         let upload = prepare_blob(py, &self.home, payload.extract()?, is_single);
@@ -906,7 +907,7 @@ impl Call {
     ) -> PyResult<()> {
         let (mut task, mut attachments) =
             (TaskSpec { checksummed_result: false, ..self.task.clone() }, Attachments::default());
-        self.attach(&payload, &mut task, &mut attachments)?;
+        self.attach(&payload, &mut task, &mut attachments, true)?;
         self.upload(py, &task, &attachments, true)?;
         let payload = task.payload.clone();
         let schedule = parse_schedule(py, task, &payload, pace)?;
@@ -948,7 +949,7 @@ impl Call {
             task.inputs.push(Input { task_id, position, name, ..Input::default() });
             attachments.inputs.push(future.get().shared_handle());
         }
-        self.attach(&payload, &mut task, &mut attachments)?;
+        self.attach(&payload, &mut task, &mut attachments, false)?;
         self.upload(py, &task, &attachments, false)?;
         let is_plain =
             task.blob.is_none() && attachments.parts.is_empty() && task.inputs.is_empty();

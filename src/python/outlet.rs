@@ -31,7 +31,8 @@ pub(super) struct Line {
     out: Mutex<Vec<u8>>,
     pub(super) payload_limit: usize,
     limits: StreamLimits,
-    pid: u32,
+    /// A forked child has another. Unlike the process id, it takes no system call.
+    generation: u32,
     pub(super) is_spent: AtomicBool,
 }
 
@@ -46,7 +47,7 @@ impl Line {
             backlog: Mutex::default(),
             payload_limit,
             limits: told.and_then(|text| StreamLimits::from_text(&text)).unwrap_or(DEFAULT_LIMITS),
-            pid: std::process::id(),
+            generation: super::runtime::generation(),
             is_spent: AtomicBool::new(false),
         })
     }
@@ -92,7 +93,7 @@ impl Line {
 
     /// Ends this process if it is a forked child of the runner. Only the runner itself may send.
     pub(super) fn end_copy(&self) {
-        if std::process::id() != self.pid {
+        if super::runtime::generation() != self.generation {
             own_process::exit_at_once();
         }
     }
