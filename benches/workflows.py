@@ -19,6 +19,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import hustings as hs
 
@@ -35,9 +36,8 @@ def add_one(number: int) -> int:
     return number + 1
 
 
-@hs.workflow
 def count(steps: int) -> int:
-    """The workflow."""
+    """The workflow. As a plain task it syncs each step once instead of twice."""
     ctx, number = hs.get_context(), 0
     for _ in range(steps):
         number = ctx.step(add_one, number)
@@ -69,10 +69,10 @@ def start_voters(folder: Path, voters: int) -> hs.Cluster:
     return hs.Cluster.local(voters, name=f"of {voters}", **options)
 
 
-def run_on(cluster: hs.Cluster, run_in: str, workflows: int, steps: int) -> float:
+def run_on(cluster: hs.Cluster, options: dict[str, Any], workflows: int, steps: int) -> float:
     """One round of hustings."""
     began = time.perf_counter()
-    futures = [cluster.options(run_in=run_in).submit(count, steps) for _ in range(workflows)]
+    futures = [cluster.options(**options).submit(count, steps) for _ in range(workflows)]
     assert hs.gather(*futures) == [steps] * workflows
     return time.perf_counter() - began
 
@@ -123,9 +123,11 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
         start_voters(folder, 3) as three,
     ):
         systems = {"DBOS": peer}
-        for name, cluster in (("1 voter", one), ("3 voters", three)):
+        kinds = ("1 voter", one, True), ("3 voters", three, True), ("3, as tasks", three, False)
+        for name, cluster, is_workflow in kinds:
             for run_in in ("thread", "process"):
-                systems[f"{name}, {run_in}"] = functools.partial(run_on, cluster, run_in)
+                options = {"run_in": run_in, "workflow": is_workflow}
+                systems[f"{name}, {run_in}"] = functools.partial(run_on, cluster, options)
         for workflows, steps in STEPS.items():
             rates: dict[str, list[float]] = {name: [] for name in systems}
             for _ in range(rounds + 1):
@@ -134,7 +136,7 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
             for name, (_, *seen) in rates.items():
                 ratios = [a / b for a, b in zip(seen, rates["DBOS"][1:], strict=True)]
                 print(
-                    f"{workflows:2} at once, {name:17}: {statistics.median(seen):6.0f} steps a "
+                    f"{workflows:2} at once, {name:20}: {statistics.median(seen):6.0f} steps a "
                     f"second, {statistics.median(ratios):.1f}x ({min(ratios):.1f} to "
                     f"{max(ratios):.1f})"
                 )
