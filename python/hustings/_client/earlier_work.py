@@ -35,7 +35,8 @@ class EarlierWork:
         return (
             f"continues {self._counts.total()} unfinished tasks of an earlier run in {data_dir}: "
             f"{', '.join(f'{count} of {name}' for name, count in most)}. Calls that have "
-            "cache=True in both runs join that work; others that are submitted again run twice. "
+            "cache=True in both runs join that work, and so do those with its key or task_id, even "
+            "if their code has changed; others that are submitted again run twice. "
             f"cancel_all(name={most[0][0]!r}, kill=True) cancels them"
         )
 
