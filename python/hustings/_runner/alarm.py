@@ -44,13 +44,21 @@ _overdue = 0
 
 
 def begin(attempt: dict[str, Any]) -> None:
-    """That attempt runs from now on; an empty one: none does."""
-    global _token, _attempt, _fired, _begun, _was_raised
+    """That attempt runs from now on."""
+    global _token, _attempt, _fired, _begun
+    if _was_raised:  # it interrupted the last call of `end`
+        end()
+    _begun = time.monotonic()
+    _token, _attempt, _fired = attempt.get("fencing_token", 0), attempt, False
+
+
+def end() -> None:
+    """No attempt runs from now on."""
+    global _token, _attempt, _fired, _was_raised
     if _was_raised:
         _was_raised = False
         _core.end_programs(time.monotonic() - _begun, _programs)
-    _begun = time.monotonic()
-    _token, _attempt, _fired = attempt.get("fencing_token", 0), attempt, False
+    _token, _attempt, _fired = 0, {}, False
 
 
 def has_fired() -> bool:

@@ -38,7 +38,7 @@ from .._base.seeds import ignoring_seeds
 from .._platform.allocator import REUSED_BYTES as REUSED_BYTES
 from .._platform.allocator import reuse_large_blocks as _reuse_large_blocks
 from .._serialization import attempts, edits, future_arguments, names, typed
-from .._serialization.names import WORKFLOW_MARK, class_names, find, unwrap
+from .._serialization.names import NUMBERS, WORKFLOW_MARK, class_names, find, unwrap
 from .._serialization.portable import PortableFunction, load
 from .._serialization.unpickling import check_version
 from ..errors import CancelledError, Retry, StreamUnreadError, TaskTimeoutError
@@ -236,7 +236,7 @@ def call(
                     "threads of the attempt go on, so its runner is replaced"
                 )
                 _core.NodeLine().spend(True)
-            alarm.begin({})
+            alarm.end()
             if preemption.MARK:
                 preemption.check()
                 preemption.attempt = None
@@ -299,7 +299,8 @@ def conclude(attempt: dict[str, Any], codec: str, run: Callable[[], Any]) -> Ans
     else:
         if "journal" in attempt and (answer := attempt["journal"].finish(None)):
             return cast("Answer", answer)
-    finish_children(attempt)
+    if "call" in attempt or "children" in attempt:
+        finish_children(attempt)
     # The cancelled task has its outcome already.
     value = None if attempt.get("cleanup_of") else value
     if "packages" in attempt:
@@ -342,6 +343,9 @@ def is_cancellation(error: BaseException) -> bool:
 def answer_of(attempt: dict[str, Any], codec: str, value: Any, marks: int | None = None) -> Answer:
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
+    if codec == "pickle" and type(value) in NUMBERS:
+        # The arguments were allowed as a pickle too, and the native loop checks the size.
+        return True, codec, pickle.dumps(value, 5), "", "", "", (), marks
     try:
         if type(value) in (GeneratorType, AsyncGeneratorType):
             raise StreamUnreadError(
@@ -390,6 +394,8 @@ def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:
 
 def _run(fn: Any, args: Any, kwargs: Any, attempt: dict[str, Any], outlet: Any, token: int) -> Any:
     value = fn(*args, **kwargs)
+    if type(value) in NUMBERS:
+        return value
     if isinstance(value, CoroutineType):
         return coroutine.run(value)
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
@@ -416,14 +422,15 @@ def arguments_of(
 ) -> tuple[Any, dict[str, Any]]:
     """The arguments of an attempt, with the values of the tasks that it waited for. Runs the
     initializer that comes with them."""
+    is_typed = False
     if codec == "pickle":
         require_pickle("arguments")
-    if codec == "safe":
+        args, kwargs = load(payload, attempt.get("shared"))
+    elif codec == "safe":
         attempt["function"] = fn
         (args, kwargs), is_typed = typed.loads(payload)
     else:
-        args, kwargs = attempts.decode_arguments(codec, payload, attempt.get("shared"))
-        is_typed = False
+        args, kwargs = attempts.decode_json_arguments(codec, payload)
     if inputs := attempt.get("inputs"):
         values = []
         for at, name, kind, body in inputs:

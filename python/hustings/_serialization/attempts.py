@@ -22,16 +22,8 @@ Body = bytes | list[bytes | memoryview]
 """An encoded result, whole or in pieces."""
 
 
-def decode_arguments(
-    codec: str, payload: Any, shared: list[Any] | None = None
-) -> tuple[list[Any] | tuple[Any, ...], dict[str, Any]]:
-    """Return the arguments in ``payload``, whose large buffers are ``shared``."""
-    if codec == "pickle":
-        args, kwargs = load(payload, shared)
-        return args, kwargs
-    if codec == "safe":
-        args, kwargs = _core.safe_loads(payload)
-        return args, kwargs
+def decode_json_arguments(codec: str, payload: Any) -> tuple[Any, dict[str, Any]]:
+    """Return the arguments in ``payload``. Refuse any other codec than JSON."""
     if codec != "json":
         raise ValueError(f"codec {codec!r} is not known; use 'safe', 'json' or 'pickle'")
     decoded = _DECODER.decode(str(payload, "utf-8"))

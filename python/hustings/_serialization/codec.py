@@ -267,8 +267,10 @@ def encode_value(codec: str, value: Any, what: str) -> bytes:
 def decode(codec: str, body: bytes) -> Any:
     """The value of an outcome. A large body that is not JSON comes as another kind of buffer."""
     if codec == "pickle":
-        body, buffers = mapped_pickle.split(body)
         try:
+            if type(body) is bytes:
+                return pickle.loads(body)
+            body, buffers = mapped_pickle.split(body)
             return pickle.loads(body, buffers=buffers)
         except NotImplementedError as error:
             explain_foreign_path(error)

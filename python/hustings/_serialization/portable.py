@@ -431,6 +431,11 @@ class PortableFunction:
         if self.script is not None:
             if main is None or main._current is not self:
                 main = _main_module_of(self.script)
+            elif self.expected is None and sys.modules["__main__"] is main.module:
+                kind, name = self.target
+                found = main.module.__dict__.get(name) if kind == "name" else None
+                if type(found) is FunctionType:  # the same plain function as in the last task
+                    return found
             if here.main is not main or sys.modules["__main__"] is not main.module:
                 here.main = main
                 sys.modules["__main__"] = sys.modules["__mp_main__"] = main.module
@@ -575,7 +580,7 @@ def load(body: bytes | mmap, buffers: Iterable[Any] | None = None) -> Any:
     """Unpickles a value for the script whose task runs in this thread. ``buffers``: those that
     travelled apart from it."""
     if (main := here.main) is None or main.module is sys.modules["__main__"]:
-        return pickle.loads(body, buffers=buffers)
+        return pickle.loads(body) if buffers is None else pickle.loads(body, buffers=buffers)
     return _Unpickler(io.BytesIO(body), buffers=buffers).load()
 
 

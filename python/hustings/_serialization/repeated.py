@@ -22,7 +22,7 @@ from .. import _core
 from .._platform.allocator import reuse_large_blocks
 from ..errors import NotSerializableError
 from . import codec, parts
-from .names import here, is_task
+from .names import NUMBERS, here, is_task
 from .portable import load
 from .unpickling import variables_of
 
@@ -287,6 +287,12 @@ class ArgumentPickler:
         self, args: tuple[Any, ...], kwargs: dict[str, Any], carried: tuple[str, Any] | None
     ) -> Pickled:
         """Like :func:`pickle_whole`. With ``carried``, the first argument is the callable."""
+        for argument in args:
+            if type(argument) not in NUMBERS:
+                break
+        else:  # nothing is set aside or searched, which would take twice as long as the pickle
+            if not kwargs:
+                return pickle.dumps((args, kwargs), 5), {}
         whole = None
         if not (self._expects_large or (carried and self._is_fixed)):
             whole = codec.encode_pickle(args, kwargs, carried, parts.set_aside, parts.forget)

@@ -46,8 +46,8 @@ def test_an_empty_task_makes_few_python_calls():
     ran = run_script(textwrap.dedent(script))
     assert ran.returncode == 0, ran.stderr
     in_script, in_runner = (int(calls) / 2000 for calls in ran.stdout.split())
-    assert 5 < in_script < 19
-    assert 5 < in_runner < 25
+    assert 5 < in_script < 17
+    assert 5 < in_runner < 19
 
 
 def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster):
