@@ -4,6 +4,7 @@ use bytes::Bytes;
 use hustings_core::ids::BlobRef;
 use hustings_core::task::Codec;
 use hustings_node::content::region::{Mapping, Region};
+use hustings_node::platform::allocator;
 use pyo3::buffer::PyBuffer;
 use pyo3::exceptions::PyValueError;
 use pyo3::ffi;
@@ -75,6 +76,29 @@ impl Buffer {
             ffi::PyBuffer_FillInfo(view, this.as_ptr(), start.cast(), size, is_read_only, flags)
         };
         if filled == 0 { Ok(()) } else { Err(PyErr::fetch(this.py())) }
+    }
+}
+
+/// The content of a pickle that consists of one large `bytes`; see `of_bytes` in `mapped_pickle.py`.
+pub(super) fn pickled_bytes(pickle: &[u8]) -> Option<&[u8]> {
+    let (length, content) =
+        pickle.strip_prefix(b"\x80\x05\x8e")?.strip_suffix(b".")?.split_first_chunk()?;
+    (u64::from_le_bytes(*length) == content.len() as u64).then_some(content)
+}
+
+/// Like `PyBytes::new`, but faster for a large `content`, and without a panic if memory is short.
+pub(super) fn new_bytes<'py>(py: Python<'py>, content: &[u8]) -> PyResult<Bound<'py, PyAny>> {
+    // SAFETY: the new object has room for the content, and nothing else sees it before it is filled.
+    unsafe {
+        let made = ffi::PyBytes_FromStringAndSize(std::ptr::null(), content.len() as isize);
+        let made = Bound::from_owned_ptr_or_err(py, made)?;
+        let block = std::slice::from_raw_parts_mut(
+            ffi::PyBytes_AsString(made.as_ptr()).cast(),
+            content.len(),
+        );
+        allocator::populate(block);
+        block.write_copy_of_slice(content);
+        Ok(made)
     }
 }
 

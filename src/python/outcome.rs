@@ -1,6 +1,6 @@
 //! Converts outcomes to Python values and exceptions, with the hooks that `hustings.codec` sets.
 
-use super::buffers::Buffer;
+use super::buffers::{Buffer, new_bytes, pickled_bytes};
 use super::errors;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, TaskId};
@@ -144,6 +144,11 @@ pub(super) fn decode_value(
             return Err(errors::raise(py, error));
         }
     };
+    if value.codec == Codec::Pickle
+        && let Some(content) = pickled_bytes(&value.body)
+    {
+        return new_bytes(py, content).map(Bound::unbind);
+    }
     if value.codec != Codec::Json && value.body.len() > COPIED {
         let body = Buffer::of_result(py, (value.codec, value.blob), &value.body)?;
         return hooks()?.decode.call1(py, (codec, body));

@@ -4,6 +4,7 @@
 use mimalloc::{MiMalloc, sys};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::{CStr, c_long};
+use std::mem::MaybeUninit;
 use std::sync::LazyLock;
 
 /// Address space that is reserved at a time. mimalloc's default of 1 GiB would use up a limit such as `ulimit -v`.
@@ -51,6 +52,19 @@ unsafe impl GlobalAlloc for Allocator {
             true => unsafe { System.realloc(block, layout, size) },
             false => unsafe { MiMalloc.realloc(block, layout, size) },
         }
+    }
+}
+
+/// Has Linux provide all pages of a new block at once, which takes a third less time than a fault for each.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub fn populate(block: &mut [MaybeUninit<u8>]) {
+    #[cfg(target_os = "linux")]
+    {
+        let (start, page) = (block.as_mut_ptr(), rustix::param::page_size());
+        let skipped = start.align_offset(page).min(block.len());
+        let size = (block.len() - skipped) / page * page;
+        // SAFETY: the range lies within `block`, and keeps its content. Linux before 5.14 refuses, which does no harm.
+        unsafe { libc::madvise(start.add(skipped).cast(), size, libc::MADV_POPULATE_WRITE) };
     }
 }
 

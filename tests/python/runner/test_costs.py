@@ -82,12 +82,14 @@ def test_a_large_call_is_hashed_only_if_it_repeats(cluster):
 
 
 @pytest.mark.parametrize("excess", [-1, 0, 1 << 20])
-def test_large_bytes_are_not_copied_into_a_pickle(cluster, excess):
+def test_large_bytes_are_not_copied_into_a_pickle(cluster, excess, monkeypatch):
     value = os.urandom(mapped_pickle.MIN_BUFFER_BYTES + excess)
     body = attempts.pickle_result(value, 1 << 30)
     pieces = [body] if isinstance(body, bytes) else body
     assert any(piece is value for piece in pieces) == (excess >= 0)
     assert pickle.loads(b"".join(pieces)) == value
+    if excess >= 0:  # nor read from one, which would take a fault for each page
+        monkeypatch.delattr(mapped_pickle, "split")
     result = cluster.submit(tasks.same, cluster.submit(tasks.same, value)).result(60)
     assert (type(result), result) == (bytes, value)
     with pytest.raises(hs.PayloadTooLargeError):
