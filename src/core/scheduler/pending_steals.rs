@@ -119,9 +119,7 @@ impl Scheduler {
         free_slots: u32,
         cpu_available: f64,
     ) {
-        if let Some(worker) = self.workers.get_mut(&thief) {
-            worker.heard = now;
-        }
+        // This renews no lease: it has a connection of its own, and may come from a node that gets no assignments.
         self.follow_nodes();
         self.steals.asked += 1;
         self.note_bid(now, thief, free_slots, cpu_available);

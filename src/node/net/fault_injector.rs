@@ -108,6 +108,16 @@ impl FaultInjector {
         DelayedStream::new(self.clone(), direction, words)
     }
 
+    /// The answers of `to` on a stream of this node. They stall while `to` gets nothing, as TCP's do without
+    /// acknowledgements.
+    pub(crate) fn acknowledged<S: Stream + Unpin>(
+        &self,
+        to: NodeId,
+        answers: S,
+    ) -> DelayedStream<S> {
+        DelayedStream::new(self.clone(), Direction { from: self.me, to, speaks: false }, answers)
+    }
+
     /// A stream of messages to `to`, with the faults that the sender applies.
     pub(crate) fn spoken<S: Stream + Unpin>(&self, to: NodeId, words: S) -> DelayedStream<S> {
         let direction = Direction { from: self.me, to, speaks: true };

@@ -113,6 +113,8 @@ impl WorkerTransport for GrpcWorkerTransport {
                 .max_encoding_message_size(bytes);
             let opened = client.assign_task(injector.spoken(node, said)).await;
             let answers = opened.map_err(|status| end_of(&status))?.into_inner();
+            // Otherwise a node that gets no assignments would go on reporting that it is well.
+            let answers = injector.acknowledged(node, answers);
             Ok(answers.map(|answer| answer.map_err(|status| end_of(&status))).boxed())
         }
         .boxed()

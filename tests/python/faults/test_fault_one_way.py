@@ -45,3 +45,13 @@ def test_a_leader_with_half_a_link_is_replaced(deaf: bool, record_property: Any)
         check_one_leader_per_term(cluster)
         record_property("time_to_successor_s", round(took_s, 3))
         record_property("terms_used", final.term - old.term)
+
+
+def test_a_follower_that_does_not_hear_the_leader_loses_its_tasks():
+    with hs.Cluster.local(3, name="deaf", slots=1, config=hs.Config.ci()) as cluster:
+        leader = settle(cluster)
+        deaf = other_names(cluster, leader.name)[0]
+        cluster.cut(leader.name, deaf)
+        jobs = [cluster.submit(sample_tasks.square, i) for i in range(60)]
+        assert [f.result(60) for f in jobs] == [i * i for i in range(60)]
+        assert deaf not in {f.node_name for f in jobs}
