@@ -248,21 +248,19 @@ impl Consensus {
     }
 
     /// Measures the round trip to `target` repeatedly. The kernel answers a connection attempt even if the process is
-    /// busy. The shorter of two measurements counts, in case this node is the busy one.
+    /// busy. The shorter of two measurements counts, in case this node is the busy or frozen one.
     async fn measure(&self, target: &Target) {
         let mut wait = MEASURED.0;
         loop {
-            let mut trip: Option<Duration> = None;
-            for _ in 0..2 {
+            let dial = || async {
                 let begun = self.clock.now();
                 // Some systems report a refusal seconds late.
-                if self.peers.dial(target, MEASURED_WITHIN).await == Dialled::Accepted {
-                    let took = self.clock.now().since(begun);
-                    trip = Some(trip.map_or(took, |trip| trip.min(took)));
-                }
-            }
-            if let Some(trip) = trip {
-                self.elector().on_round_trip(target.node, trip);
+                let is_accepted =
+                    self.peers.dial(target, MEASURED_WITHIN).await == Dialled::Accepted;
+                is_accepted.then(|| self.clock.now().since(begun))
+            };
+            if let (Some(first), Some(second)) = (dial().await, dial().await) {
+                self.elector().on_round_trip(target.node, first.min(second));
             }
             self.clock.sleep(wait).await;
             wait = (wait * 2).min(MEASURED.1);

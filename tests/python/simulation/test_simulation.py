@@ -156,3 +156,9 @@ def test_an_election_after_the_loss_of_a_leader_is_never_needless() -> None:
     said = run_command("sim", "--seed", "1", *kills, "--seconds", "20").stdout
     assert "failover" in said
     assert "needless" not in said
+
+
+def test_a_voter_does_not_take_its_own_freeze_for_a_long_round_trip():
+    script = [(5, "freeze", "n2"), (20, "resume", "n2"), (22, "freeze", "leader")]
+    run = hs.Simulation(3, idle=[0.9, 0.8, 0.7], script=script).run(seconds=27)
+    assert run.changes[-1].duration_s < 0.5
