@@ -245,12 +245,13 @@ class MainModule:
 
     def _is_same(self, name: str, function: PortableFunction) -> bool:
         """Returns True if the import gave a global the same value as the script has."""
-        owner, attribute = _owner(self.module, name)
-        if not hasattr(owner, attribute):
+        try:
+            value = getattr(*_owner(self.module, name))
+        except AttributeError:  # it, or its class, is defined below the guard
             return not function.definitions[name]
         from .capture.changes import content_of
 
-        return content_of(getattr(owner, attribute)).digest == function.definitions[name]
+        return content_of(value).digest == function.definitions[name]
 
     def _check_missing(self, name: str, function: PortableFunction) -> None:
         """Accepts the imported value of a global that cannot be pickled."""

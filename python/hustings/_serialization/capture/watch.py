@@ -90,6 +90,8 @@ class GlobalsWatch:
         """Attributes of classes and functions."""
         self._variables: list[tuple[CellType, Any]] = []
         """Variables of closures."""
+        self._functions: list[tuple[FunctionType, Any, Any]] = []
+        """Functions with their code and defaults, which tools for reloading replace."""
         self._small: list[tuple[Any, bytes]] = []
         """Data with their pickles."""
         self._odd: list[tuple[Any, bytes]] = []
@@ -164,6 +166,7 @@ class GlobalsWatch:
             return
         self._seen.add(id(fn))
         self._attributes.append((vars(fn), tuple(vars(fn).values())))
+        self._functions.append((fn, fn.__code__, fn.__defaults__))
         held = [*(fn.__defaults__ or ()), *(fn.__kwdefaults__ or {}).values(), *vars(fn).values()]
         for cell in fn.__closure__ or ():
             try:
@@ -200,6 +203,9 @@ class GlobalsWatch:
             if len(attributes) != len(before):
                 return False
             if not all(map(operator.is_, attributes.values(), before)):
+                return False
+        for fn, code, defaults in self._functions:
+            if fn.__code__ is not code or fn.__defaults__ is not defaults:
                 return False
         for cell, content in self._variables:
             if cell.cell_contents is not content:

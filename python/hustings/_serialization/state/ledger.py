@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import os
 import sys
 import threading
@@ -116,11 +117,14 @@ def seeded_by_imports(reads: Reads) -> set[str]:
 class _CountedClear:
     """Replaces ``cache_clear`` of a cached function, whose calls otherwise leave no trace."""
 
+    _numbers = itertools.count(1)
+    """Common to all, since runners know a function by its name, which may be defined again."""
+
     def __init__(self, fn: Any) -> None:
         self._fn, self.count = fn, 0
 
     def __call__(self) -> None:
-        self.count += 1
+        self.count = next(self._numbers)
         type(self._fn).cache_clear(self._fn)
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -128,6 +132,6 @@ class _CountedClear:
 
 
 def count_clears(fn: Any) -> int:
-    """Return how often a ``functools.cache`` was cleared since the first call of this function."""
+    """Return the number of the last clearing of a ``functools.cache``; 0 if none was seen."""
     counter = vars(fn).get("cache_clear") or vars(fn).setdefault("cache_clear", _CountedClear(fn))
     return int(getattr(counter, "count", 0))

@@ -39,7 +39,7 @@ class Expected(TypedDict):
     initialized: list[str]
     """Globals of the script that an initializer writes."""
     clears: dict[Path, int]
-    """How often the script has cleared the cache of each function."""
+    """The number of the script's last clearing of each function's cache."""
 
 
 def variable_digest(name: str) -> int | None:

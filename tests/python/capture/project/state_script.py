@@ -204,6 +204,35 @@ def check_caches():
         assert first != run(read) == run(read)
 
 
+def check_a_cache_that_is_defined_again():
+    global fresh
+    for _ in range(2):
+
+        @functools.cache
+        def fresh():
+            return os.urandom(8)
+
+        first = run(lambda: fresh())
+        fresh.cache_clear()
+        assert run(lambda: fresh()) != first
+
+
+def patched(x=1):
+    return x
+
+
+def check_replaced_code_and_defaults():
+    assert run(patched) == 1
+    patched.__defaults__ = (2,)
+    assert run(patched) == 2
+    patched.__code__ = (lambda x: -x).__code__
+    assert run(patched) == -2
+
+
+def check_a_class_below_the_guard():
+    assert run(lambda: Guarded.rate) == 3
+
+
 def predict(x):
     global model
     model = model or sqlite3.connect(":memory:")
@@ -271,6 +300,9 @@ def check_classes():
 if __name__ == "__main__":
     vars(settings).update(early=2)
     import hustings as hs
+
+    class Guarded:
+        rate = 3
 
     with hs.Cluster.local(1, slots=1, initializer=prepare, config=hs.Config.ci()) as cluster:
         for check in [x for name, x in list(globals().items()) if name.startswith("check_")]:
