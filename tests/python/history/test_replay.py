@@ -31,7 +31,7 @@ ODD = ["</script><img src=x onerror=alert(1)>", "שלום", "a\u2028b&amp;\\", "
 
 @pytest.fixture(scope="module")
 def run() -> hs.Run:
-    return hs.Simulation(5, seed=2, loads=LOADS, script=SCRIPT).run(seconds=17)
+    return hs.Simulation(5, seed=1, loads=LOADS, script=SCRIPT).run(seconds=17)
 
 
 @pytest.fixture(scope="module")
