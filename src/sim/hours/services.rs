@@ -191,6 +191,8 @@ impl HoursSim {
             is_calm.then_some((attempt, machine, faults)),
         );
         if let Some((earlier, at, _)) = before.filter(|(.., then)| is_calm && *then == faults)
+            // A repair can move the majority to the other side of an earlier partition.
+            && self.are_linked(at, machine)
             && self.node(at).attempts().any(|it| it == earlier)
         {
             self.find(
