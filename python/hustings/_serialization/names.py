@@ -36,7 +36,7 @@ here = _Here()
 SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 """Types whose values never change and refer to nothing."""
 NUMBERS = (int, type(None), float, bool)
-"""Those of them whose values are nearly always small."""
+"""Scalar types whose values are nearly always small."""
 WORKFLOW_MARK = "_hustings_workflow"
 """Attribute of a workflow's function, with its options as JSON, for calls by name."""
 

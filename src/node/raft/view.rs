@@ -264,7 +264,7 @@ impl Consensus {
         holds_for(self.config.election.dispatch_lease()) || holds_for(self.elector().lease())
     }
 
-    /// Notifies of voters' acknowledgements. Each of them may renew the quorum's lease.
+    /// Notifies of acknowledgements that may renew the quorum's lease, except answers to repeated heartbeats.
     pub(crate) fn acks(&self) -> Acks {
         self.raft.data_metrics()
     }

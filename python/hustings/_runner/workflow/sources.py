@@ -31,7 +31,7 @@ class StaleSources:
     def __init__(self) -> None:
         self._known: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
         self._kept: dict[int, Any] = {}
-        """Those that have no weak references."""
+        """Sources that do not support weak references."""
 
     def add(self, call: Any) -> None:
         """Note a step that is replayed."""
