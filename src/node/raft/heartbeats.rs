@@ -228,19 +228,5 @@ impl Consensus {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::storage::leader_id::LeaderId;
-    use openraft::vote::RaftLeaderId;
-
-    #[test]
-    fn a_repetition_names_only_later_entries_of_its_own_term() {
-        for (to, expected) in
-            [((4, 11), (4, 11)), ((4, 9), (4, 10)), ((3, 11), (4, 10)), ((5, 11), (4, 10))]
-        {
-            let mut id = Some(pb::LogId { term: 4, index: 10 });
-            advance(&mut id, Some(LogId::new(LeaderId::new(to.0, 1).to_committed(), to.1)), 4);
-            assert_eq!(id.map(|id| (id.term, id.index)), Some(expected));
-        }
-    }
-}
+#[path = "heartbeats_tests.rs"]
+mod tests;
