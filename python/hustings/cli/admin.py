@@ -21,6 +21,7 @@ from .._base.durations import as_seconds
 from .._client import selection
 from .._client.schedules import Schedule, find_schedule
 from .._client.selection import MAX_LISTED
+from .._local.resolver import resolve_member
 from .._serialization.names import in_one_line
 from ..cluster import Cluster
 from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
@@ -494,12 +495,16 @@ def undrain(cluster: Cluster, arguments: Namespace) -> int:
 
 
 def hand_over(cluster: Cluster, arguments: Namespace) -> int:
-    """Moves leadership and says to whom."""
-    cluster.handover(arguments.node, arguments.timeout)
+    """Moves leadership and says to whom. Exit code 1 if that is not the node that was asked for."""
+    wanted = None if arguments.node is None else resolve_member(arguments.node, cluster.members())
+    winner = cluster.handover(wanted and wanted.id, arguments.timeout)
     leader = cluster.wait_leader(arguments.timeout)
     told = {"leader": leader.name, "term": leader.term}
     text = f"{escape(leader.name)} leads in term {leader.term}"
     print(json.dumps(told) if arguments.json else text)
+    if wanted is not None and winner != wanted.id:
+        terminal.report(f"{wanted.name} did not take over; see whether it runs", "red")
+        return 1
     return 0
 
 

@@ -228,6 +228,17 @@ def test_an_operator_looks_at_tasks_and_events_and_cancels(cluster: hs.Cluster, 
         assert run_command("events", *bad, *there).returncode == 2
 
 
+def test_a_handover_to_a_frozen_voter_fails() -> None:
+    with hs.Cluster.local(3, name="unmoved", isolated=True, config=hs.Config.ci()) as made:
+        leader = settle(made)
+        target, _ = other_names(made, leader.name)
+        made.freeze(target)
+        moved = run_command("handover", target, "--connect", leader.address, "--timeout", "30")
+        made.resume(target)
+        assert moved.returncode == 1, moved.stdout
+        assert re.search("(take|took) over", moved.stderr), moved.stderr
+
+
 def test_an_operator_moves_leadership_and_drains_a_node() -> None:
     with hs.Cluster.local(3, name="operated", config=hs.Config.ci()) as made:
         leader = settle(made)
