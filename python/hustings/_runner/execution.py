@@ -343,16 +343,22 @@ def is_cancellation(error: BaseException) -> bool:
 def answer_of(attempt: dict[str, Any], codec: str, value: Any, marks: int | None = None) -> Answer:
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
-    if codec == "pickle" and type(value) in NUMBERS:
-        # The arguments were allowed as a pickle too, and the native loop checks the size.
-        return True, codec, pickle.dumps(value, 5), "", "", "", (), marks
+    body: attempts.Body
     try:
-        if type(value) in (GeneratorType, AsyncGeneratorType):
+        if type(value) in NUMBERS and codec != "json":
+            # The arguments were allowed in this codec too, and the native loop checks the size.
+            is_safe = codec == "safe"
+            body = (
+                _core.safe_dumps(value, "result", sys.maxsize)
+                if is_safe
+                else pickle.dumps(value, 5)
+            )
+        elif type(value) in (GeneratorType, AsyncGeneratorType):
             raise StreamUnreadError(
                 f"the function returned a generator, {value.__qualname__}, which is no result: "
                 "return a list, or make the function yield and submit it by stream()"
             )
-        if codec == "pickle":
+        elif codec == "pickle":
             require_pickle("result")
             body = attempts.pickle_result(value, payload_limit())
         elif codec == "safe":

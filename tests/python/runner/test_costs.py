@@ -30,24 +30,31 @@ def cluster():
         yield made
 
 
-def test_an_empty_task_makes_few_python_calls():
+@pytest.mark.parametrize(
+    ("function", "most"),
+    [("tasks.same", (17, 19)), ("own", (21, 23)), ("hs.task(tasks.same, codec='safe')", (13, 17))],
+)
+def test_an_empty_task_makes_few_python_calls(function, most):
     # A process of its own, since OpenTelemetry and IPython add calls once they are imported.
-    script = """
+    script = f"""
         import cost_tasks as tasks, hustings as hs
+        @hs.task
+        def own(x): return x
         config = hs.Config.ci(limits=hs.Limits(payload_bytes=64 << 10))
         with hs.Cluster.local(1, slots=1, config=config) as c:
-            c.submit(tasks.same, 0).result()
+            same = {function}
+            c.submit(same, 0).result()
             c.submit(tasks.begin_count).result()
             tasks.begin_count()
-            results = [x.result() for x in [c.submit(tasks.same, i) for i in range(2000)]]
+            results = [x.result() for x in [c.submit(same, i) for i in range(2000)]]
             print(tasks.end_count(), c.submit(tasks.end_count).result())
             assert results == list(range(2000))
     """
     ran = run_script(textwrap.dedent(script))
     assert ran.returncode == 0, ran.stderr
     in_script, in_runner = (int(calls) / 2000 for calls in ran.stdout.split())
-    assert 5 < in_script < 17
-    assert 5 < in_runner < 19
+    assert 5 < in_script < most[0]
+    assert 5 < in_runner < most[1]
 
 
 def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster):
