@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import functools
 import importlib
+import pickle
 import re
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
@@ -108,13 +110,27 @@ def class_names(cls: type) -> tuple[str, ...]:
 def unwrap(found: Any) -> Any:
     """Returns the function of a task, and any other value as it is."""
     # Only our own wrapper is taken off: functools.wraps sets __wrapped__ on everybody's.
-    return found.__wrapped__ if is_task(found) and hasattr(found, "__wrapped__") else found
+    return getattr(found, "__wrapped__", found) if is_task(found) else found
 
 
 def is_task(value: Any) -> bool:
     """Returns True for a ``Task``, without importing that class."""
     cls = type(value)
     return cls.__name__ == "Task" and cls.__module__.partition(".")[0] == "hustings"
+
+
+def data_of_task(task: Any) -> dict[str, Any]:
+    """Returns the data that a program has set on a task, as by ``train.rate = 2``. Callables and
+    values that cannot be pickled are left to the import of the script."""
+    copied = getattr(task.__wrapped__, "__dict__", {})
+    found: dict[str, Any] = {}
+    for name, value in list(vars(task).items()):
+        is_of_function = name.startswith("__") or (name in copied and copied[name] is value)
+        if not (is_of_function or callable(value)):
+            with suppress(Exception):
+                pickle.dumps(value, 5, buffer_callback=lambda _: False)
+                found[name] = value
+    return found
 
 
 def find(reference: str) -> Any:

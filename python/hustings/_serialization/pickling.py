@@ -21,7 +21,17 @@ from .._base.seeds import process_generator_name
 from .._platform import HAS_PROCESSES
 from .._platform.references import name_in_os
 from . import exceptions, typing_objects, unpickling
-from .names import can_be_imported, find, here, is_installed, is_task, named, sentinel_name, unwrap
+from .names import (
+    can_be_imported,
+    data_of_task,
+    find,
+    here,
+    is_installed,
+    is_task,
+    named,
+    sentinel_name,
+    unwrap,
+)
 
 DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""
@@ -71,7 +81,8 @@ def _reduce_cached(_: Any, fn: Any) -> tuple[Any, ...]:
 
 
 def _reduce_task(_: Any, task: Any) -> tuple[Any, ...]:
-    return type(task), (task.__wrapped__, task.name, task._options)
+    made, data = (type(task), (task.__wrapped__, task.name, task._options)), data_of_task(task)
+    return (*made, data, None, None, unpickling.fill_object) if data else made
 
 
 def _reduce_weak_dict(made: weakref.WeakKeyDictionary[Any, Any]) -> tuple[Any, ...]:

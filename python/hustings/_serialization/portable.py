@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .._base.pinning import pin_module
 from .._base.seeds import ignoring_seeds
-from .names import find, here, main_module, unwrap
+from .names import data_of_task, find, here, is_task, main_module, unwrap
 from .unpickling import PROCESS, call_carried, call_closure, keeping
 
 if TYPE_CHECKING:
@@ -275,6 +275,7 @@ class MainModule:
         }
         for name, value in function.load_names(self, shared, kept, patched):
             if name in changed:
+                _keep_unsent(vars(self.module).get(name), value)
                 setattr(*_owner(self.module, name), value)
 
     def _patched(self, function: PortableFunction, changed: set[str]) -> dict[str, type]:
@@ -299,6 +300,13 @@ class MainModule:
             for name, cls in classes.items()
             if same_object(known[name], function.definitions[name])
         }
+
+
+def _keep_unsent(old: Any, new: Any) -> None:
+    """Gives a task that is sent again the attributes that do not travel, such as a lock."""
+    if is_task(old) and is_task(new) and old.name == new.name:
+        for name in vars(old).keys() - vars(new).keys() - data_of_task(old).keys():
+            vars(new)[name] = vars(old)[name]
 
 
 def _new_module(script: Script) -> ModuleType:
@@ -435,8 +443,8 @@ class PortableFunction:
             elif self.expected is None and sys.modules["__main__"] is main.module:
                 kind, name = self.target
                 found = main.module.__dict__.get(name) if kind == "name" else None
-                if type(found) is FunctionType:  # the same plain function as in the last task
-                    return found
+                if found is not None:  # the same function as in the last task
+                    return found if type(found) is FunctionType else unwrap(found)
             if here.main is not main or sys.modules["__main__"] is not main.module:
                 here.main = main
                 sys.modules["__main__"] = sys.modules["__mp_main__"] = main.module

@@ -31,6 +31,32 @@ def test_a_task_sees_the_state_of_its_script_or_that_is_told(way):
     assert (done.returncode, done.stdout) == (0, "fine\n"), done.stderr
 
 
+TASK_WITH_DATA = """
+import threading, hustings as hs
+
+@hs.task
+def train():
+    return train.rate, train.sizes, hasattr(train, "lock")
+
+train.rate, train.sizes, train.lock, train.delay = 1, [1], threading.Lock(), train.submit
+
+if __name__ == "__main__":
+    with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as c:
+        for train.rate, train.sizes[0] in (1, 1), (2, 1), (2, 2), (1, 1):
+            for way in train, train.options(cache=True), lambda: train():
+                seen = c.submit(way).result(60)
+                assert seen == (train.rate, train.sizes, "__file__" in globals()), (way, seen)
+"""
+
+
+@pytest.mark.parametrize("way", ["file", "text"])
+def test_data_on_a_task_travels_like_that_on_a_function(way, tmp_path):
+    (tmp_path / "job.py").write_text(TASK_WITH_DATA)
+    command = [sys.executable, *(["job.py"] if way == "file" else ["-c", TASK_WITH_DATA])]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=110, cwd=tmp_path)
+    assert done.returncode == 0, done.stderr
+
+
 SEEDED_MODULE = """
 import hustings as hs, life_tasks
 with hs.Cluster.local(1, slots=1) as c:

@@ -23,7 +23,15 @@ from typing import Any
 from ... import _core
 from .. import parts, typing_objects
 from ..capture.layout import contents_of
-from ..names import can_be_imported, is_installed, is_task, named, sentinel_name, unwrap
+from ..names import (
+    can_be_imported,
+    data_of_task,
+    is_installed,
+    is_task,
+    named,
+    sentinel_name,
+    unwrap,
+)
 from ..pickling import Pickler, global_names
 from ..state.bytecode import globals_in_texts
 from ..unpickling import script_globals
@@ -122,7 +130,7 @@ class _KeyPickler(Pickler):
         if obj is object:
             return NotImplemented
         if is_task(obj):
-            return _described("task", unwrap(obj))
+            return _described("task", unwrap(obj), *data_of_task(obj).items())
         if kind is FunctionType or kind is _CACHED or isinstance(obj, type):
             return self._of_definition(obj)
         if kind is CodeType:

@@ -23,7 +23,7 @@ from types import (
 )
 from typing import Any, NamedTuple
 
-from ..names import is_task, named
+from ..names import data_of_task, is_task, named
 from . import digest
 
 IMMUTABLE = (int, float, complex, str, bytes, type(None))
@@ -71,6 +71,11 @@ class _Digester(digest.Digester):
     def _too_deep(self) -> bytes:
         self.is_deep = True
         return super()._too_deep()
+
+    def of_definition(self, value: Any) -> bytes:
+        found = super().of_definition(value)
+        data = is_task(value) and data_of_task(value)
+        return digest.hash_of("task", [found, self.of(data)]) if data else found
 
     def _of_compound(self, value: Any) -> bytes:
         self.weight += 8 * len(value) if isinstance(value, (list, tuple, dict, set)) else 64

@@ -13,6 +13,7 @@ from typing import Any
 
 from ... import _core
 from ..._base.warning import warn
+from ..names import data_of_task, is_task
 from . import changes
 
 SMALL_BYTES = 4 << 10
@@ -168,6 +169,9 @@ class GlobalsWatch:
         self._attributes.append((vars(fn), tuple(vars(fn).values())))
         self._functions.append((fn, fn.__code__, fn.__defaults__))
         held = [*(fn.__defaults__ or ()), *(fn.__kwdefaults__ or {}).values(), *vars(fn).values()]
+        if is_task(value):
+            self._attributes.append((vars(value), tuple(vars(value).values())))
+            held += data_of_task(value).values()
         for cell in fn.__closure__ or ():
             try:
                 self._variables.append((cell, cell.cell_contents))
