@@ -347,12 +347,10 @@ def answer_of(attempt: dict[str, Any], codec: str, value: Any, marks: int | None
     try:
         if type(value) in NUMBERS and codec != "json":
             # The arguments were allowed in this codec too, and the native loop checks the size.
-            is_safe = codec == "safe"
-            body = (
-                _core.safe_dumps(value, "result", sys.maxsize)
-                if is_safe
-                else pickle.dumps(value, 5)
-            )
+            if codec == "safe":
+                body = _core.safe_dumps(value, "result", sys.maxsize)
+            else:
+                body = pickle.dumps(value, 5)
         elif type(value) in (GeneratorType, AsyncGeneratorType):
             raise StreamUnreadError(
                 f"the function returned a generator, {value.__qualname__}, which is no result: "

@@ -57,6 +57,22 @@ def test_data_on_a_task_travels_like_that_on_a_function(way, tmp_path):
     assert done.returncode == 0, done.stderr
 
 
+CHANGED_TASK_OF_MODULE = """
+import hustings as hs, training
+with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as c:
+    for training.train.rate in 1, 2:
+        print(c.submit(training.train).result(60))
+"""
+
+
+def test_changed_data_on_a_task_of_a_module_causes_a_warning(tmp_path):
+    (tmp_path / "training.py").write_text(TASK_WITH_DATA)
+    command = [sys.executable, "-W", "error", "-c", CHANGED_TASK_OF_MODULE]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=110, cwd=tmp_path)
+    assert done.stdout == "(1, [1], True)\n"
+    assert "another value of training.train.rate" in done.stderr
+
+
 SEEDED_MODULE = """
 import hustings as hs, life_tasks
 with hs.Cluster.local(1, slots=1) as c:

@@ -20,7 +20,7 @@ from typing import Any
 
 from ... import _core
 from ..capture.changes import IMMUTABLE, PLAIN_MODULES
-from ..names import is_installed, main_module
+from ..names import is_installed, is_task, main_module
 from .bytecode import Path, name_of
 
 MAX_OBJECTS = 500_000
@@ -97,7 +97,7 @@ def step_into(value: Any, step: str | tuple[str]) -> Any:
         has_it = hasattr(kind, "cache_info") and value.cache_info().currsize
         is_plain = has_it and type(value.__wrapped__) is FunctionType
         return value() if is_plain and not inspect.signature(value).parameters else ABSENT
-    if kind in (ModuleType, FunctionType):
+    if kind in (ModuleType, FunctionType) or is_task(value):
         return vars(value).get(step, ABSENT)
     if issubclass(kind, type):
         return vars(value).get(step, ABSENT) if is_own(value.__module__) else ABSENT
