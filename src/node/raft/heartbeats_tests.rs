@@ -148,9 +148,12 @@ async fn a_leader_whose_openraft_hangs_is_replaced() {
     let leader = voters.get(old);
     // Without an original, nothing would be repeated.
     let lacks_one = |sender: Arc<HeartbeatSender>| lock(&sender.state).original.is_none();
-    while lock(&leader.heartbeats.senders).values().filter_map(Weak::upgrade).any(lacks_one) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let sent = async {
+        while lock(&leader.heartbeats.senders).values().filter_map(Weak::upgrade).any(lacks_one) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), sent).await.expect("the first heartbeats");
     let (_until_the_end, ended) = mpsc::channel::<()>();
     let hang = leader.raft.external_request(move |_| {
         tokio::task::block_in_place(|| ended.recv()).unwrap_err();
