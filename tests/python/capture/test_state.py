@@ -57,6 +57,33 @@ def test_data_on_a_task_travels_like_that_on_a_function(way, tmp_path):
     assert done.returncode == 0, done.stderr
 
 
+TASK_WITH_UNSENT_VALUES = """
+import threading, warnings, hustings as hs
+
+@hs.task
+def train():
+    return train.best(train.held["sizes"])
+
+train.best, train.held = min, {"sizes": [1, 2], "lock": threading.Lock()}
+
+if __name__ == "__main__":
+    warnings.simplefilter("error", hs.HustingsWarning)
+    with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as c:
+        print(c.submit(train).result(60))
+        CHANGE
+        print(c.submit(train).result(60))
+"""
+
+
+@pytest.mark.parametrize(("place", "value"), [("train.best", "max"), ("train.held['sizes']", [3])])
+def test_a_change_on_a_task_that_is_not_sent_causes_a_warning(place, value, tmp_path):
+    script = tmp_path / "job.py"
+    script.write_text(TASK_WITH_UNSENT_VALUES.replace("CHANGE", f"{place} = {value}"))
+    done = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=110)
+    assert done.stdout == "1\n", done.stderr
+    assert f"another value of {place} than the script" in done.stderr
+
+
 CHANGED_TASK_OF_MODULE = """
 import hustings as hs, training
 with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as c:

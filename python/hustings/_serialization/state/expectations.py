@@ -8,7 +8,7 @@ from typing import Any
 
 from ..._base.seeds import process_generator_name
 from ..capture.script import reloads
-from ..names import can_be_imported
+from ..names import can_be_imported, data_of_task, is_task
 from ..unpickling import PROCESS
 from .bytecode import Path, name_of, words_in
 from .ledger import count_clears, ledger, seeded_by_imports, seeded_by_script, stored_by_script
@@ -95,7 +95,7 @@ class _Analysis:
         self._lazy = sorted({*filter(self._is_lazy, places), *self._overridden}, key=repr)
         written = (x for x in places if reads.writes(x) and x not in self._lazy)
         self.written = sorted(filter(self._is_repeatable, written), key=repr)
-        places += [x for x in reads.places if x[0] == "__main__" and x[1] in missing]
+        places += [x for x in reads.places if _is_unsent(x, missing)]
         # What a task writes itself, such as a cache, belongs to its runner.
         places = sorted((x for x in places if not reads.writes(x)), key=repr) + self._lazy
         self._values = [watch(place, frozenset(reads.stored)) for place in places]
@@ -223,6 +223,15 @@ def _analyse(
         if not any(isinstance(x, type) and "<locals>" in x.__qualname__ for x in entries.values()):
             _analyses[key] = found
     return found
+
+
+def _is_unsent(place: Path, missing: Collection[str]) -> bool:
+    """Return True for a place of the script that runners have only from their import of it."""
+    if place[0] != "__main__":
+        return False
+    owner = look_up(place[:2])
+    is_on_task = len(place) > 2 and is_task(owner)
+    return place[1] in missing or (is_on_task and place[2] not in data_of_task(owner))
 
 
 def _clears_at(place: Path) -> int:

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from typing import TypedDict
 
+from ..names import is_task
 from .bytecode import Path, name_of
 from .source import checksum_of
 from .values import ABSENT, Summary, generator_state, is_generator, look_up, spell
@@ -139,7 +140,9 @@ def _state_at(place: Path) -> bytes | None:
 
 
 def _describe_value(place: Path) -> str:
-    if place[0] == "__main__":
+    if place[0] == "__main__" and is_task(look_up(place[:2])):
+        why = "of the attributes of a task, only data that can be pickled is sent"
+    elif place[0] == "__main__":
         why = f"the global {place[1]!r} cannot be pickled, so runners make their own"
     else:
         why = f"runners import {place[0]} themselves, without the script's changes"
