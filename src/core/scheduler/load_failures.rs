@@ -2,7 +2,7 @@
 //! nothing.
 
 use crate::MonotonicTime;
-use crate::ids::NodeId;
+use crate::ids::{FunctionHash, NodeId};
 use crate::state::command::{Failure, FunctionRef};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,8 @@ const FIRST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(60);
 /// Functions that are remembered. If there are more, all are forgotten and tried again.
 const MAX_FUNCTIONS: usize = 10_000;
+/// Times of failures that are remembered, in the same way.
+const MAX_TIMES: usize = 100_000;
 /// Longest text of one failure, in characters.
 const MAX_WORDS: usize = 200;
 
@@ -39,6 +41,8 @@ impl Mark {
 #[derive(Debug, Default)]
 pub(crate) struct LoadFailures {
     by_function: BTreeMap<FunctionRef, Failing>,
+    /// When each node last failed. It stays when the node is allowed again.
+    last: BTreeMap<(FunctionHash, NodeId), MonotonicTime>,
     due: Option<MonotonicTime>,
 }
 
@@ -53,6 +57,11 @@ impl LoadFailures {
         self.of(function).and_then(|failing| failing.get(&node)).is_some_and(Mark::holds)
     }
 
+    /// When `node` last failed to load a function that a client sent.
+    pub(crate) fn last(&self, function: &FunctionRef, node: NodeId) -> Option<MonotonicTime> {
+        self.last.get(&(function.hash, node)).copied()
+    }
+
     /// Notes that `node` failed to load `function`.
     pub(crate) fn note(
         &mut self,
@@ -64,6 +73,10 @@ impl LoadFailures {
         if self.by_function.len() >= MAX_FUNCTIONS && !self.by_function.contains_key(function) {
             self.by_function.clear();
         }
+        if self.last.len() >= MAX_TIMES {
+            self.last.clear();
+        }
+        self.last.insert((function.hash, node), now);
         let failing = self.by_function.entry(function.clone()).or_default();
         let wait = match failing.get(&node) {
             // Attempts that failed at the same time count once.
@@ -85,6 +98,7 @@ impl LoadFailures {
 
     /// Forgets the failures of a node that was restarted or removed.
     pub(crate) fn forget_node(&mut self, node: NodeId) {
+        self.last.retain(|(_, other), _| *other != node);
         self.by_function.retain(|_, failing| {
             failing.remove(&node);
             !failing.is_empty()
@@ -121,7 +135,6 @@ impl LoadFailures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::FunctionHash;
 
     #[test]
     fn a_node_is_passed_over_for_longer_each_time_and_forgiven_after_a_while() {

@@ -17,6 +17,7 @@ use crate::task::{Marks, Retry};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Function names in one command.
 const NAMES: usize = 256;
@@ -273,8 +274,8 @@ impl Scheduler {
     }
 
     /// `node` could not load a function. This costs the task nothing while another node can run it, or if nodes
-    /// registered the function and may load it later. If a client sent the function and no node can load it, the task
-    /// fails.
+    /// registered the function and may load it later. If a client sent the function and all nodes have failed since
+    /// the task was assigned, it fails.
     fn on_not_loaded(
         &mut self,
         now: MonotonicTime,
@@ -287,9 +288,15 @@ impl Scheduler {
         if let Some(live) = live {
             let (charge, function) = (self.cost_of(&live.spec), &live.spec.function);
             self.load_failures.note(now, function, node, &failure);
+            let now_ms = self.log_ms(now);
+            let tried_ms = now_ms.saturating_sub(live.story.first_tried_ms().unwrap_or(now_ms));
+            let tried = Duration::from_millis(tried_ms);
             let may = |worker: &WorkerState| {
+                // If failures are slow, the first node is allowed again before the last one has failed.
+                let failed = self.load_failures.last(function, worker.member.id);
                 worker.could_run(&charge)
                     && !self.load_failures.passes_over(function, worker.member.id)
+                    && failed.is_none_or(|failed| now.since(failed) > tried)
             };
             if function.hash == FunctionHash(0) || self.workers.values().any(may) {
                 return Command::Release { task, replaces: token, cause: ReleaseCause::NotLoaded };

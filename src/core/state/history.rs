@@ -160,6 +160,13 @@ impl TaskHistory {
         TaskHistory { submitted_ms, ..TaskHistory::default() }
     }
 
+    /// The time of the first assignment since the task last ran, if it has only changed nodes after that.
+    pub(crate) fn first_tried_ms(&self) -> Option<u64> {
+        use StepKind::{Assigned, NotLoaded, Stolen};
+        let is_move = |step: &&Step| matches!(step.kind, Assigned | Stolen | NotLoaded);
+        self.steps.iter().rev().take_while(is_move).last().map(|step| step.at_ms)
+    }
+
     pub fn note(&mut self, step: Step) {
         if self.steps.len() >= MAX_STEPS {
             self.steps.remove(FIRST_STEPS);

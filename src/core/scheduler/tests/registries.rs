@@ -188,6 +188,48 @@ fn a_clients_function_that_no_node_can_load_fails_its_task() {
 }
 
 #[test]
+fn slow_failures_to_load_do_not_pass_a_task_between_nodes_for_ever() {
+    let mut config = Config::default();
+    config.limits.worker_lease = Duration::from_secs(3_600);
+    let mut bench = Bench::with(config, 2);
+    for node in 1..=2 {
+        bench.register(node, &[], true);
+    }
+    bench.bring(1, sent("f", "nowhere:f"));
+    for failures in 0..4 {
+        let mut seen = BTreeSet::new();
+        for _ in 0..2 {
+            bench.pass(90_000);
+            assert_eq!(bench.state().live()[&TaskId(1)].mishaps(), (failures, 0));
+            assert!(seen.insert(bench.holder(1).unwrap()), "each is asked once for each retry");
+            bench.report(1, not_loaded("no module"));
+        }
+    }
+    assert!(matches!(bench.outcome(1), Some(Outcome::Failure(_))));
+}
+
+#[test]
+fn a_node_counts_as_tried_if_another_task_failed_to_load_there_meanwhile() {
+    let mut bench = Bench::new(2);
+    for node in 1..=2 {
+        bench.register(node, &[], true);
+    }
+    for id in 1..=2 {
+        bench.bring(id, sent("f", "nowhere:f"));
+    }
+    assert_ne!(bench.holder(1), bench.holder(2));
+    let failures_after_report = |bench: &mut Bench, id| {
+        bench.pass(10);
+        bench.report(id, not_loaded("no module"));
+        bench.state().live()[&TaskId(id)].mishaps().0
+    };
+    assert_eq!([1, 2, 1].map(|id| failures_after_report(&mut bench, id)), [0, 1, 1]);
+    bench.pass(10);
+    bench.bring(3, sent("f", "nowhere:f"));
+    assert_eq!(failures_after_report(&mut bench, 3), 0, "earlier failures do not count");
+}
+
+#[test]
 fn functions_that_no_task_names_are_forgotten_after_a_while_or_where_there_are_many() {
     let mut config = Config::default();
     config.set("limits.functions", 2.0).unwrap();
