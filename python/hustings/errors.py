@@ -42,7 +42,7 @@
     ├── StorageError (OSError)         a disk failed or cannot be used: its node ends; ``path``
     │   ├── CorruptLogError            what lies there is not what was written; ``path``, ``place``
     │   └── DataDirLockedError         another process has the data directory; ``path``, ``pid``
-    ├── RunnerError                    a runner process could not be started
+    ├── RunnerError                    a node could not start or freeze its threads
     ├── ConsensusError                 the replicated log stopped
     └── TaskError                      a task ran, and this is its outcome
         ├── RemoteTaskError            it raised something that cannot be rebuilt here
@@ -281,7 +281,7 @@ class LaunchError(HustingsError):
 
 
 class RunnerError(HustingsError):
-    """A runner process could not be started or broke its protocol."""
+    """A node could not start or freeze its threads, or does not answer its runner."""
 
 
 class ConsensusError(HustingsError):
@@ -312,7 +312,8 @@ class TaskLostError(TaskError):
     """The nodes or runners under the task died too often: it is quarantined, not tried again.
 
     The text says for each death which attempt it was, where, and by which signal or exit code.
-    Also raised if a large argument or result was lost together with all voters that had it.
+    Also raised if no node can start a runner, or if a large argument or result was lost together
+    with all voters that had it.
     """
 
     def __init__(self, message: str = "", attempts: int = 0) -> None:

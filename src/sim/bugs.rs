@@ -10,7 +10,9 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{Command, Member, Outcome, Released, Rules, TaskSpec};
+use hustings_core::state::command::{
+    Command, Member, Outcome, ReleaseCause, Released, Rules, TaskSpec,
+};
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::{EntryState, JournalChange};
 use hustings_core::state::schedules::Fire;
@@ -85,6 +87,8 @@ pub enum Bug {
     LimitIgnored,
     /// The death of a shared runner counts against the crash budget of all its calls.
     SharedCrashCounts,
+    /// An attempt for which no runner could be started counts against the crash budget.
+    FailedStartCounts,
     /// Large tasks pass earlier ones of their limit.
     LimitReordered,
     /// A call starts while the one that it replaced still runs.
@@ -185,6 +189,7 @@ pub const VALUE_BUGS: &[(&str, Bug)] = &[
 pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
     ("limit_ignored", Bug::LimitIgnored),
     ("shared_crash_counts", Bug::SharedCrashCounts),
+    ("failed_start_counts", Bug::FailedStartCounts),
     ("limit_reordered", Bug::LimitReordered),
     ("replaced_not_awaited", Bug::ReplacedNotAwaited),
     ("cache_ignored", Bug::CacheIgnored),
@@ -272,6 +277,13 @@ pub(super) fn distort(
             },
         ) => {
             vec![Command::Complete { task, token, node, report: Report::Crashed(text), output }]
+        }
+        (
+            Bug::FailedStartCounts,
+            Command::Release { task, replaces, cause: ReleaseCause::NotLoaded },
+        ) => {
+            let (report, output) = (Report::Crashed("no runner".to_owned()), Default::default());
+            vec![Command::Complete { task, token: replaces, node: NodeId(0), report, output }]
         }
         (Bug::LimitReordered, Command::Submit { mut spec, to }) if spec.payload.len() > 100 => {
             Arc::make_mut(&mut spec).priority += 1;

@@ -394,7 +394,7 @@ async fn what_a_callback_started_dies_with_its_runner() {
 }
 
 #[tokio::test]
-async fn a_runner_that_cannot_start_fails_its_attempts_with_the_reason() {
+async fn a_runner_that_cannot_start_returns_its_attempts_with_the_reason() {
     for (argv, reason) in [
         (vec![], "argv is empty"),
         (vec!["/nonexistent/python"], "No such file or directory"),
@@ -405,6 +405,7 @@ async fn a_runner_that_cannot_start_fails_its_attempts_with_the_reason() {
         bench.run(1, "x");
         let (task, words) = bench.next().await;
         assert_eq!(task, 1);
+        assert!(words.starts_with("NotLoaded"), "{words}");
         assert!(words.contains("no runner could be started in 3 tries"), "{words}");
         assert!(words.contains(reason), "{words}");
     }

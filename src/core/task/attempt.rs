@@ -48,7 +48,7 @@ pub enum Report {
     CrashedTogether(String, u32),
     /// The attempt exceeded its timeout (in milliseconds) and was killed.
     TimedOut(u64),
-    /// The node could not load the function, so no user code ran. Never written to the log.
+    /// The node could not load the function or start a runner, so the function did not run. Never written to the log.
     NotLoaded(Failure),
     /// The node was shut down in order while the attempt ran. Costs no retry.
     Stopped,

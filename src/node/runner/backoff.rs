@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// After this many failed rounds in a row, waiting attempts are given up if no runner lives.
-const TRIES: u32 = 3;
+pub(super) const TRIES: u32 = 3;
 /// The pause after the first failed round; it doubles up to [`LONGEST`].
 const FIRST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(5);
@@ -47,8 +47,8 @@ impl Backoff {
         self.rounds == 0
     }
 
-    /// The number of failed rounds if it is time to give up.
-    pub(super) fn exhausted(&self) -> Option<u32> {
-        (self.rounds >= TRIES).then_some(self.rounds)
+    /// True if it is time to give up.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.rounds >= TRIES
     }
 }

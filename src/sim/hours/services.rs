@@ -1,6 +1,7 @@
 //! The workload of a web service, and its promises (G27 and G28).
 //!
 //! - Calls that share a runner take no more slots than a node has, and only one that kills its runner is quarantined.
+//! - A call for which a node cannot start a runner loses nothing of its crash budget.
 //! - The events of an account get their places in the order of their acceptance.
 //! - A call does not start while the one that it replaced runs on a node that answers.
 
@@ -13,7 +14,7 @@ use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Change, RequeueReason};
 use hustings_core::task::shares::{Share, Shares};
 use hustings_core::task::{
-    Codec, DedupKey, Limit, OnDuplicate, Outcome, Payload, Report, TaskSpec,
+    Codec, DedupKey, Failure, Limit, OnDuplicate, Outcome, Payload, Report, Retry, TaskSpec,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,12 +26,16 @@ const POISON: &[u8] = b"poison";
 const EVENT: &[u8] = b"event";
 const LATEST: &[u8] = b"latest";
 const CONCURRENCY: u32 = 16;
+/// The machine that cannot start runners for calls. Only clusters with five voters have it.
+const WITHOUT_RUNNERS: usize = 6;
 const WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Services {
     /// Harmless calls, as long as no node was lost under them.
     harmless: BTreeSet<TaskId>,
+    /// The last attempt of each unfinished call that got no runner.
+    unstarted: BTreeMap<TaskId, FencingToken>,
     /// Events that have not had a node yet.
     events: VecDeque<TaskId>,
     /// The part of a slot that each unfinished call took at its last start.
@@ -54,6 +59,14 @@ impl Services {
                 Change::Requeued { spec, reason: RequeueReason::NodeLost, .. } => {
                     self.harmless.remove(&spec.id);
                 }
+                Change::Requeued { spec, token, reason: RequeueReason::Crashed, .. }
+                    if self.unstarted.get(&spec.id) == Some(token) =>
+                {
+                    flaws.push((
+                        Broken::Lost,
+                        format!("{} has a crash, but had no runner", spec.id),
+                    ));
+                }
                 Change::Assigned { spec, .. } if self.events.contains(&spec.id) => {
                     if self.events.front() != Some(&spec.id) {
                         flaws.push((
@@ -65,6 +78,7 @@ impl Services {
                 }
                 Change::Finished { finished, .. } => {
                     self.shares.remove(&finished.task);
+                    self.unstarted.remove(&finished.task);
                     if self.harmless.remove(&finished.task)
                         && matches!(finished.outcome, Outcome::Lost(_))
                     {
@@ -113,6 +127,13 @@ impl HoursSim {
         Assignment { spec, token, .. }: &Assignment,
     ) -> bool {
         let (attempt, mut took) = ((spec.id, *token), self.about(WAIT));
+        if machine == WITHOUT_RUNNERS && [CALL, POISON].contains(&&*spec.payload) {
+            self.services.unstarted.insert(spec.id, *token);
+            let failure = Failure::final_error("TaskLostError", "no runner".to_owned());
+            let report = Report::NotLoaded(Failure { retry: Retry::AfterBackoff, ..failure });
+            self.tell(machine, took, Input::AttemptEnded(attempt, report));
+            return true;
+        }
         if spec.payload == LATEST {
             took *= 100;
             self.check_replaced(machine, attempt);

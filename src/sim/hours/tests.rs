@@ -37,6 +37,7 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::FailedInputIgnored, Broken::BeforeInputs),
         (Bug::LimitIgnored, Broken::OverLimit),
         (Bug::SharedCrashCounts, Broken::Lost),
+        (Bug::FailedStartCounts, Broken::Lost),
         (Bug::LimitReordered, Broken::OverLimit),
         (Bug::ReplacedNotAwaited, Broken::OverLimit),
         (Bug::CacheIgnored, Broken::AgainstCache),

@@ -194,7 +194,9 @@ impl Scenario {
                         ("cancelled", self.cancelled.contains(&task))
                     }
                     Report::Crashed(why) if why == "died" => ("death", self.begun.contains(&task)),
-                    Report::Crashed(why) => ("death", why.starts_with("no runner could be")),
+                    Report::NotLoaded(why) => {
+                        ("death", why.message.starts_with("no runner could be"))
+                    }
                     _ => ("other", false),
                 };
                 assert!(is_right, "seed {seed}: {task} ends with {:?}", ended.report);

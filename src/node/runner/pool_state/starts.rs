@@ -2,8 +2,10 @@
 
 use super::{PoolState, Report, Timer};
 use crate::runner::Act;
+use crate::runner::backoff::TRIES;
 use crate::runner::slot::Slot;
 use hustings_core::MonotonicTime;
+use hustings_core::task::{Failure, Retry};
 
 impl PoolState {
     pub(super) fn start(&mut self, acts: &mut Vec<Act>) {
@@ -12,7 +14,7 @@ impl PoolState {
         acts.push(Act::Start(id));
     }
 
-    /// Sets the pause before the next start, or gives up the waiting attempts after too many failures.
+    /// Sets the pause before the next start, or returns the waiting attempts after too many failures.
     pub(super) fn start_failed(
         &mut self,
         now: MonotonicTime,
@@ -28,14 +30,16 @@ impl PoolState {
         }
         let mut processes = self.runners.values().filter(|slot| !slot.is_thread());
         let hopeless = processes.all(|slot| slot.doom.is_some());
-        if let Some(rounds) = self.backoff.exhausted().filter(|_| hopeless) {
+        if hopeless && self.backoff.is_exhausted() {
             let why = match &report {
                 Report::Crashed(words) => words.as_str(),
                 _ => "unknown",
             };
             let said = said.map_or_else(String::new, |said| format!("; it said: {said}"));
-            let words = format!("no runner could be started in {rounds} tries: {why}{said}");
-            let report = Report::Crashed(words);
+            let words = format!("no runner could be started in {TRIES} tries: {why}{said}");
+            // The tasks are not the cause, so the leader tries other nodes. Programs catch this class if all fail.
+            let failure = Failure::final_error("TaskLostError", words);
+            let report = Report::NotLoaded(Failure { retry: Retry::AfterBackoff, ..failure });
             self.refuse_waiting(false, &report, acts);
             acts.extend(self.sharing.take_waiting().map(|job| job.end_unbegun(report.clone())));
         }
