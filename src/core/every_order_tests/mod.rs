@@ -126,6 +126,11 @@ fn in_every_order_three_nodes_and_more_faults_at_once() {
 #[ignore = "longer than half an hour: `make suite NAME=exhaustive`"]
 fn in_every_order_all_faults_at_once() {
     check(2, 2, (2, 1, 1, 1));
+}
+
+#[test]
+#[ignore = "longer than half an hour: `make suite NAME=exhaustive`"]
+fn in_every_order_a_death_and_an_election_among_three_nodes() {
     check(3, 2, (2, 1, 0, 1));
 }
 
