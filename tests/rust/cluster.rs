@@ -1,5 +1,6 @@
 //! Tests whole nodes over loopback TCP, without Python: founding, joining, submitting tasks, failover and leaving.
 
+use super::execution::own_argv;
 use super::places::free_place;
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
@@ -42,9 +43,9 @@ pub fn options(name: &str, cpu: f64) -> NodeOptions {
         config: Config::profile("ci").unwrap(),
         may_vote: true,
         disk: None,
-        // The runner exits at once, so every attempt is a crash. This exercises the whole path of an attempt.
-        runner_argv: vec!["/bin/false".to_owned()],
-        runner_env: Vec::new(),
+        // The runner exits at every attempt, which is a crash. This exercises the whole path of an attempt.
+        runner_argv: own_argv(),
+        runner_env: vec![("HUSTINGS_TEST_CHILD".to_owned(), "crash".to_owned())],
         endpoints: Default::default(),
         otlp: None,
     }

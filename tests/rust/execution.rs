@@ -162,6 +162,7 @@ fn child() {
     let (mut loads, mut next) = (0, None);
     while let Some(body) = next.take().or_else(|| Some(frames.read_body().ok()??.to_vec())) {
         let run = match frame::decode(&body).expect("a frame") {
+            Frame::Run(_) if mode == "crash" => std::process::exit(1),
             Frame::Run(run) => run,
             _ => {
                 loads += 1;

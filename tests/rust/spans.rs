@@ -1,7 +1,6 @@
 //! Tests the trace spans of tasks on real nodes, as a collector receives them over gRPC.
 
 use crate::cluster::{Cluster, PATIENCE, options, request};
-use crate::execution::own_argv;
 use hustings_core::state::command::{FunctionSource, Outcome};
 use hustings_core::trace::TraceContext;
 use hustings_node::client::{Client, Handle, Settled, TaskSpec};
@@ -75,7 +74,6 @@ impl Collector {
 fn traced(name: &str, cpu: f64, endpoint: &str) -> NodeOptions {
     NodeOptions {
         otlp: Some(endpoint.to_owned()),
-        runner_argv: own_argv(),
         runner_env: vec![("HUSTINGS_TEST_CHILD".to_owned(), "plain".to_owned())],
         ..options(name, cpu)
     }
