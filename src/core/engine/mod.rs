@@ -23,6 +23,7 @@ use crate::registry::Registry;
 use crate::scheduler::Scheduler;
 use crate::scheduler::calendar::TimeZones;
 use crate::scheduler::schedules::ScheduleChange;
+use crate::scheduler::workers::IDLE_STATUSES_PER_LEASE;
 use crate::state::ClusterState;
 use crate::state::command::{Batch, Command, Member};
 use crate::values::uploads::{Denial, Purpose};
@@ -418,7 +419,7 @@ impl Engine {
     /// idle node sends less often, since most messages to the leader of a large cluster are of this kind.
     fn send_status(&mut self, now: MonotonicTime, env: &impl Environment) {
         let period = match self.worker.is_idle() {
-            true => self.worker_lease / 3,
+            true => self.worker_lease / IDLE_STATUSES_PER_LEASE,
             false => (self.worker_lease / 4).min(self.intervals.status),
         };
         self.next_status = self.next_status.min(now.after(period));

@@ -14,7 +14,7 @@ use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::outbox::Outbox;
 use crate::scheduler::deadlines::Deadlines;
-use crate::scheduler::workers::WorkerState;
+use crate::scheduler::workers::{IDLE_STATUSES_PER_LEASE, WorkerState};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{AssignCause, Command};
@@ -25,7 +25,8 @@ use std::time::Duration;
 const FLOOR: Duration = Duration::from_millis(250);
 /// When to check an attempt again if no node is idle, or if too little is known about its kind.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// A node that was silent for longer gets no copy. Its silence may be the reason for a slow task.
+/// A node that was silent for longer gets no copy, unless it is idle and its status is not due. Its silence may be the
+/// reason for a slow task.
 const SILENT: Duration = Duration::from_secs(1);
 
 /// Attempts that may take too long, and their copies.
@@ -164,7 +165,11 @@ impl Scheduler {
     }
 
     fn is_silent(&self, now: MonotonicTime, worker: &WorkerState) -> bool {
-        worker.member.id != self.me && now.since(worker.heard) > SILENT
+        let limit = match worker.holds.is_empty() {
+            true => SILENT.max(self.config.limits.worker_lease / IDLE_STATUSES_PER_LEASE),
+            false => SILENT,
+        };
+        worker.member.id != self.me && now.since(worker.heard) > limit
     }
 
     /// A share of all slots, but at least one.

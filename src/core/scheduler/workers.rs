@@ -11,6 +11,9 @@ use crate::state::command::Member;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+/// How often a node without work sends its status within `limits.worker_lease`.
+pub(crate) const IDLE_STATUSES_PER_LEASE: u32 = 3;
+
 /// A node may hold this much work in advance, and what it does in a round trip to the leader, so that short tasks run
 /// without a pause.
 const WINDOW_US: u64 = 5_000;

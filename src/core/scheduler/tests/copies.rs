@@ -106,3 +106,18 @@ fn a_copy_survives_its_leader_and_the_node_beside_which_it_runs() {
     assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
     assert_eq!(bench.state().counters().reassigned, 0);
 }
+
+#[test]
+fn an_idle_node_gets_a_copy_unless_its_status_is_overdue() {
+    for (silent_ms, copies) in [(9_000, 1), (11_000, 0)] {
+        let mut config = Config::default();
+        config.limits.worker_lease = Duration::from_secs(30);
+        let mut bench = Bench::with(config, 2);
+        bench.teach();
+        bench.hear_nothing(silent_ms);
+        bench.submit(idempotent(1));
+        assert_eq!(bench.holder(1), Some(LEADER), "only the other node can be silent");
+        bench.hear_nothing(500);
+        assert_eq!(bench.state().counters().copies, copies, "after {silent_ms} ms");
+    }
+}
