@@ -1,4 +1,4 @@
-"""A node that cannot start runners, as while its Python is being replaced, loses no task."""
+"""Tasks on nodes that cannot start runners, as while their Python is being replaced."""
 
 import sys
 from contextlib import contextmanager
