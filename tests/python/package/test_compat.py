@@ -15,7 +15,11 @@ from harness import ROOT
 from processes import free_ports
 
 COMPAT = ROOT / "tests" / "compat"
-READERS = {"data": "stored_state.py", "workflows": "stored_workflows.py"}
+READERS = {
+    "data": "stored_state.py",
+    "digests": "stored_digests.py",
+    "workflows": "stored_workflows.py",
+}
 """The script that finishes an archive, by the first word of its name."""
 
 
