@@ -11,14 +11,14 @@ use crate::net::value_transport::{Receipt, Transfer, TransferError};
 use crate::proto as pb;
 use crate::proto::blob_service_server::BlobService;
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
+use futures::{StreamExt, stream};
 use hustings_core::config::Config;
 use hustings_core::ids::{BlobRef, ClusterId};
 use hustings_core::values::ValueCommand;
 use hustings_core::values::uploads::Denial;
-use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// MiB of blobs that are in memory only to be passed on, for uploads and for downloads each. A larger blob is alone.
@@ -160,12 +160,12 @@ impl BlobService for Blobs {
         Ok(Response::new(pb::PutResponse { holders, is_listed }))
     }
 
-    type ShareStream = Pin<Box<dyn Stream<Item = Result<pb::ShareResponse, Status>> + Send>>;
+    type ShareStream = BoxStream<pb::ShareResponse>;
 
     async fn share(
         &self,
         request: Request<Streaming<pb::ShareRequest>>,
-    ) -> Result<Response<Self::ShareStream>, Status> {
+    ) -> Result<Response<BoxStream<pb::ShareResponse>>, Status> {
         let blobs = self.clone();
         let responses = request.into_inner().then(move |request| {
             let blobs = blobs.clone();
@@ -174,12 +174,12 @@ impl BlobService for Blobs {
         Ok(Response::new(Box::pin(responses)))
     }
 
-    type GetStream = Pin<Box<dyn Stream<Item = Result<pb::GetResponse, Status>> + Send>>;
+    type GetStream = BoxStream<pb::GetResponse>;
 
     async fn get(
         &self,
         request: Request<pb::GetRequest>,
-    ) -> Result<Response<Self::GetStream>, Status> {
+    ) -> Result<Response<BoxStream<pb::GetResponse>>, Status> {
         let request = request.into_inner();
         let (blob, values) = (
             self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?,

@@ -127,7 +127,7 @@ impl ClientService for Client {
     async fn submit(
         &self,
         request: Request<Streaming<pb::SubmitRequest>>,
-    ) -> Result<Response<Self::SubmitStream>, Status> {
+    ) -> Result<Response<Answers<pb::SubmitResponse>>, Status> {
         self.streams.refuse_when_stopping()?;
         let permit = self.streams.take_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
@@ -149,7 +149,7 @@ impl ClientService for Client {
     async fn outcomes(
         &self,
         request: Request<Streaming<pb::OutcomesRequest>>,
-    ) -> Result<Response<Self::OutcomesStream>, Status> {
+    ) -> Result<Response<Answers<pb::OutcomesResponse>>, Status> {
         let permit = self.streams.take_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             return self.forwarder.outcomes(way, request.into_inner(), permit).await;
@@ -298,7 +298,7 @@ impl ClientService for Client {
     async fn watch(
         &self,
         request: Request<pb::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<Answers<pb::WatchResponse>>, Status> {
         let permit = self.streams.take_permit()?;
         let (outbox, answers) = mpsc::channel(4);
         let history = self.history.clone();
@@ -556,7 +556,7 @@ impl ClientService for Client {
     async fn backup(
         &self,
         _: Request<pb::BackupRequest>,
-    ) -> Result<Response<Self::BackupStream>, Status> {
+    ) -> Result<Response<Answers<pb::BackupRecord>>, Status> {
         let (permit, consensus) = (self.streams.take_permit()?, leading(&self.consensus)?);
         self.confirm().await?;
         let cluster = self.status.view.cluster().unwrap_or_default();

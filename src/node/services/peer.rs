@@ -168,7 +168,7 @@ impl PeerService for Peer {
     async fn append(
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
-    ) -> Result<Response<Self::AppendStream>, Status> {
+    ) -> Result<Response<Answers<pb::AppendResponse>>, Status> {
         let (first, from, requests) =
             self.open(request.into_inner(), |first| first.envelope.clone()).await?;
         let lane = if first.heartbeat { Lane::Heartbeat } else { Lane::Replication };
@@ -227,7 +227,7 @@ impl PeerService for Peer {
     async fn tether(
         &self,
         request: Request<pb::TetherRequest>,
-    ) -> Result<Response<Self::TetherStream>, Status> {
+    ) -> Result<Response<Answers<pb::TetherResponse>>, Status> {
         let envelope = request.into_inner().envelope;
         self.injector.hear(sender(envelope.as_ref())).await;
         self.envelopes.check_member(envelope.as_ref())?;
@@ -284,7 +284,7 @@ impl PeerService for Peer {
     async fn assign_task(
         &self,
         request: Request<Streaming<pb::AssignTaskRequest>>,
-    ) -> Result<Response<Self::AssignTaskStream>, Status> {
+    ) -> Result<Response<Answers<pb::AssignTaskResponse>>, Status> {
         let (hello, leader, requests) =
             self.open(request.into_inner(), |hello| hello.envelope.clone()).await?;
         let back = Endpoint::from_shared(format!("http://{}", hello.leader_address))
