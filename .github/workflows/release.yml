@@ -45,7 +45,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [exhaustive, values, exits, cloudpickle, otel, upgrade, workflows, namespaces, ssh, slurm, portable]
+        suite:
+          [exhaustive, values, exits, leadership, restarts, cloudpickle, otel, upgrade, workflows, namespaces, ssh, slurm,
+           portable]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -117,7 +119,7 @@ jobs:
         with:
           python-version: "3.14t"
       - run: rustup update stable
-      - run: make test-sdist
+      - run: make suite NAME=sdist
       - uses: actions/upload-artifact@v4
         with:
           name: dist-source
