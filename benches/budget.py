@@ -25,6 +25,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from build_check import require_optimised
+
 import hustings as hs
 from hustings._platform.usage import cpu_seconds
 from hustings.cli.bench import Bench
@@ -123,4 +125,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -10,6 +10,8 @@ import sys
 import tempfile
 import time
 
+from build_check import require_optimised
+
 
 def square(x: int) -> int:
     """The cached function."""
@@ -55,6 +57,7 @@ def main() -> None:
     if given.run:
         print(json.dumps(run(*given.run, given.calls)))
         return
+    require_optimised()
     names = {"joblib": "joblib.Memory", "1": "Cluster.local(1)", "5": "Cluster.local(5)"}
     rounds = [{x: second_run(x, given.calls) for x in names} for _ in range(given.rounds)]
     for system, name in names.items():

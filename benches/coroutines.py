@@ -18,6 +18,7 @@ import time
 from pathlib import Path
 
 import psutil
+from build_check import require_optimised
 
 import hustings as hs
 
@@ -115,4 +116,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -20,6 +20,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
 from rig import first_result, nothing, wait_for
 
 import hustings as hs
@@ -147,4 +148,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

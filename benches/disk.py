@@ -17,6 +17,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 import hustings as hs
 
 
@@ -80,4 +82,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -20,6 +20,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 from namespaces import Cable, Hosts, why_not
@@ -163,4 +165,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -35,6 +35,7 @@ from pathlib import Path
 from typing import Any
 
 import trials
+from build_check import require_optimised
 from election_picture import draw_all
 from rig import NODES, Rig, busy_cores
 
@@ -372,4 +373,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    require_optimised()
     sys.exit(main())

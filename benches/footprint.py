@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
 from rig import rss_mib
 
 from hustings._platform.usage import cpu_seconds
@@ -141,4 +142,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    require_optimised()
     sys.exit(main())

@@ -20,6 +20,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 import numpy as np
@@ -144,6 +146,7 @@ def main() -> None:
     if options.only_ray:
         print(json.dumps(on_ray(options.rounds)))
         return
+    require_optimised()
     found = on_hustings(options.rounds)
     if options.ray:
         command = [options.ray, __file__, "--only-ray", "--rounds", str(options.rounds)]

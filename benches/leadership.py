@@ -21,6 +21,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from build_check import require_optimised
+
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 import hustings as hs
@@ -126,4 +128,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

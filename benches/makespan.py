@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 import sleeping
+from build_check import require_optimised
 
 import hustings as hs
 
@@ -239,4 +240,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

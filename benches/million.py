@@ -18,6 +18,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 import hustings as hs
 from hustings._platform.usage import peak_rss_mib
 from hustings.bench_tasks import nothing
@@ -92,4 +94,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -19,6 +19,8 @@ from collections import deque
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 import hustings as hs
 from hustings.bench_tasks import echo, nothing
 from hustings.cli.bench import OpenLoop
@@ -146,4 +148,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

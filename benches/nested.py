@@ -9,6 +9,7 @@ import random
 import time
 from typing import Any
 
+from build_check import require_optimised
 from rig import wait_for
 
 import hustings as hs
@@ -72,4 +73,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
 from wire import Wire, cadence, sockets_of
 
 import hustings as hs
@@ -298,4 +299,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    require_optimised()
     sys.exit(main())

@@ -15,6 +15,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 VOTERS = (1, 3, 5, 7)
 WORKERS = (0, 2, 4, 8)
 
@@ -92,4 +94,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -20,6 +20,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 import hustings as hs
 from hustings._base.random_failures import KINDS, SIMULATED_KINDS
 
@@ -382,4 +384,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -18,6 +18,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 import hustings as hs
 from hustings import _core
 from hustings._base.random_failures import DISK_KINDS, KINDS, SIMULATED_KINDS
@@ -164,4 +166,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -30,6 +30,8 @@ import tempfile
 from dataclasses import fields
 from pathlib import Path
 
+from build_check import require_optimised
+
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 from election import machine
@@ -95,4 +97,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    require_optimised()
     sys.exit(main())

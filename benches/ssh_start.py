@@ -15,6 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from build_check import require_optimised
+
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests" / "support"))
 
@@ -80,4 +82,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -14,6 +14,8 @@ import threading
 import time
 from pathlib import Path
 
+from build_check import require_optimised
+
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 from rig import nothing
@@ -123,4 +125,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

@@ -26,6 +26,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 import hustings as hs
@@ -188,4 +190,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    require_optimised()
     sys.exit(main())

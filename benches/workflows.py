@@ -21,6 +21,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from build_check import require_optimised
+
 import hustings as hs
 
 STEPS = {1: 500, 32: 100}
@@ -182,4 +184,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    require_optimised()
     main()

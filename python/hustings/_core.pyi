@@ -20,6 +20,7 @@ _Answer = tuple[bool, str, Any, str, str, str, tuple[str, ...], int | None]
 __all__ = [
     "FEATURE_LEVELS",
     "MAX_ACTION_BYTES",
+    "OPTIMISED",
     "SYSTEM",
     "VIEW_MODULE",
     "VIEW_STYLE",
@@ -85,6 +86,8 @@ VIEW_MODULE: str
 """The live page's ES module, which is the widget of notebooks too."""
 VIEW_STYLE: str
 """Its style sheet."""
+OPTIMISED: bool
+"""False in a build without optimisation, such as that of ``make demo``."""
 SYSTEM: str
 """``"linux"``, ``"macos"`` or ``"windows"``: whose implementations are used."""
 FEATURE_LEVELS: dict[str, int]

@@ -46,3 +46,6 @@ pub use membership::Entry;
 pub use node::Node;
 pub use options::{ClientListener, NodeOptions};
 pub use services::enrolment::Enrolment;
+
+/// False if this crate was compiled without optimisation, as for the demo. Such a build is no measure of speed.
+pub const OPTIMISED: bool = !matches!(env!("HUSTINGS_OPT_LEVEL").as_bytes(), b"0");

@@ -107,6 +107,7 @@ mod _core {
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         System::chosen().map_err(PyImportError::new_err)?;
         module.add("SYSTEM", System::current().name())?;
+        module.add("OPTIMISED", hustings_node::OPTIMISED)?;
         super::runtime::watch_forks();
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;

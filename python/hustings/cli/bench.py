@@ -8,13 +8,15 @@ import itertools
 import json
 import os
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from .._core import __version__
+from .._base.build import NOT_OPTIMISED
+from .._core import OPTIMISED, __version__
 from .._platform.usage import MachineTime, children, cpu_seconds, describe_machine, peak_rss_mib
 from ..bench_tasks import echo, nothing
 from ..cluster import Cluster
@@ -276,6 +278,8 @@ def _settle() -> None:
 def run(arguments: argparse.Namespace) -> int:
     """Starts a cluster, measures, prints; 0 once all is measured."""
     sections = _check(arguments)
+    if not OPTIMISED:
+        print(NOT_OPTIMISED, file=sys.stderr)
     machine, began = MachineTime(), time.perf_counter()
     time.sleep(0.5)
     noise = round(machine.busy_cores(time.perf_counter() - began), 2)
@@ -299,6 +303,7 @@ def run(arguments: argparse.Namespace) -> int:
             folder.cleanup()
     record = {
         "version": __version__,
+        "optimised": OPTIMISED,
         "machine": describe_machine(),
         "settings": {
             **{name: getattr(arguments, name) for name in ("nodes", "workers", "slots")},
@@ -338,9 +343,10 @@ def tell(record: Figures) -> list[str]:
     """The record as lines for people."""
     machine, settings, noise = record["machine"], record["settings"], record["noise"]
     load = ", ".join(f"{x:.1f}" for x in noise["load_average"])
+    build = record["version"] + ("" if record.get("optimised", True) else " (not optimised)")
     lines = [
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, "
-        f"{machine['system']}, Python {machine['python']}, hustings {record['version']}",
+        f"{machine['system']}, Python {machine['python']}, hustings {build}",
         f"{settings['nodes']} voters, {settings['workers']} workers, {settings['state']}; all of "
         f"it and this script on this machine",
         f"before it began {noise['busy_cores_before']} cores were busy; load average {load}",

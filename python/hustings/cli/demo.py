@@ -20,7 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from .._core import Client, Future
+from .._base.build import NOT_OPTIMISED
+from .._core import OPTIMISED, Client, Future
 from .._local.nodes import LocalNode
 from ..cluster import Cluster
 from ..config import Config, Limits
@@ -64,8 +65,7 @@ def count_file(path: str) -> dict[str, Any]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             tree = ast.parse(body)
-        kinds = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
-        definitions = sum(isinstance(node, kinds) for node in ast.walk(tree))
+        definitions = _count_definitions(tree)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         definitions = None
     return {
@@ -76,11 +76,23 @@ def count_file(path: str) -> dict[str, Any]:
     }
 
 
+def _count_definitions(tree: ast.AST) -> int:
+    """Count functions and classes. Expressions, which are most of a tree, cannot contain any."""
+    count, waiting = 0, [tree]
+    while waiting:
+        node = waiting.pop()
+        count += isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef))
+        for block in ("body", "orelse", "handlers", "finalbody", "cases"):
+            waiting += getattr(node, block, ())
+    return count
+
+
 def find_files(folder: str | None) -> tuple[Path, list[str]]:
     """Every ``.py`` file below ``folder`` (default: the standard library). Raises
     ``DemoInputError``."""
     root = Path(folder) if folder is not None else Path(sysconfig.get_path("stdlib"))
-    skipped = set() if folder is not None else {"site-packages", "dist-packages"}
+    # Only some installations have the tests of the library, which would be most of the work.
+    skipped = set() if folder is not None else {"site-packages", "dist-packages", "test"}
     if not root.exists():
         raise DemoInputError(f"there is no folder {str(root)!r}")
     if not root.is_dir():
@@ -137,6 +149,7 @@ class Result:
     picture: str | None = None
     table: str | None = None
     done_by: dict[str, int] = field(default_factory=dict)
+    optimised: bool = OPTIMISED
 
     @property
     def good(self) -> bool:
@@ -232,9 +245,12 @@ def run(
         NODES, name="demo", isolated=True, voters=NODES, loads=LOADS, config=config
     ) as cluster:
         events, works = _work(cluster, files, kill_entry, result, say)
+    _explain_successor(result.scores, events, say)
     _check(result, works, files, say)
     _save(result, events, target, say)
     print(json.dumps(_as_dict(result)) if as_json else _report(result), flush=True)
+    if not OPTIMISED:
+        print(f"\n{NOT_OPTIMISED}", file=sys.stderr)
     return 0 if result.good else 1
 
 
@@ -330,6 +346,16 @@ def _account(result: Result, cluster: Cluster, work: Work, story: Incidents) -> 
     counters = cluster.metrics()
     for name in ("steals", "retries", "reassigned", "late_completions", "duplicates"):
         setattr(result, name, counters.get(name, 0))
+
+
+def _explain_successor(
+    scores: dict[str, float], events: EventLog, say: Callable[[str], None]
+) -> None:
+    """Say why the best survivor was not elected; under load it may lack the newest log entry."""
+    leaders = [election.leader for election in events.elections()]
+    best = max(scores.keys() - leaders[:1], key=scores.__getitem__)
+    if best not in leaders and (lost := events.filter("poll_lost", node=best).to_dicts()):
+        say(f"the best survivor, {best}, lost its poll; the answers: {lost[0]['detail']}")
 
 
 def _check(result: Result, work: Work, files: list[str], say: Any) -> None:
