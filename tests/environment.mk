@@ -48,7 +48,8 @@ $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 10))' || \
 	{ echo "$(PYTHON) is missing or older than 3.10; choose another: make PYTHON=python3.12 ..."; exit 1; }
 	@$(CARGO) --version >/dev/null || { echo "cargo is missing; install Rust from https://rustup.rs"; exit 1; }
-	$(PYTHON) -m venv $(VENV)
+	@# The crates are fetched meanwhile. If that fails, the build tries again and says why it cannot.
+	$(CARGO) fetch --locked --quiet 2>/dev/null & $(PYTHON) -m venv $(VENV) && wait
 
 $(VENV)/.maturin: $(BIN)/python pyproject.toml
 	$(PIP_INSTALL) "$$(sed -n 's/^requires = \["\(maturin[^"]*\)"\]$$/\1/p' pyproject.toml)"
@@ -59,19 +60,34 @@ $(VENV)/.zig: $(VENV)/.maturin
 	$(PIP_INSTALL) ziglang
 	touch $@
 
-# $(call develop,EXTRAS): the demo and all tests share one build. pip fetches the extras while the compiler works; if
-# that fails, the last command tries again, and says why it cannot.
-define develop
-	$(IN_VENV) $(BIN)/maturin develop --skip-install --profile quick --locked & build=$$!; \
-	$(BIN)/python tests/extras.py $(subst $(COMMA), ,$(1)) | $(PIP_INSTALL) -r /dev/stdin || true; wait $$build
-	$(IN_VENV) $(BIN)/maturin develop --profile quick --locked --extras $(1)
-endef
-COMMA := ,
+# $(call install_extras,EXTRAS)
+install_extras = $(BIN)/python tests/extras.py $(1) | $(PIP_INSTALL) -r /dev/stdin
 
-$(VENV)/.demo: $(VENV)/.maturin $(SOURCES)
-	$(call develop,viz)
+# $(call develop,PROFILE): builds the extension into $(VENV). While the compiler leaves a core free, pip fetches what the
+# demo needs, and matplotlib makes its caches. If pip fails, the last command tries again, and says why it cannot.
+define develop
+	rm -f $(VENV)/.built $(VENV)/.optimised
+	$(IN_VENV) $(BIN)/maturin develop --skip-install --profile $(1) --locked & build=$$!; \
+	nice -n 19 $(SHELL) -c '$(call install_extras,viz) && $(BIN)/python -c "import matplotlib.pyplot"' || true; wait $$build
+	$(IN_VENV) PIP_QUIET=1 $(BIN)/maturin develop --profile $(1) --locked --extras viz
+endef
+
+# `pip install .` replaces the link to this checkout by a copy, which later edits would not reach.
+.PHONY: unlinked
+BUILD_INPUTS := $(VENV)/.maturin $(SOURCES) $(if $(wildcard $(VENV)/lib/*/site-packages/hustings.pth),,unlinked)
+
+# Any build of the current sources: an optimised one stays until they change.
+$(VENV)/.built: $(BUILD_INPUTS)
+	$(call develop,dev)
 	touch $@
 
-$(VENV)/.installed: $(VENV)/.maturin $(SOURCES)
-	$(call develop,dev$(COMMA)all)
-	touch $(VENV)/.demo $@
+$(VENV)/.optimised: $(BUILD_INPUTS)
+	$(call develop,optimised)
+	touch $(VENV)/.built $@
+
+$(VENV)/.test-packages: $(BIN)/python pyproject.toml
+	$(call install_extras,dev all)
+	touch $@
+
+ANY_BUILD := $(VENV)/.built $(VENV)/.test-packages
+OPTIMISED_BUILD := $(VENV)/.optimised $(VENV)/.test-packages

@@ -1,4 +1,4 @@
-"""Prints what extras of the package need, a line each, for ``pip install -r``. So tools can be
+"""Prints what the package and its extras need, a line each, for ``pip install -r``. So they can be
 fetched while the package is still being compiled.
 
     python tests/extras.py dev all
@@ -22,7 +22,8 @@ def main() -> None:
     """Prints each requirement once."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     extras = project["optional-dependencies"]
-    print(*dict.fromkeys(line for name in sys.argv[1:] for line in extras[name]), sep="\n")
+    lines = project["dependencies"] + [line for name in sys.argv[1:] for line in extras[name]]
+    print(*dict.fromkeys(lines), sep="\n")
 
 
 if __name__ == "__main__":

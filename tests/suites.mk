@@ -15,51 +15,51 @@ ALL := exhaustive values exits leadership restarts cloudpickle otel upgrade work
 
 all: $(ALL)
 
-exhaustive:  ## every order of events, with more faults at once than `make test` tries; over half an hour
-	$(CARGO) test --release --locked --package hustings-core every_order -- --ignored --nocapture
+exhaustive:  ## every order of events, with more faults at once than `make test-slow` tries; over half an hour
+	$(CARGO) test --release --locked --package hustings-core --test every_order -- --ignored --nocapture
 
 # Left out: tests that write gRPC messages by hand, with arguments of more than 16 bytes in them.
-values: $(VENV)/.installed  ## the Python tests with limits.payload_bytes at its minimum: nearly all values are large
+values: $(OPTIMISED_BUILD)  ## the Python tests with limits.payload_bytes at its minimum: nearly all values are large
 	$(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(patsubst %,--ignore tests/python/%.py,client/test_bad_tasks node/test_grpc)
 
-exits: $(VENV)/.installed  ## 200 scripts that end in every state: no abort, no hang, no process left
+exits: $(OPTIMISED_BUILD)  ## 200 scripts that end in every state: no abort, no hang, no process left
 	EXIT_ROUNDS=8 $(PYTEST) tests/python/client/test_exits.py
 
-leadership: $(VENV)/.installed  ## 200 kills, freezes and partitions of the holder: leaderships never overlap
+leadership: $(OPTIMISED_BUILD)  ## 200 kills, freezes and partitions of the holder: leaderships never overlap
 	LEADERSHIP_FAULTS=200 $(PYTEST) tests/python/node/test_leadership.py -k never_overlap
 
-restarts: $(VENV)/.installed  ## all 90 orders of stopping and starting three voters, in memory and on disk
+restarts: $(OPTIMISED_BUILD)  ## all 90 orders of stopping and starting three voters, in memory and on disk
 	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where || exit; done
 
-cloudpickle: $(VENV)/.installed  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples
+cloudpickle: $(OPTIMISED_BUILD)  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples
 	for wanted in cloudpickle==3.0.0 cloudpickle; do folder=$(abspath target)/$${wanted/==/-}; \
 	$(PIP_INSTALL) --upgrade --target $$folder $$wanted; \
 	$(IN_VENV) PYTHONPATH=$$folder $(BIN)/python -m pytest $(IN_PARALLEL) tests/python/capture; done
 
 otel:  ## the build with the cargo feature otel: lints, and spans of real nodes reach a collector
-	$(CARGO) clippy --profile quick --locked --all-targets --features otel -- -D warnings
-	$(CARGO) test --profile quick --locked --features otel --package hustings --package hustings-node spans
+	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings
+	$(CARGO) test --profile dev --locked --features otel --package hustings --package hustings-node spans
 
-upgrade: $(VENV)/.installed  ## a cluster of an earlier commit becomes one of today's under load, and back; FROM=COMMIT
+upgrade: $(OPTIMISED_BUILD)  ## a cluster of an earlier commit becomes one of today's under load, and back; FROM=COMMIT
 	$(IN_VENV) $(BIN)/python tests/upgrade.py $(FROM)
 
-workflows: $(VENV)/.installed  ## 10 000 generated programs under faults, as workflows and as tasks, 1 000 of them on real processes; SEED=7
+workflows: $(OPTIMISED_BUILD)  ## 10 000 generated programs under faults, as workflows and as tasks, 1 000 of them on real processes; SEED=7
 	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED)
 
-namespaces: $(VENV)/.installed  ## hosts that are cut off, far apart, moved, behind tunnels and NAT, at length; needs root
+namespaces: $(OPTIMISED_BUILD)  ## hosts that are cut off, far apart, moved, behind tunnels and NAT, at length; needs root
 	@$(NEEDS_ROOT)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
 	RTTS_MS=1,30,80,200 CALM_S=60 $(PYTEST) -rA tests/python/node/test_namespaces.py tests/python/node/test_real_networks.py
 
-ssh: $(VENV)/.installed  ## Cluster.ssh against real sshd on three hosts (namespaces); needs root
+ssh: $(OPTIMISED_BUILD)  ## Cluster.ssh against real sshd on three hosts (namespaces); needs root
 	@$(NEEDS_ROOT)
 	$(call debian,sshd,openssh-server)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
 	$(BIN)/python -m pytest -rA tests/launch/test_ssh.py tests/launch/test_project.py::test_{local,ssh}
 
-slurm: $(VENV)/.installed  ## Cluster.slurm against real Slurm on five hosts (namespaces), half an hour; needs root
+slurm: $(OPTIMISED_BUILD)  ## Cluster.slurm against real Slurm on five hosts (namespaces), half an hour; needs root
 	@$(NEEDS_ROOT)
 	$(call debian,slurmctld,slurm-wlm munge)
 	$(call debian,ip,iproute2)
@@ -84,10 +84,10 @@ sdist: $(VENV)/.maturin  ## the source distribution is installed and tested outs
 	env/bin/pip install --quiet ./*.tar.gz matplotlib pytest; \
 	env/bin/python -m pytest test_everywhere.py
 
-soak: $(VENV)/.installed  ## 25 minutes: kills, restarts, new voters, values up to 20 MB; SOAK="--seconds 60"
+soak: $(OPTIMISED_BUILD)  ## 25 minutes: kills, restarts, new voters, values up to 20 MB; SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out target/bench $(SOAK)
 
-sim-hours: $(VENV)/.installed  ## schedules and waiting tasks for HOURS=10000 simulated hours of faults; SEED=7
+sim-hours: $(OPTIMISED_BUILD)  ## schedules and waiting tasks for HOURS=10000 simulated hours of faults; SEED=7
 	$(BIN)/hustings sim --hours $(or $(HOURS),10000) --seed $(SEED)
 
 sim-values:  ## large values in a small store for HOURS=1000 simulated hours of faults and rolling restarts; SEED=7

@@ -49,6 +49,4 @@ impl MonotonicTime {
 }
 
 #[cfg(test)]
-mod every_order_tests;
-#[cfg(test)]
 mod random_order_tests;

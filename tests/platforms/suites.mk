@@ -6,7 +6,7 @@ CROSS_RUST := 1.96.0
 IN_CROSS = $(IN_VENV) env PATH="$(CROSS)/rust/bin:$(abspath $(BIN)):$$PATH" CARGO_TARGET_DIR=$(CROSS)/build
 
 # $(call cross_wheel,TARGET,FOLDER): the wheel for Python 3.11 and later. No library is prebuilt for these targets.
-cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile quick --locked \
+cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile optimised --locked \
 	--features abi3 --target $(1) --auditwheel skip --compatibility linux --out $(2)
 # $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
 guest_packages = $(PIP_INSTALL) --upgrade --only-binary :all: \
@@ -29,8 +29,8 @@ macos: $(VENV)/.zig $(CROSS)/rust/.done  ## cargo check and clippy for macOS on 
 	$(IN_CROSS) cargo-zigbuild clippy --locked --workspace --features abi3 --target aarch64-apple-darwin -- -D warnings
 	$(IN_CROSS) cargo-zigbuild check --locked --workspace --features abi3 --target aarch64-apple-darwin
 
-portable: $(VENV)/.installed  ## the tests under Linux, with the implementations that macOS uses
-	HUSTINGS_PLATFORM=macos $(MAKE) test
+portable: $(OPTIMISED_BUILD)  ## the tests under Linux, with the implementations that macOS uses
+	HUSTINGS_PLATFORM=macos $(MAKE) --keep-going test test-slow
 
 # --- Linux on arm64 ---
 
@@ -51,7 +51,7 @@ $(ARM)/.python: | $(BIN)/python
 	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),$(GUEST_PACKAGES))
 	touch $@
 
-arm64: $(VENV)/.installed $(CROSS)/rust/.done $(ARM)/.python  ## a wheel for Linux on arm64, tested under qemu
+arm64: $(VENV)/.built $(CROSS)/rust/.done $(ARM)/.python  ## a wheel for Linux on arm64, tested under qemu
 	$(call debian,qemu-aarch64,qemu-user)
 	$(call debian,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
 	export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc; \
@@ -76,7 +76,7 @@ $(WINDOWS)/.python: tests/platforms/process_prng.c | $(BIN)/python $(CROSS)/rust
 	x86_64-w64-mingw32-gcc -shared $< -ladvapi32 -o $(WINDOWS)/wine/drive_c/windows/system32/bcryptprimitives.dll
 	touch $@
 
-windows: $(VENV)/.installed $(CROSS)/rust/.done $(WINDOWS)/.python  ## a wheel for Windows, tested under Wine
+windows: $(VENV)/.built $(CROSS)/rust/.done $(WINDOWS)/.python  ## a wheel for Windows, tested under Wine
 	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
 	@# Python under Wine needs pipes as its standard streams.

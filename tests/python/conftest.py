@@ -18,9 +18,16 @@ from harness import ROOT
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run files in the order of their names, whatever folder they are in."""
+    """Run files in the order of their names, whatever folder they are in, and apply ``matrix``."""
     items.sort(key=lambda item: item.path.name)
+    begun = set()
+    for item in items:
+        function = item.nodeid.partition("[")[0]
+        if function in begun and item.get_closest_marker("matrix"):
+            item.add_marker(pytest.mark.slow)
+        begun.add(function)
 
 
 WITH_SPARE_RUNNERS = {

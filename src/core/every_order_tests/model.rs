@@ -1,17 +1,17 @@
 //! The model of the cluster: its first state, the possible steps, and the effect of each step.
 
 use super::{Budget, Size, Step};
-use crate::MonotonicTime;
-use crate::config::{Config, Placement};
-use crate::engine::{EngineOptions, Intervals};
-use crate::ids::{FencingToken, NodeId, SessionId, TaskId};
-use crate::load::Load;
-use crate::messages::{Change, Event, Finished, FromClient, ToClient};
-use crate::state::command::{
+use bytes::Bytes;
+use hustings_core::MonotonicTime;
+use hustings_core::config::{Config, Placement};
+use hustings_core::engine::{EngineOptions, Intervals};
+use hustings_core::ids::{FencingToken, NodeId, SessionId, TaskId};
+use hustings_core::load::Load;
+use hustings_core::messages::{Change, Event, Finished, FromClient, ToClient};
+use hustings_core::state::command::{
     AssignCause, Codec, Function, FunctionSource, Member, Payload, Report, TaskSpec,
 };
-use crate::testing::{Delivery, Entry, Notice, TestCluster, TestNode};
-use bytes::Bytes;
+use hustings_core::testing::{Delivery, Entry, Notice, TestCluster, TestNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::model::Model;
 use super::{Size, Step};
-use crate::ids::{NodeId, TaskId};
+use hustings_core::ids::{NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use xxhash_rust::xxh3::Xxh3;

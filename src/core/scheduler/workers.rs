@@ -37,7 +37,7 @@ pub struct WorkerState {
     /// Number of attempts that this leader has assigned to the node, without steals.
     pub assignments: u64,
     /// Tasks that were asked back and not answered yet. `Some`: the thief that will get the task.
-    pub(crate) revoking: BTreeMap<TaskId, Option<NodeId>>,
+    pub revoking: BTreeMap<TaskId, Option<NodeId>>,
     /// Speed relative to other nodes.
     pub speed: Speed,
     /// Number of steps to the leader, each within its reach; `None`: out of reach.

@@ -26,6 +26,7 @@ def cached(cluster):
     return cluster.options(cache=True)
 
 
+@pytest.mark.slow
 def test_an_equal_call_has_its_own_id_and_the_stored_result(cached):
     first = cached.submit(token, 1)
     value, second = first.result(30), cached.submit(token, 1)
@@ -37,6 +38,7 @@ def test_an_equal_call_has_its_own_id_and_the_stored_result(cached):
     assert len({value, *hs.gather(others)}) == 4
 
 
+@pytest.mark.slow
 def test_an_unfinished_call_is_joined_and_cancelling_it_leaves_the_others(cached, gate):
     first, *others = [cached.submit(pass_gate, gate.path, 7) for _ in range(3)]
     eventually(lambda: [x.why().kind for x in others] == ["blocked"] * 2)
@@ -51,6 +53,7 @@ def test_a_failure_is_not_cached(cached, tmp_path):
     assert not cached.submit(fail_first, str(tmp_path / "count"), 1).exception(30)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("run_in", "size"), [("process", 1), ("process", 2 << 20), ("thread", 1)])
 def test_a_caught_timeout_is_reported_and_not_cached(cluster, cached, run_in, size):
     def read():
@@ -74,6 +77,7 @@ def test_a_caught_timeout_is_reported_and_not_cached(cluster, cached, run_in, si
     assert cluster.cached() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 2 << 20])
 def test_futures_and_refs_count_by_their_values(cluster, cached, size):
     for wrap in (functools.partial(cluster.submit, bytes), cluster.put):
@@ -82,6 +86,7 @@ def test_futures_and_refs_count_by_their_values(cluster, cached, size):
         assert first == same != other
 
 
+@pytest.mark.slow
 def test_children_and_executors_use_the_cache(cluster, cached):
     def parent(_):
         return hs.current_cluster().options(cache=True).submit(token).result()
@@ -130,6 +135,7 @@ def test_what_cannot_be_keyed_is_refused(cluster, cached):
             cluster.options(cache=bad)
 
 
+@pytest.mark.slow
 def test_the_cache_is_listed_and_cleared(cluster, cached):
     list(cached.map(square, range(2_001)))
     value = cached.submit(token).result(30)

@@ -68,6 +68,7 @@ def run(folder, *arguments, **environment):
     return done
 
 
+@pytest.mark.slow
 def test_digests_are_the_same_in_another_process_and_at_other_lines(tmp_path):
     first = run(tmp_path, "-c", DEFINITIONS, PYTHONHASHSEED="1")
     second = run(tmp_path, "-c", "# moved\nother = 1\n" + DEFINITIONS, PYTHONHASHSEED="2")
@@ -90,6 +91,7 @@ def test_values_that_a_task_can_tell_apart_have_different_digests():
     assert len({content_digest(value, Code.WHOLE) for value in values}) == len(values)
 
 
+@pytest.mark.slow
 def test_each_edit_of_a_definition_changes_its_digest(tmp_path):
     assert run(tmp_path, str(SUPPORT / "definition_edits.py")).stdout == ""
 
@@ -99,6 +101,7 @@ def test_equal_texts_are_equal_whether_they_are_one_object_or_two():
     assert content_digest([one, one], Code.WHOLE) == content_digest([one, two], Code.WHOLE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_cached_calls_equal_direct_ones_under_random_edits(tmp_path, seed):
     program = (SUPPORT / "cache_edits.py").read_text()
@@ -131,6 +134,7 @@ def run_job(folder, value, top="", main="", cluster="", options="cache=True"):
     return run(folder, "job.py")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cache", ["True", "'v{}'"])
 def test_a_task_left_over_from_before_an_edit_stores_nothing(tmp_path, cache):
     def job(value):
@@ -159,6 +163,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
     [
@@ -189,6 +194,7 @@ with hs.Cluster.local(1, slots=1, data_dir="state") as cluster:
 """
 
 
+@pytest.mark.slow
 def test_a_module_that_a_task_imports_by_its_name_is_in_the_key(tmp_path):
     (tmp_path / "job.py").write_text(PLUGIN)
     for value, attempts in (1, 1), (22, 1), (1, 0):
@@ -214,6 +220,7 @@ def test_an_address_in_a_vectorizer_does_not_count():
     assert first == same != other
 
 
+@pytest.mark.slow
 def test_what_the_script_or_an_initializer_sets_in_a_module_is_in_the_key(tmp_path):
     (tmp_path / "gate").touch()
     assert "helper.FACTOR" in run_job(tmp_path, 1, main="helper.FACTOR = 2").stderr
@@ -255,6 +262,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_globals_that_an_import_loads_or_a_task_also_writes_are_in_the_key(tmp_path, monkeypatch):
     (tmp_path / "settings.py").write_text(SETTINGS)
     for value, attempts in (1, 1), (2, 1), (1, 0):
@@ -266,6 +274,7 @@ def test_globals_that_an_import_loads_or_a_task_also_writes_are_in_the_key(tmp_p
     assert run(tmp_path, "job.py").stdout.splitlines()[:2] == ["1 0", "3 1"]
 
 
+@pytest.mark.slow
 def test_a_result_that_missed_a_change_of_the_environment_is_not_stored(tmp_path):
     script = """
 import os
@@ -280,6 +289,7 @@ with hs.Cluster.local(1, slots=1, data_dir="state") as cluster:
     assert run(tmp_path, "-W", "error", "-c", script, SCALE="5").stdout == "5\n"
 
 
+@pytest.mark.slow
 def test_a_reused_id_reports_other_modules(tmp_path):
     (tmp_path / "gate").touch()
     runs = [run_job(tmp_path, x, options="task_id=uuid.UUID(int=1)") for x in (1, 1, 22)]
@@ -302,6 +312,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cache", "size"), [("v1", 3), (True, 3), (True, 100_000)])
 def test_the_class_of_a_futures_value_is_in_the_key(tmp_path, cache, size):
     for value, attempts in (1, 1), (2, 1), (2, 0):
@@ -321,6 +332,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_an_edit_during_a_run_is_reported_and_not_cached_through_a_parent(tmp_path):
     (tmp_path / "helper.py").write_text("def value(): return 1")
     (tmp_path / "job.py").write_text(EDITED_MEANWHILE)
@@ -339,6 +351,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_the_key_of_a_child_has_the_state_of_modules(tmp_path):
     helper = "SET = 1\nwith open('k') as f: READ = int(f.read())\ndef factor(): return SET * READ\n"
     (tmp_path / "helper.py").write_text(helper + "def use(x):\n global SET; SET = x")

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 SCRIPT = """
 import sys
 from random import Random, random, seed as seed_python
@@ -27,6 +29,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_seeds_of_tasks_count_and_nothing_repeats_or_is_computed_again(tmp_path):
     (tmp_path / "job.py").write_text(SCRIPT)
     for attempts in "10":

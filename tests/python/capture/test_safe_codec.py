@@ -114,6 +114,7 @@ def test_what_comes_back_is_the_same(value: Any) -> None:
     assert alike(_core.safe_loads(dumps(value)), value)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.one_of(st.binary(), anything().map(dumps)), st.data())
 def test_bytes_that_are_anything_decode_or_are_refused(body: bytes, data: st.DataObject) -> None:
@@ -315,6 +316,7 @@ def test_a_damaged_stream_is_read_or_refused(data: st.DataObject) -> None:
         return
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("value", "most"),
     [

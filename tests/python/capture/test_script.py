@@ -64,6 +64,7 @@ except KeyboardInterrupt:
 """
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     "wait",
     ["f.result()", "next(hs.as_completed([f]))", "hs.wait([f])", "c.wait_idle(1000)"],
@@ -116,6 +117,7 @@ print("fine")
 """
 
 
+@pytest.mark.slow
 def test_a_forked_child_is_refused_and_the_parent_unhurt() -> None:
     text = FORKED.replace(
         "import os, sys", "import os, sys, warnings\nwarnings.simplefilter('ignore')"

@@ -38,6 +38,7 @@ def start(command: list[str], text: str | None = None) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "module", "text", "stdin"])
 @pytest.mark.parametrize("name", ["names", "changes", "kinds", "alterations"])
 def test_names_of_a_script_are_real_in_its_tasks(name: str, way: str, address: str) -> None:
@@ -82,6 +83,7 @@ assert price.submit(10).result(60) == 11""",
 '''
 
 
+@pytest.mark.slow
 def test_a_notebook_sees_what_its_cells_changed(address: str) -> None:
     said = start(["-W", "ignore", "-c", CELLS.replace("{address!r}", repr(address))])
     assert said.endswith("fine\n"), said
@@ -108,6 +110,7 @@ for cell in (
 """
 
 
+@pytest.mark.slow
 def test_a_module_that_autoreload_patches_counts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -219,6 +222,7 @@ def main():
 """
 
 
+@pytest.mark.slow
 def test_scripts_with_the_same_names_share_a_cluster(address: str, tmp_path: Path) -> None:
     running = []
     for k, more in enumerate(("", "unit: str = 'm'")):
@@ -275,13 +279,15 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_script_that_is_slow_to_import_costs_no_task_its_time(tmp_path: Path) -> None:
     script = tmp_path / "script.py"
     script.write_text(SLOW)
     assert start([str(script)]) == "8\n8\n"
 
 
-@pytest.mark.parametrize("imported", ["1", pytest.param("0", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("imported", ["1", "0"])
 def test_a_size_changes_no_answer(imported, address, monkeypatch):
     monkeypatch.setenv("HUSTINGS_IMPORT_SCRIPT", imported)
     assert start([str(SCRIPTS / "sizes.py"), address]) == "fine\n"
@@ -404,6 +410,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_child_has_the_edited_code_in_a_runner_that_ran_the_old_one(tmp_path):
     script = tmp_path / "script.py"
     with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as cluster:

@@ -78,6 +78,7 @@ def run(folder: Path, address: str, script: str) -> str:
     return done.stdout.strip()
 
 
+@pytest.mark.slow
 def test_tasks_use_the_scripts_modules_and_registered_tasks_those_of_the_node(address, tmp_path):
     write(
         tmp_path,
@@ -131,6 +132,7 @@ def test_tasks_use_the_scripts_modules_and_registered_tasks_those_of_the_node(ad
     )
 
 
+@pytest.mark.slow
 def test_tasks_have_each_module_as_the_script_has_imported_it(address, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
     write(tmp_path, helper("first") | {"other/helper.py": helper("other")["helper.py"]})
@@ -160,6 +162,7 @@ def test_tasks_have_each_module_as_the_script_has_imported_it(address, tmp_path,
     )
 
 
+@pytest.mark.slow
 def test_each_connection_finds_the_files_as_it_has_shipped_them(address, tmp_path):
     write(tmp_path, {"changed.txt": "right", "removed.txt": "right"})
     run(
@@ -183,6 +186,7 @@ def test_each_connection_finds_the_files_as_it_has_shipped_them(address, tmp_pat
     )
 
 
+@pytest.mark.slow
 def test_children_of_multiprocessing_need_no_file_of_the_script(address, tmp_path):
     write(tmp_path, helper("script"))
     run(
@@ -200,6 +204,7 @@ def test_children_of_multiprocessing_need_no_file_of_the_script(address, tmp_pat
     )
 
 
+@pytest.mark.slow
 def test_waiting_tasks_keep_their_code_and_versions_never_share_a_runner(address, tmp_path):
     leave = """
         import helper
@@ -342,6 +347,7 @@ def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(
         assert cluster._client.status()["store"]["values"] == 0
 
 
+@pytest.mark.slow
 def test_a_bundle_reaches_the_next_leader_and_is_dropped_with_its_last_task(tmp_path, monkeypatch):
     monkeypatch.delenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", raising=False)  # only the bundle is large
     monkeypatch.chdir(tmp_path)

@@ -22,6 +22,7 @@ from hustings._serialization.state.values import spell
 PROJECT = Path(__file__).with_name("project")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "text"])
 def test_a_task_sees_the_state_of_its_script_or_that_is_told(way):
     script = PROJECT / "state_script.py"
@@ -49,6 +50,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "text"])
 def test_data_on_a_task_travels_like_that_on_a_function(way, tmp_path):
     (tmp_path / "job.py").write_text(TASK_WITH_DATA)
@@ -75,6 +77,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("place", "value"), [("train.best", "max"), ("train.held['sizes']", [3])])
 def test_a_change_on_a_task_that_is_not_sent_causes_a_warning(place, value, tmp_path):
     script = tmp_path / "job.py"
@@ -92,6 +95,7 @@ with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as c:
 """
 
 
+@pytest.mark.slow
 def test_changed_data_on_a_task_of_a_module_causes_a_warning(tmp_path):
     (tmp_path / "training.py").write_text(TASK_WITH_DATA)
     command = [sys.executable, "-W", "error", "-c", CHANGED_TASK_OF_MODULE]
@@ -107,6 +111,7 @@ with hs.Cluster.local(1, slots=1) as c:
 """
 
 
+@pytest.mark.slow
 def test_a_seed_at_the_top_of_a_module_causes_a_warning():
     assert "HustingsWarning: random.seed()" in run_script(SEEDED_MODULE).stderr
 
@@ -133,6 +138,7 @@ with hs.Cluster.local(1, slots=1) as c, warnings.catch_warnings(record=True) as 
 """
 
 
+@pytest.mark.slow
 def test_a_slow_loop_is_told_and_stays_right():
     done = run_script(SLOW_LOOP)
     assert done.stdout == "[0, 1] True\n", done.stderr
@@ -170,6 +176,7 @@ def test_changed_state_of_modules_is_named(monkeypatch):
     assert [spell(x.place) for x in watch.changed_values()] == ["state_settings.CONFIG['rate']"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 20_000, 200_000])
 def test_what_a_closure_has_captured_is_released(size):
     def use(cluster):

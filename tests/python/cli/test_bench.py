@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from harness import run_command
+from hustings._core import OPTIMISED
 from hustings.cli.bench import OpenLoop, percentiles
 
 
@@ -71,6 +72,8 @@ def test_a_short_bench_measures_every_section(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     record = json.loads(done.stdout)
     assert record == json.loads(out.read_text())
+    assert record["optimised"] == OPTIMISED
+    assert ("not optimised" in done.stderr) != OPTIMISED
     assert record["machine"]["cores"] >= 1
     assert record["settings"]["nodes"] == 3
     throughput = record["result"]["throughput"]
@@ -93,8 +96,11 @@ def test_the_payloads_come_back_and_are_told_as_a_table() -> None:
     rows = {line.split()[0] for line in done.stdout.splitlines() if line.startswith("  ")}
     assert {"0", "1024", "65536", "1048576"} <= rows
     assert "1 voters, 0 workers, in memory" in done.stdout
+    assert ("(not optimised)" in done.stdout) != OPTIMISED
+    assert ("`make optimised`" in done.stderr) != OPTIMISED
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [

@@ -48,6 +48,7 @@ def test_config_show_lists_every_knob() -> None:
     assert "election.heartbeat_s" in run_command("config", "show").stdout
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -119,6 +120,7 @@ def test_status_without_a_cluster_says_how_to_name_one(tmp_path: Path) -> None:
     assert "--connect" in done.stderr
 
 
+@pytest.mark.slow
 def test_up_submit_status_and_down(tmp_path: Path) -> None:
     here = {"HUSTINGS_STATE_DIR": str(tmp_path)}
     up = run_command("up", "3", "--tasks", "sample_tasks", "--profile", "ci", "--json", **here)
@@ -149,6 +151,7 @@ def test_up_submit_status_and_down(tmp_path: Path) -> None:
     assert json.loads(run_command("down", "--json", **here).stdout) == {}
 
 
+@pytest.mark.slow
 def test_submit_says_what_it_leaves_and_follows_what_the_function_declares(
     tmp_path: Path, gate: Any
 ) -> None:
@@ -186,6 +189,7 @@ def test_submit_says_what_it_leaves_and_follows_what_the_function_declares(
         run_command("down", **here)
 
 
+@pytest.mark.slow
 def test_a_list_that_ends_early_says_so(cluster: hs.Cluster) -> None:
     there = ("--connect", cluster.members()[0].address)
     hs.wait([cluster.submit(pow, 2, i) for i in range(1_001)], 60)
@@ -198,6 +202,7 @@ def test_a_list_that_ends_early_says_so(cluster: hs.Cluster) -> None:
     assert run_command("tasks", "--limit", "5000", *there).stderr == ""
 
 
+@pytest.mark.slow
 def test_an_operator_looks_at_tasks_and_events_and_cancels(cluster: hs.Cluster, gate: Any) -> None:
     there = ("--connect", cluster.members()[0].address)
     held = cluster.submit(fault_tasks.wait_here, gate.path)
@@ -228,6 +233,7 @@ def test_an_operator_looks_at_tasks_and_events_and_cancels(cluster: hs.Cluster, 
         assert run_command("events", *bad, *there).returncode == 2
 
 
+@pytest.mark.slow
 def test_a_handover_to_a_frozen_voter_fails() -> None:
     with hs.Cluster.local(3, name="unmoved", isolated=True, config=hs.Config.ci()) as made:
         leader = settle(made)
@@ -239,6 +245,7 @@ def test_a_handover_to_a_frozen_voter_fails() -> None:
         assert re.search("(take|took) over", moved.stderr), moved.stderr
 
 
+@pytest.mark.slow
 def test_an_operator_moves_leadership_and_drains_a_node() -> None:
     with hs.Cluster.local(3, name="operated", config=hs.Config.ci()) as made:
         leader = settle(made)
@@ -253,6 +260,7 @@ def test_an_operator_moves_leadership_and_drains_a_node() -> None:
         assert re.search(rf"{other} +voter +draining ", run_command("members", *there).stdout)
 
 
+@pytest.mark.slow
 def test_top_shows_nodes_and_rates(cluster: hs.Cluster) -> None:
     address = cluster.members()[0].address
     shown = run_command("top", "--count", "2", "--interval", "0.1", "--connect", address)
@@ -285,6 +293,7 @@ def test_completion_knows_every_command(shell: str) -> None:
     assert "--interval" in script
 
 
+@pytest.mark.slow
 def test_down_leaves_a_process_alone_that_is_another_one_now(tmp_path: Path) -> None:
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as stranger:
         node = {"name": "n1", "address": "127.0.0.1:1", "pid": stranger.pid, "log": "", "born": 1}

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness import run_command
+from hustings._core import OPTIMISED
 from hustings.cli import demo
 
 
@@ -32,6 +33,14 @@ def test_one_file_is_counted(tmp_path: Path) -> None:
     assert len(counted["sha256"]) == 64
     file.write_text("def (")
     assert demo.count_file(str(file))["definitions"] is None
+
+
+def test_definitions_are_found_in_every_kind_of_block(tmp_path: Path) -> None:
+    blocks = ["if x:", "elif y:", "else:", "for x in y:", "else:", "while x:", "with x:", "try:"]
+    blocks += ["except E:", "else:", "finally:", "match x:\n case 1:"]
+    file = tmp_path / "a.py"
+    file.write_text("".join(f"{block}\n  async def f(): lambda: 1\n" for block in blocks))
+    assert demo.count_file(str(file))["definitions"] == len(blocks)
 
 
 def test_files_are_found_and_bad_folders_refused(tmp_path: Path) -> None:
@@ -58,6 +67,8 @@ def test_the_demo_keeps_its_promises_on_few_files(tmp_path: Path, options: tuple
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)
     assert result["good"]
+    assert result["optimised"] == OPTIMISED
+    assert ("`make optimised`" in done.stderr) != OPTIMISED
     assert result["files"] == 31
     assert result["totals_equal"]
     assert result["accepted_without_outcome"] == 0

@@ -48,6 +48,7 @@ def run(cluster, capsys):
     return run
 
 
+@pytest.mark.slow
 def test_tasks_are_listed_and_cancelled_by_function_and_key(cluster, run):
     later = cluster.options(delay=3600)
     squares = [later.submit(SQUARE, n) for n in range(5_000)]
@@ -72,6 +73,7 @@ def test_no_mistake_cancels_everything(run, words):
     assert run("cancel", *words)[0] == 2
 
 
+@pytest.mark.slow
 def test_a_pause_outlasts_its_leader_and_holds_up_no_other_function(cluster, run):
     assert run("pause", SQUARE)[0] == 0
     waiting = [cluster.submit(SQUARE, n) for n in range(20)]
@@ -139,6 +141,7 @@ def test_an_end_of_an_id_must_belong_to_exactly_one_task(cluster):
         cluster.why("0123456789")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kill", [False, True])
 def test_cancelling_by_function_leaves_the_cleanups_to_run(cluster, tmp_path, kill):
     futures = [cluster.submit(await_approval, str(tmp_path / str(n))) for n in range(5)]

@@ -105,6 +105,7 @@ def test_a_long_name_is_cut_in_the_middle() -> None:
     assert table.width_of(table.shorten("机器机器机器机器", 9)) <= 9
 
 
+@pytest.mark.slow
 def test_what_the_commands_print_fits_and_begins_with_the_newest(
     cluster: hs.Cluster, use_terminal: Callable[[int], None], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -181,6 +181,7 @@ def narrow() -> Iterator[hs.Cluster]:
         yield made
 
 
+@pytest.mark.slow
 def test_a_result_that_cannot_be_sent_fails_its_task(
     cluster: hs.Cluster, narrow: hs.Cluster
 ) -> None:
@@ -193,6 +194,7 @@ def test_a_result_that_cannot_be_sent_fails_its_task(
         cluster.submit(sample_tasks.cyclic.options(codec="json")).result(30)
 
 
+@pytest.mark.slow
 def test_an_unusable_exception_is_still_reported(cluster: hs.Cluster) -> None:
     """Too long, broken, or of a class that is missing here."""
     with pytest.raises(hs.RemoteTaskError) as caught:
@@ -214,6 +216,7 @@ def test_an_unusable_exception_is_still_reported(cluster: hs.Cluster) -> None:
     assert "fail_with_a_class_of_its_own" in missing.value.traceback
 
 
+@pytest.mark.slow
 def test_cancelling_what_nobody_knows(
     cluster: hs.Cluster, address: str, stubs: tuple[Any, Any]
 ) -> None:

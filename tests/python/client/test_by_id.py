@@ -34,6 +34,7 @@ def seen(future: hs.Future[Any]) -> tuple[str, bool, bool]:
     return future.state, future.done(), future.running()
 
 
+@pytest.mark.slow
 def test_what_is_said_of_a_task_is_true_at_once(
     cluster: hs.Cluster, other: hs.Cluster, gate: Any
 ) -> None:
@@ -70,6 +71,7 @@ def test_many_are_asked_for_together(cluster: hs.Cluster, other: hs.Cluster, gat
     assert all(f.done() for f in found)
 
 
+@pytest.mark.slow
 def test_where_nobody_can_say_the_answer_is_no_guess(gate: Any) -> None:
     config = hs.Config.ci()
     with hs.Cluster.local(3, name="silent", config=config, on_exit="cancel") as c:
@@ -110,6 +112,7 @@ async def test_whoever_stops_waiting_for_it_cancels_nothing(
         dropped.result(30)
 
 
+@pytest.mark.slow
 def test_where_room_is_short_what_was_read_goes_first() -> None:
     config = hs.Config.ci(limits=hs.Limits(outcomes=100))
     with hs.Cluster.local(1, name="short", config=config) as c:
@@ -128,6 +131,7 @@ def test_where_room_is_short_what_was_read_goes_first() -> None:
             assert all(held(f) for f in unread)
 
 
+@pytest.mark.slow
 def test_an_id_whose_outcome_was_dropped_is_refused_at_once() -> None:
     ids = [uuid.uuid5(uuid.NAMESPACE_URL, f"data/f{i}.csv") for i in range(30)]
     config = hs.Config.ci(limits=hs.Limits(outcome_ttl_s=1))
@@ -168,6 +172,7 @@ with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as cluster:
 """
 
 
+@pytest.mark.slow
 def test_an_id_stands_for_a_call_also_of_a_script_that_was_started_again(
     cluster: hs.Cluster, tmp_path: Path
 ) -> None:

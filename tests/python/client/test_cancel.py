@@ -6,6 +6,8 @@ import contextlib
 import time
 from pathlib import Path
 
+import pytest
+
 import hustings as hs
 import sample_tasks
 from harness import eventually
@@ -28,6 +30,7 @@ def test_a_task_that_has_just_begun_is_spared(cluster: hs.Cluster, tmp_path: Pat
         assert future.result(30) == begun.name
 
 
+@pytest.mark.slow
 def test_a_task_either_runs_or_is_cancelled(cluster: hs.Cluster, tmp_path: Path) -> None:
     before = cluster.metrics()["succeeded"]
     spared = []
@@ -41,6 +44,7 @@ def test_a_task_either_runs_or_is_cancelled(cluster: hs.Cluster, tmp_path: Path)
     assert cluster.metrics()["succeeded"] == before + len(spared)
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_cut_off_confirms_no_cancellation() -> None:
     with hs.Cluster.local(3, config=hs.Config.ci(), on_exit="cancel") as cluster:
         future = cluster.options(delay=3600).submit(sample_tasks.pass_gate, "/")

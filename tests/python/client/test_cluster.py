@@ -209,6 +209,7 @@ def test_a_frozen_workers_tasks_run_elsewhere_and_its_late_word_is_refused(gate:
         assert made.metrics()["succeeded"] == 12
 
 
+@pytest.mark.slow
 def test_the_entry_node_dies_and_its_clients_results_do_not(
     isolated: hs.Cluster, gate: Any
 ) -> None:

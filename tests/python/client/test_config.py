@@ -131,6 +131,7 @@ def test_what_a_node_tells_its_runners_is_no_knob(monkeypatch: pytest.MonkeyPatc
         hs.Config()
 
 
+@pytest.mark.slow
 def test_a_task_may_make_a_configuration() -> None:
     with hs.Cluster.local(1, name="inner", slots=1) as c:
         told = c.submit(_variables_and_profile).result(60)

@@ -61,6 +61,7 @@ async def test_a_wait_can_be_cancelled_and_times_out(isolated: hs.Cluster) -> No
     assert time.monotonic() - started < 30
 
 
+@pytest.mark.slow
 def test_scripts_that_leave_a_wait_behind_end_cleanly() -> None:
     script = """
 import asyncio, hustings as hs

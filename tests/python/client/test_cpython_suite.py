@@ -28,6 +28,7 @@ def cpython_tests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("cpython_tests")
 def test_the_interpreters_own_executor_tests_pass(record_property: Any) -> None:

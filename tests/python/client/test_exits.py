@@ -99,6 +99,7 @@ def of_session(session: int) -> list[str]:
     return found
 
 
+@pytest.mark.matrix
 @pytest.mark.timeout(LIMIT_S * ROUNDS + 60)
 @pytest.mark.parametrize("isolated", [True, False], ids=["isolated", "in-process"])
 @pytest.mark.parametrize("state", STATES)

@@ -110,6 +110,7 @@ def test_arguments_may_be_kept_out_of_it(cluster: hs.Cluster, tmp_path: Path) ->
     assert "not kept" in told
 
 
+@pytest.mark.slow
 def test_what_is_no_failed_task_is_refused(cluster: hs.Cluster) -> None:
     with pytest.raises(hs.ConfigError, match="give tasks"):
         cluster.retry()
@@ -125,6 +126,7 @@ def test_what_is_no_failed_task_is_refused(cluster: hs.Cluster) -> None:
     assert unknown in told
 
 
+@pytest.mark.slow
 def test_a_call_by_name_may_follow_what_the_function_declares() -> None:
     with hs.Cluster.local(1, name="own", tasks=["fault_tasks"], config=hs.Config.ci()) as made:
         place = made.members()[0].address

@@ -14,6 +14,7 @@ import sample_tasks
 from harness import eventually
 
 
+@pytest.mark.slow
 def test_a_finished_future_answers_at_once(cluster: hs.Cluster) -> None:
     future = sample_tasks.square.submit(4)
     assert future.result(30) == 16
@@ -55,6 +56,7 @@ def test_callbacks_run_once_each(cluster: hs.Cluster, gate: Any) -> None:
     assert seen == [5, 5]
 
 
+@pytest.mark.slow
 def test_a_waiting_task_can_be_cancelled(cluster: hs.Cluster, gate: Any) -> None:
     running = [sample_tasks.pass_gate.submit(gate.path) for _ in range(40)]
     last = running[-1]

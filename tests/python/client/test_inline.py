@@ -154,6 +154,7 @@ def test_a_function_of_a_test_itself(inline: hs.testing.InlineCluster) -> None:
     assert inline.submit(triple, 2).result() == 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", blocks("docs/testing.md", "python"))
 def test_the_page_is_true(text: str, tmp_path: Path) -> None:
     script = tmp_path / "test_block.py"

@@ -81,6 +81,7 @@ def callables() -> dict[str, Any]:
     }
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("run_in", ["process", "thread"])
 @pytest.mark.parametrize("kind", callables())
 def test_a_value_takes_its_place_whatever_is_called(place: Any, kind: str, run_in: str) -> None:
@@ -116,6 +117,7 @@ def test_it_says_whom_it_waits_for_and_is_cancelled_with_it(cluster: hs.Cluster,
         eventually(child.cancelled)
 
 
+@pytest.mark.slow
 def test_wide_and_deep(cluster: hs.Cluster) -> None:
     with cluster:
         ones = [input_tasks.add.submit(0, 1) for _ in range(300)]

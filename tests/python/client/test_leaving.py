@@ -44,6 +44,7 @@ def accepted_at(group: Group) -> int:
 # --- connections
 
 
+@pytest.mark.slow
 def test_a_script_that_submits_and_ends_has_everything_accepted(nodes: Group) -> None:
     before = accepted_at(nodes)
     for end in ("c.close()", "", "sys.exit(3)"):
@@ -57,6 +58,7 @@ def test_a_script_that_submits_and_ends_has_everything_accepted(nodes: Group) ->
     assert accepted_at(nodes) == before + 600
 
 
+@pytest.mark.slow
 def test_closing_waits_through_a_restart_of_all_nodes(nodes: Group) -> None:
     before = accepted_at(nodes)
     client = hs.Cluster.connect(*nodes.places)
@@ -85,6 +87,7 @@ def submit_to_nobody(alone: Group, error: Exception | None = None) -> None:
             raise error
 
 
+@pytest.mark.slow
 def test_a_connection_left_with_tasks_that_nobody_accepts_names_them(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -158,6 +161,7 @@ def save(path: str, after: float = 0.05) -> None:
     Path(path).touch()
 
 
+@pytest.mark.slow
 def test_leaving_a_local_cluster_finishes_what_was_submitted(tmp_path: Path) -> None:
     with hs.Cluster.local(3, name="leaving", slots=1, config=CI) as c:
         c.wait_leader()
@@ -176,6 +180,7 @@ def test_leaving_a_local_cluster_finishes_what_was_submitted(tmp_path: Path) -> 
     assert retried.result(0) == 2
 
 
+@pytest.mark.slow
 async def test_leaving_asynchronously_finishes_too(tmp_path: Path) -> None:
     async with hs.Cluster.local(1, name="leaving", config=CI) as c:
         for i in range(3):
@@ -183,6 +188,7 @@ async def test_leaving_asynchronously_finishes_too(tmp_path: Path) -> None:
     assert len(list(tmp_path.iterdir())) == 3
 
 
+@pytest.mark.slow
 def test_what_is_delayed_until_later_is_cancelled_and_counted(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
@@ -195,6 +201,7 @@ def test_what_is_delayed_until_later_is_cancelled_and_counted(
     assert soon.result(0) == 8, "it was due while others ran"
 
 
+@pytest.mark.slow
 def test_what_is_delayed_is_kept_where_a_disk_can(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -248,6 +255,7 @@ def test_without_a_majority_the_rest_is_cancelled_and_counted(
     assert rest.cancelled()
 
 
+@pytest.mark.slow
 def test_whoever_waits_long_is_told_for_what_and_ctrl_c_ends_it() -> None:
     script = (
         "import time, hustings as hs\n"
@@ -272,6 +280,7 @@ def test_whoever_waits_long_is_told_for_what_and_ctrl_c_ends_it() -> None:
     assert process.returncode == -signal.SIGINT
 
 
+@pytest.mark.slow
 def test_an_unread_generator_does_not_hold_its_cluster() -> None:
     with hs.Cluster.local(1, name="leaving", slots=2, config=CI) as c:
         half_read = c.stream(count_for_ever)
@@ -340,6 +349,7 @@ def test_a_thread_gets_the_cluster_of_the_with_or_has_to_say_which() -> None:
             assert eventually(lambda: found) == [other]
 
 
+@pytest.mark.slow
 def test_a_forked_child_leaves_its_parents_cluster_alone() -> None:
     with hs.Cluster.local(1, name="forked", config=CI) as c:
         future = c.submit(sample_tasks.square, 3)
@@ -374,6 +384,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_child_of_multiprocessing_has_everything_accepted(nodes: Group, tmp_path: Path) -> None:
     before = accepted_at(nodes)
     script = tmp_path / "children.py"
@@ -421,6 +432,7 @@ def full(gate: Any) -> Iterator[hs.Cluster]:
         assert list(cluster.map(abs, range(30), buffersize=5)) == list(range(30))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_who_has_handled_a_refusal_hears_no_more_of_the_others(full: hs.Cluster, way: str) -> None:
     with pytest.raises(hs.QueueFullError):

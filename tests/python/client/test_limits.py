@@ -79,6 +79,7 @@ def test_limits_hold_while_the_leader_is_killed(
     assert isolated.metrics()["lost"] == 0
 
 
+@pytest.mark.slow
 def test_the_few_tasks_of_one_customer_do_not_wait_for_the_many_of_another(
     cluster: hs.Cluster, gate: Any
 ) -> None:
@@ -98,6 +99,7 @@ def test_the_few_tasks_of_one_customer_do_not_wait_for_the_many_of_another(
     assert sum(assigned_at(future) < last for future in many) < 200
 
 
+@pytest.mark.slow
 def test_a_task_says_that_it_waits_for_its_limit(cluster: hs.Cluster, gate: Any) -> None:
     api = cluster.options(limit=hs.Limit("api.example.com", concurrent=2))
     futures = [api.submit(sample_tasks.pass_gate, gate.path, n) for n in range(4)]

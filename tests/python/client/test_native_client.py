@@ -338,6 +338,7 @@ def test_a_forked_child_is_told(client: _core.Client, node: FakeNode) -> None:
     assert _run(script, node.address) == ""
 
 
+@pytest.mark.slow
 def test_short_scripts_end_cleanly(node: FakeNode) -> None:
     script = """
         import sys

@@ -32,6 +32,7 @@ def test_an_inline_cluster_warns_of_refusals_that_nobody_read():
         assert inline.submit("no.such.task").exception()
 
 
+@pytest.mark.slow
 def test_a_module_that_waits_for_its_own_node_is_reported(tmp_path):
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))

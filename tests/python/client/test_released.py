@@ -14,6 +14,7 @@ import pytest
 import hustings as hs
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("times", [1, 3])
 @pytest.mark.parametrize("way", ["submit", "options", "executor"])
 def test_the_script_does_not_keep_what_closures_captured(cluster, way, times):
@@ -32,6 +33,7 @@ def test_the_script_does_not_keep_what_closures_captured(cluster, way, times):
     assert image() is None
 
 
+@pytest.mark.slow
 def test_a_runner_collects_the_cycles_of_its_tasks():
     def leave_cycle(_):
         cycle = [b"x" * 30_000_000]

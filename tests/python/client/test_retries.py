@@ -31,6 +31,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[hs.Cluster]:
         yield made
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("kind", "attempts"), [("Busy", 3), ("VeryBusy", 3), ("Gone", 1), ("KeyError", 1)]
 )
@@ -68,6 +69,7 @@ def test_a_bad_wait_is_the_tasks_own_error(cluster: hs.Cluster) -> None:
         cluster.submit(retry_tasks.ask_wrongly).result(60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rules", "attempts"),
     [({"retry_on": TimeoutError}, 2), ({"retry_on": KeyError}, 1), ({"no_retry_on": OSError}, 1)],

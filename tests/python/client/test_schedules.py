@@ -50,6 +50,7 @@ def test_it_runs_again_and_again_and_once_each_time_whoever_leads(
     assert "ticks" not in [s.name for s in cluster.schedules()]
 
 
+@pytest.mark.slow
 def test_no_death_of_a_leader_runs_one_twice_or_forgets_it(
     isolated: hs.Cluster, tmp_path: Path
 ) -> None:
@@ -67,6 +68,7 @@ def test_no_death_of_a_leader_runs_one_twice_or_forgets_it(
     assert ticks.skipped == 0
 
 
+@pytest.mark.slow
 def test_it_goes_on_after_all_nodes_were_down(tmp_path: Path) -> None:
     path, folder = tmp_path / "runs", tmp_path / "data"
     options = {"name": "again", "slots": 1, "config": hs.Config.ci(), "data_dir": folder}
@@ -114,6 +116,7 @@ def test_what_makes_no_sense_is_refused(
         cluster.schedule(dict, name="bad", **given)
 
 
+@pytest.mark.slow
 def test_nodes_declare_what_their_code_says(tmp_path: Path) -> None:
     options = {"name": "declared", "tasks": ["schedule_tasks"], "config": hs.Config.ci()}
     with hs.Cluster.local(1, **options) as made:
@@ -143,6 +146,7 @@ def test_time_moves_them_in_tests(tmp_path: Path) -> None:
         assert time.monotonic() - began < 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", blocks("docs/schedules.md", "python"))
 def test_the_page_is_true(text: str, tmp_path: Path) -> None:
     script = tmp_path / "app.py"

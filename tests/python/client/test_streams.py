@@ -196,6 +196,7 @@ def test_a_stream_shares_no_task(cluster: hs.Cluster, option: str) -> None:
 # --- bounds ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_slow_reader_stops_its_generator_and_nobody_else(one: hs.Cluster, tmp_path: Path) -> None:
     path = tmp_path / "noted"
     stream = stream_tasks.noted.stream(10_000, str(path))
@@ -210,6 +211,7 @@ def test_a_slow_reader_stops_its_generator_and_nobody_else(one: hs.Cluster, tmp_
     stream.close()
 
 
+@pytest.mark.slow
 def test_a_reader_may_take_its_time(one: hs.Cluster) -> None:
     """A generator waits longer for a reader that lives than for one that does not."""
     stream = stream_tasks.count_up.stream(1_000)
@@ -226,6 +228,7 @@ def test_bytes_are_bounded_too(one: hs.Cluster) -> None:
     assert list(stream_tasks.large.stream(size, 3)) == [bytes([i]) * size for i in range(3)]
 
 
+@pytest.mark.slow
 def test_what_nobody_reads_ends(one: hs.Cluster, tmp_path: Path) -> None:
     path = tmp_path / "noted"
     by_name = one.options(name="unread")
@@ -260,6 +263,7 @@ def test_closing_cancels_the_task(one: hs.Cluster, tmp_path: Path) -> None:
     assert eventually(lambda: lines(path)[-1] == "end"), "it could tidy up"
 
 
+@pytest.mark.slow
 def test_a_break_cancels_the_task(one: hs.Cluster, tmp_path: Path) -> None:
     path = tmp_path / "noted"
     for item in stream_tasks.noted.stream(10_000, str(path)):
@@ -336,6 +340,7 @@ elif sys.argv[1] == "closed":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "said"),
     [("open", ""), ("fork", "[3, 4, 5]\n"), ("closed", "stopped\n")],
@@ -398,6 +403,7 @@ def test_a_later_attempt_that_yields_something_else_is_refused(
     assert list(stream) == []
 
 
+@pytest.mark.slow
 def test_a_frozen_node_delivers_nothing_twice(isolated: hs.Cluster, gate: Any) -> None:
     stream = isolated.stream(stream_tasks.gated, 300, 100, gate.path)
     taken = [stream.next(60) for _ in range(100)]
@@ -411,6 +417,7 @@ def test_a_frozen_node_delivers_nothing_twice(isolated: hs.Cluster, gate: Any) -
     assert stream.attempt == 2
 
 
+@pytest.mark.slow
 def test_a_function_that_returns_a_generator_is_told_to_return_a_list(
     one: hs.Cluster, tmp_path: Path
 ) -> None:

@@ -150,6 +150,7 @@ def test_ids_carry_their_time(cluster: hs.Cluster) -> None:
         future.result(30)
 
 
+@pytest.mark.slow
 def test_one_client_through_three_changes_of_leader_submits_once() -> None:
     """Nothing is accepted twice, whatever is sent again; duplicates join."""
     with hs.Cluster.local(3, name="changes", config=hs.Config.ci()) as c:
@@ -201,6 +202,7 @@ def test_why_says_that_all_are_full(cluster: hs.Cluster, busy: Any) -> None:
     assert str(history[-1]).endswith(f"attempt {1 + steals}"), history
 
 
+@pytest.mark.slow
 def test_why_says_that_a_quorum_is_missing() -> None:
     with hs.Cluster.local(3, name="cut", config=hs.Config.ci()) as c:
         leader = c.wait_leader()

@@ -79,6 +79,7 @@ def test_knobs_are_read_however_they_were_saved(saved: bytes, tmp_path: Path) ->
     assert '"election.heartbeat_s": 0.05' in shown.stdout, shown.stderr
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("text", "words"),
     [

@@ -30,6 +30,7 @@ WAITS = {
 }
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("way", WAITS)
 def test_a_bar_counts_calls_that_finish_before_the_first(cluster, gate, capsys, way):
     said = []
@@ -141,6 +142,7 @@ def test_ctrl_c_ends_the_running_calls_of_a_map(cluster, tmp_path, by_executor, 
     cluster.wait_idle(30)
 
 
+@pytest.mark.slow
 def test_an_executor_waits_for_room_also_in_a_callback():
     def submit_all():
         return [pool.submit(np.max, np.full(3 << 20, i, "u1")) for i in range(5)]

@@ -72,6 +72,7 @@ def get(page: LivePage, path: str, **headers: str) -> tuple[int, dict[str, str],
         connection.close()
 
 
+@pytest.mark.slow
 def test_every_button_breaks_a_node_and_heal_mends_it(broken: hs.Cluster, page: LivePage) -> None:
     for action, state in (("kill", "killed"), ("freeze", "frozen"), ("cut", "running")):
         leader = broken.wait_leader().name
@@ -147,6 +148,7 @@ def test_a_connection_has_no_buttons(broken: hs.Cluster) -> None:
             client.serve_page()
 
 
+@pytest.mark.slow
 def test_a_majority_in_memory_can_be_killed_and_healed() -> None:
     with hs.Cluster.local(3, name="memory", slots=1, config=hs.Config.ci()) as cluster:
         controls = Controls(cluster)

@@ -22,6 +22,7 @@ def ranked(*rows: tuple[str, float, bool]) -> list[dict[str, Any]]:
     return [{"node": IDS[name], "score": score, "caught_up": up} for name, score, up in rows]
 
 
+@pytest.mark.slow
 def test_the_next_leaders_stand_in_the_agreed_order(browser: Any) -> None:  # noqa: F811
     view = Told(browser, 390)
     rows = Rows()
@@ -58,6 +59,7 @@ def test_the_page_of_a_local_cluster_says_how_its_killed_node_starts(browser: An
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_tasks_in_the_queues_of_nodes_count_as_waiting(browser: Any) -> None:  # noqa: F811
     view, status = Told(browser), make_status("n1", 1)
     view.tell(Rows(), status, 1.0)
@@ -68,6 +70,7 @@ def test_tasks_in_the_queues_of_nodes_count_as_waiting(browser: Any) -> None:  #
     view.wait_text(".hst-now", "5 tasks wait")
 
 
+@pytest.mark.slow
 def test_every_term_says_how_it_came_about_and_how_long_it_took(browser: Any) -> None:  # noqa: F811
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -95,6 +98,7 @@ def test_every_term_says_how_it_came_about_and_how_long_it_took(browser: Any) ->
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_time_without_a_majority_is_no_time_of_leading(browser: Any) -> None:  # noqa: F811
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)

@@ -154,6 +154,7 @@ def test_a_voter_that_is_gone_is_counted() -> None:
             node.abort()
 
 
+@pytest.mark.slow
 def test_the_queue_is_told_by_priority_and_age(
     node: hs.Node, client: hs.Cluster, gate: Any
 ) -> None:
@@ -276,6 +277,7 @@ def test_odd_questions_are_bad_requests(node: hs.Node, path: str) -> None:
     assert "\n" not in text.strip()
 
 
+@pytest.mark.slow
 def test_a_long_head_is_refused_and_a_silent_connection_ends(node: hs.Node) -> None:
     assert node.http_address is not None
     assert ask(node.http_address, "/" + "x" * 40_000)[0] in (414, 431)
@@ -349,6 +351,7 @@ def test_viewers_are_bounded_and_their_places_are_free_again(node: hs.Node) -> N
     eventually(free)
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("shown", [False, True])
 @pytest.mark.filterwarnings("ignore::hustings.HustingsWarning")
 def test_a_page_that_hides_keys_hides_those_of_limits(shown: bool, tmp_path: Path) -> None:

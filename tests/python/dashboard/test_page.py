@@ -52,6 +52,7 @@ def address(cluster: hs.Cluster) -> Iterator[str]:
     node.stop(5)
 
 
+@pytest.mark.slow
 def test_a_suspicion_that_proved_false_is_no_part_of_the_next_failover(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -67,6 +68,7 @@ def test_a_suspicion_that_proved_false_is_no_part_of_the_next_failover(browser: 
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_without_a_majority_the_page_says_whom_to_start(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -90,6 +92,7 @@ def test_without_a_majority_the_page_says_whom_to_start(browser: Any) -> None:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_a_leader_that_lost_its_majority_leads_no_more(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -115,6 +118,7 @@ def test_a_leader_that_died_before_the_page_was_opened_is_on_it(browser: Any) ->
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_a_partition_has_two_sides_and_its_old_leader_believes(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -156,6 +160,7 @@ def test_a_node_that_was_frozen_and_killed_later_is_missed_since_its_death(brows
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_after_two_cuts_no_side_has_a_majority(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -188,6 +193,7 @@ def test_after_two_cuts_no_side_has_a_majority(browser: Any) -> None:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_voters_that_are_out_of_reach_without_a_known_cause_are_counted(browser: Any) -> None:
     view = Told(browser)
     view.tell(Rows(), {**make_status(None, 2, voters=3), "voters_reachable": 1}, 20.0)
@@ -195,6 +201,7 @@ def test_voters_that_are_out_of_reach_without_a_known_cause_are_counted(browser:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_names_keep_their_colours_ends_and_directions(browser: Any) -> None:
     from hustings.viz import style
 
@@ -246,6 +253,7 @@ def test_an_election_is_seen_as_it_happens(browser: Any, cluster: hs.Cluster, ad
         assert tab.complaints == []
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_tasks_steals_and_reasons_are_shown_and_names_are_text(
     browser: Any, cluster: hs.Cluster, address: str, gate: Any
@@ -290,6 +298,7 @@ def test_tasks_steals_and_reasons_are_shown_and_names_are_text(
     assert tab.complaints == []
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_page_whose_node_ends_says_so_and_finds_it_again(browser: Any) -> None:
     first = hs.Node("n1", slots=1, config=hs.Config.ci(), http="127.0.0.1:0")
@@ -330,6 +339,7 @@ def test_a_page_whose_node_dies_moves_to_another_nodes_page(
     tab.wait_text(".hst-link", "live")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_the_same_module_is_the_widget_of_notebooks(
     browser: Any, cluster: hs.Cluster, address: str

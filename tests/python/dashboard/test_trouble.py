@@ -95,6 +95,7 @@ class OnCall(Told):
         return self.text(".hst-todo code") if self.page.is_visible(".hst-todo code") else ""
 
 
+@pytest.mark.slow
 def test_a_shell_takes_names_in_commands_as_text(browser: Any) -> None:
     view = Told(browser)
     quoted = "async (names) => names.map((await import('/view.js')).shellWord)"
@@ -117,6 +118,7 @@ def test_a_shell_takes_names_in_commands_as_text(browser: Any) -> None:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_the_worst_trouble_comes_first_with_its_command(browser: Any) -> None:
     view = OnCall(browser, told(), "up {name}")
     rows = Rows()
@@ -140,6 +142,7 @@ def test_the_worst_trouble_comes_first_with_its_command(browser: Any) -> None:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_what_tasks_suffer_is_told_with_names_as_text(browser: Any) -> None:
     lacking = {
         "function": "app.encode",
@@ -170,6 +173,7 @@ def test_what_tasks_suffer_is_told_with_names_as_text(browser: Any) -> None:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_where_texts_are_hidden_the_page_names_the_command_that_shows_them(browser: Any) -> None:
     failed = group("app.charge", "PermissionError", 1, 9, 9)
     identity = failed["tasks"][0]["task_id"]
@@ -201,6 +205,7 @@ def test_where_texts_are_hidden_the_page_names_the_command_that_shows_them(brows
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_all_is_not_well_where_nobody_knows_how_tasks_are(browser: Any) -> None:
     view = OnCall(browser, {}, None)
     view.tell(Rows(), make_status("n1", 1), 1.0)
@@ -303,6 +308,7 @@ def test_a_notebook_is_told_the_same_of_failures(node: hs.Node) -> None:
         assert said[1]["answer"]["failed"]["found"] == 1
 
 
+@pytest.mark.slow
 def test_what_exceptions_said_is_only_where_the_node_would_tell_it_too() -> None:
     options: dict[str, Any] = {"slots": 1, "config": hs.Config.ci(), "tasks": ["trouble_tasks"]}
     options |= {"http": "0.0.0.0:0", "http_open": True}

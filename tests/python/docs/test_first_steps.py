@@ -32,6 +32,7 @@ def named(text: str) -> str:
     return found[1] if found else "block.py"
 
 
+@pytest.mark.matrix
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("text", [*README, *STEPS], ids=lambda text: text.split("\n")[0][:40])
 def test_a_block_runs_on_its_own(text: str, tmp_path: Path) -> None:
@@ -55,6 +56,7 @@ def commands(page: str, kind: str) -> list[str]:
     return [t for t, p in zip(typed, prompted, strict=True) if p and not t.startswith(SETS_UP)]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("page", "kind"), [("README.md", "console"), ("docs/commands.md", "sh")])
 def test_the_commands_of_a_page_work(page: str, kind: str, tmp_path: Path) -> None:

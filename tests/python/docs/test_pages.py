@@ -40,7 +40,6 @@ SCRIPTS = (
     "integrations/notebooks.md",
 )
 """Pages whose blocks are one script."""
-SLOW = ("lab.md", "integrations/joblib.md")
 TESTS = ("integrations/pytest.md",)
 """Pages whose blocks are tests."""
 PROJECTS = ("integrations/django.md",)
@@ -59,10 +58,9 @@ def run(*arguments: str, cwd: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    "page", [pytest.param(x, marks=[pytest.mark.slow] if x in SLOW else []) for x in SCRIPTS]
-)
+@pytest.mark.parametrize("page", SCRIPTS)
 def test_the_blocks_of_a_page_run(page: str, tmp_path: Path) -> None:
     script = tmp_path / "page.py"
     script.write_text("\n".join(blocks(page)))

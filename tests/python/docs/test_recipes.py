@@ -37,10 +37,9 @@ def test_every_recipe_is_known_short_and_on_its_page() -> None:
     assert [n for n, path in recipes.items() if len(path.read_text().splitlines()) > 65] == []
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(200)
-@pytest.mark.parametrize(
-    "name", [pytest.param(n, marks=[pytest.mark.slow] * (n == "grid_search")) for n in SAYS]
-)
+@pytest.mark.parametrize("name", SAYS)
 def test_a_recipe_does_what_it_says(name: str, tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-W", "error", str(EXAMPLES / "recipes" / f"{name}.py")],
@@ -53,6 +52,7 @@ def test_a_recipe_does_what_it_says(name: str, tmp_path: Path) -> None:
     assert re.fullmatch(SAYS[name], done.stdout), done.stdout
 
 
+@pytest.mark.slow
 def test_the_sweep_continues_after_a_kill_and_starts_over_after_an_edit(tmp_path):
     shutil.copy(EXAMPLES / "recipes" / "sweep.py", tmp_path)
     shutil.copytree(EXAMPLES / "recipes" / "projectile", tmp_path / "projectile")

@@ -56,6 +56,7 @@ def ask(url: str, data: bytes | None = None) -> tuple[int, bytes]:
         return error.code, error.read()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_web_service_finds_its_tasks_after_a_restart(tmp_path: Path) -> None:
     picture = io.BytesIO()

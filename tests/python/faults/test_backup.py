@@ -49,6 +49,7 @@ def digest(text):
     return hashlib.sha256(text.encode()).digest()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(tmp_path):
     spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
@@ -108,6 +109,7 @@ def backup_bytes(tmp_path_factory):
     return file.read_bytes()
 
 
+@pytest.mark.slow
 def test_a_damaged_backup_is_refused_and_leaves_nothing(tmp_path, backup_bytes, capsys):
     chance, size = random.Random(2), len(backup_bytes)
     places = [0, 27, size - 1, *(chance.randrange(size) for _ in range(20))]
@@ -128,6 +130,7 @@ def test_a_restore_overwrites_nothing(tmp_path, backup_bytes):
     assert [path.name for path in tmp_path.iterdir()] == ["backup"]
 
 
+@pytest.mark.slow
 def test_a_backup_that_is_restored_on_every_voter_goes_on_as_one_cluster(tmp_path, backup_bytes):
     (tmp_path / "backup").write_bytes(backup_bytes)
     group = Group(Spec(tmp_path, slots=0, cwd=SUPPORT))
@@ -145,6 +148,7 @@ def test_a_backup_that_is_restored_on_every_voter_goes_on_as_one_cluster(tmp_pat
             assert client.metrics()["succeeded"] == 1
 
 
+@pytest.mark.slow
 def test_a_local_cluster_takes_a_restored_directory_only_as_that_of_one_node(
     tmp_path, backup_bytes
 ):

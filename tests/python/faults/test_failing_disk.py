@@ -123,6 +123,7 @@ def work(client: hs.Cluster, count: int) -> None:
     assert [future.result(60) for future in futures] == [n * n for n in range(count)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "words"), [("eio", "Input/output error"), ("full", "No space left")]
 )
@@ -148,6 +149,7 @@ def test_a_leader_whose_disk_fails_ends_with_its_error_and_comes_back_with_its_s
         assert {m.name: m.id for m in client.members()}[leader.name] == leader.id
 
 
+@pytest.mark.slow
 def test_slow_disks_delay_work_and_change_no_leader(voters: Voters) -> None:
     with hs.Cluster.connect(*voters.places, timeout=60) as client:
         work(client, 5)
@@ -160,6 +162,7 @@ def test_slow_disks_delay_work_and_change_no_leader(voters: Voters) -> None:
         assert (after.id, after.term) == (before.id, before.term)
 
 
+@pytest.mark.slow
 def test_a_leader_whose_disk_hangs_hands_over_and_large_arguments_are_accepted(voters):
     with hs.Cluster.connect(*voters.places, timeout=60) as client:
         work(client, 20)

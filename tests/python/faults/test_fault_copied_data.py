@@ -8,11 +8,14 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 import hustings as hs
 from harness import SUPPORT, eventually
 from processes import Group, Spec, free_ports
 
 
+@pytest.mark.slow
 def test_a_copied_data_directory_is_refused_and_an_empty_one_is_a_new_node(
     tmp_path: Path,
 ) -> None:

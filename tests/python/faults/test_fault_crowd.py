@@ -11,6 +11,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import hustings as hs
 from harness import SUPPORT, alive, eventually, whole
 from processes import Group, Spec
@@ -38,6 +40,7 @@ def voters(folder: Path, **more: Any) -> Group:
     return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT, **more))
 
 
+@pytest.mark.slow
 def test_a_crowd_of_clients_comes_back_after_its_leader_died(
     tmp_path: Path, record_property: Any
 ) -> None:
@@ -69,6 +72,7 @@ def test_a_crowd_of_clients_comes_back_after_its_leader_died(
                 client.close()
 
 
+@pytest.mark.slow
 def test_a_client_that_reads_nothing_costs_nobody_else_anything(
     tmp_path: Path, record_property: Any
 ) -> None:

@@ -29,6 +29,7 @@ def rss_mib(pid: int) -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
+@pytest.mark.slow
 def test_a_task_without_memory_fails_and_its_node_does_not_notice(
     isolated: hs.Cluster, record_property: Any
 ) -> None:
@@ -68,6 +69,7 @@ def test_the_kernel_ends_a_runner_and_only_that(isolated: hs.Cluster, record_pro
         group.rmdir()
 
 
+@pytest.mark.slow
 def test_a_leader_without_descriptors_sheds_and_recovers(
     tmp_path: Path, record_property: Any
 ) -> None:

@@ -22,6 +22,7 @@ from fault_views import (
 from harness import eventually
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("isolated", [True, False], ids=["process", "thread"])
 def test_a_frozen_leader_wakes_up_as_a_follower(
     isolated: bool, gate: Any, record_property: Any
@@ -54,6 +55,7 @@ def test_a_frozen_leader_wakes_up_as_a_follower(
         record_property("late_completions_refused", cluster.metrics()["late_completions"])
 
 
+@pytest.mark.slow
 def test_questions_that_wait_at_a_leader_do_not_keep_it_from_stepping_down() -> None:
     with (
         hs.Cluster.local(3, name="asked-leader", isolated=True, config=hs.Config.ci()) as cluster,

@@ -30,6 +30,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", str(place)], check=True)
 
 
+@pytest.mark.slow
 def test_a_voter_on_a_small_volume_does_not_fill_it_with_its_log(small_disk: Path) -> None:
     subprocess.run(["mount", "-o", "remount,size=192m", str(small_disk)], check=True)
     spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
@@ -39,6 +40,7 @@ def test_a_voter_on_a_small_volume_does_not_fill_it_with_its_log(small_disk: Pat
             assert all(len(f.result(60)) == 50_000 for f in batch), group["n1"].last_words()
 
 
+@pytest.mark.slow
 def test_a_full_disk_ends_one_node_and_room_brings_it_back(small_disk: Path) -> None:
     spec = Spec(small_disk.parent, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
     filler = small_disk / "filler"

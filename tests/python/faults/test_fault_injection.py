@@ -102,6 +102,7 @@ def test_every_fault_is_a_row_and_shows_until_it_is_mended(broken: hs.Cluster) -
     assert sorted(rows(broken, before)) == sorted(expected)
 
 
+@pytest.mark.slow
 def test_what_is_broken_stays_so_for_a_node_that_comes_back() -> None:
     with hs.Cluster.local(3, name="comes-back", config=hs.Config.ci()) as cluster:
         leader = settle(cluster)
@@ -121,6 +122,7 @@ def test_what_is_broken_stays_so_for_a_node_that_comes_back() -> None:
         assert settle(cluster).term == leader.term
 
 
+@pytest.mark.slow
 def test_a_frozen_node_is_told_of_faults_when_it_goes_on() -> None:
     with hs.Cluster.local(3, name="told-late", config=hs.Config.ci()) as cluster:
         leader = settle(cluster)
@@ -181,6 +183,7 @@ def test_a_node_of_a_cluster_without_members_is_not_called_unknown() -> None:
     assert said == "node='n2': no node has joined the cluster yet; try again soon"
 
 
+@pytest.mark.slow
 def test_the_command_line_shows_faults_and_members(broken: hs.Cluster) -> None:
     leader = settle(broken)
     # Between those that follow, so that the leader goes on hearing both.

@@ -39,6 +39,7 @@ def plan(mode: str, *only: str, strikes: int, **more: Any) -> Plan:
     return Plan(mode, seconds=60, strikes=strikes, only=only, profile="ci", nodes=4, **more)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["memory", "disk"])
 def test_the_leader_is_killed_under_load(judged: Judge, mode: str) -> None:
     result = judged(plan(mode, "kill leader", strikes=3))
@@ -46,6 +47,7 @@ def test_the_leader_is_killed_under_load(judged: Judge, mode: str) -> None:
     assert result["tasks"] >= 100
 
 
+@pytest.mark.slow
 def test_a_worker_is_killed_while_it_runs(judged: Judge, record_property: Any) -> None:
     result = judged(plan("memory", "kill worker", strikes=3))
     assert result["processes_killed"] == 3
@@ -57,7 +59,8 @@ def test_all_voters_are_killed_at_once(judged: Judge) -> None:
     assert result["processes_killed"] == 6
 
 
-@pytest.mark.parametrize("mode", [pytest.param("memory", marks=pytest.mark.slow), "disk"])
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["memory", "disk"])
 def test_all_nodes_are_restarted_one_after_the_other(judged: Judge, mode: str) -> None:
     result = judged(plan(mode, "rolling restart", strikes=1))
     assert result["sigterm_exit_codes"] == {"0": 4}

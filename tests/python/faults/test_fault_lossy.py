@@ -47,6 +47,7 @@ def work_under_it(cluster: hs.Cluster, record_property: Any) -> None:
     record_property("elections", len(cluster.events.elections()) - elections)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("percent", [1, 10, 30])
 def test_lost_words_cost_time_only(near: hs.Cluster, percent: int, record_property: Any) -> None:
     settle(near)

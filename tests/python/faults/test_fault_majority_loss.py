@@ -21,6 +21,7 @@ from fault_views import (
 from harness import eventually
 
 
+@pytest.mark.slow
 def test_without_a_majority_nothing_is_accepted_and_with_it_all_is(record_property: Any) -> None:
     with hs.Cluster.local(5, name="majority", config=hs.Config.ci()) as cluster:
         leader = settle(cluster)

@@ -21,6 +21,7 @@ from fault_views import (
 from harness import eventually
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deaf", [True, False], ids=["sends-cannot-hear", "hears-cannot-send"])
 def test_a_leader_with_half_a_link_is_replaced(deaf: bool, record_property: Any) -> None:
     with hs.Cluster.local(5, name="one-way", config=hs.Config.ci()) as cluster:
@@ -47,6 +48,7 @@ def test_a_leader_with_half_a_link_is_replaced(deaf: bool, record_property: Any)
         record_property("terms_used", final.term - old.term)
 
 
+@pytest.mark.slow
 def test_a_follower_that_does_not_hear_the_leader_loses_its_tasks():
     with hs.Cluster.local(3, name="deaf", slots=1, config=hs.Config.ci()) as cluster:
         leader = settle(cluster)

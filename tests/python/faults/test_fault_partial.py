@@ -6,6 +6,8 @@ from __future__ import annotations
 from itertools import combinations
 from typing import Any
 
+import pytest
+
 import hustings as hs
 import sample_tasks
 from fault_views import (
@@ -39,6 +41,7 @@ def work(cluster: hs.Cluster, count: int) -> None:
     assert [f.result(60) for f in jobs] == [i * i for i in range(count)]
 
 
+@pytest.mark.slow
 def test_a_follower_that_alone_lost_the_leader_disturbs_nobody(record_property: Any) -> None:
     """A-B cut, both see C: where a library with plain timeouts changes leaders for ever."""
     with hs.Cluster.local(3, name="triangle", config=hs.Config.ci()) as cluster:
@@ -55,6 +58,7 @@ def test_a_follower_that_alone_lost_the_leader_disturbs_nobody(record_property: 
         record_property("leader_changes", 0)
 
 
+@pytest.mark.slow
 def test_a_chain_has_a_leader_with_a_majority_around_it(record_property: Any) -> None:
     """1-2-3-4-5, each hears only its neighbours: 2, 3 and 4 hear a majority, the ends do not."""
     with hs.Cluster.local(5, name="chain", config=hs.Config.ci()) as cluster:
@@ -83,6 +87,7 @@ def test_a_chain_has_a_leader_with_a_majority_around_it(record_property: Any) ->
         assert changes <= 2
 
 
+@pytest.mark.slow
 def test_the_hub_takes_over_when_only_it_reaches_everybody(record_property: Any) -> None:
     """All links are cut but those of one node, and that node hears the old leader well: the leader
     must notice by itself that it has lost its quorum."""

@@ -6,6 +6,8 @@ from __future__ import annotations
 import time
 from typing import Any
 
+import pytest
+
 import hustings as hs
 import sample_tasks
 from fault_views import (
@@ -27,6 +29,7 @@ def pinned(address: str) -> hs.Cluster:
     return hs.Cluster(client, f"pinned-{address}", allow_pickle=True)
 
 
+@pytest.mark.slow
 def test_the_minority_refuses_and_the_majority_goes_on(record_property: Any) -> None:
     with hs.Cluster.local(5, name="partition", config=hs.Config.ci()) as cluster:
         old = settle(cluster)
@@ -72,6 +75,7 @@ def test_the_minority_refuses_and_the_majority_goes_on(record_property: Any) -> 
         assert words == [f"partitioned: {side} | {' '.join(majority)}", "healed"]
 
 
+@pytest.mark.slow
 def test_a_leader_that_was_replaced_denies_no_task_that_the_cluster_knows() -> None:
     lease = hs.ElectionConfig(lease_s=20.0)
     with hs.Cluster.local(3, name="stale", config=hs.Config.ci(election=lease)) as cluster:

@@ -63,6 +63,7 @@ def test_arguments_at_the_limit_pass_and_one_byte_more_is_refused(
     check_accounts(group, accepted)
 
 
+@pytest.mark.slow
 def test_a_result_over_the_limit_fails_the_task_and_nothing_else(group: hs.Cluster) -> None:
     answer = group.options(codec="json", retries=0)
 
@@ -79,6 +80,7 @@ def test_a_result_over_the_limit_fails_the_task_and_nothing_else(group: hs.Clust
     assert answer.submit(fault_tasks.answer, 3).result(60) == "xxx"
 
 
+@pytest.mark.slow
 def test_heartbeats_do_not_wait_behind_large_tasks(group: hs.Cluster, record_property: Any) -> None:
     before = settle(group)
     since = time.time_ns() // 1_000

@@ -28,6 +28,7 @@ def cluster() -> Iterator[hs.Cluster]:
         yield made
 
 
+@pytest.mark.slow
 def test_a_slow_reader_waits_alone_and_loses_nothing(
     cluster: hs.Cluster, stubs: tuple[Any, Any]
 ) -> None:

@@ -44,6 +44,7 @@ def test_a_bad_description_is_refused_by_name(make: Any, words: str) -> None:
         make()
 
 
+@pytest.mark.slow
 def test_nodes_fail_and_come_back_and_no_task_is_lost(record_property: Any) -> None:
     failures = hs.RandomFailures(0.8, 0.4, kinds=("kill", "freeze", "partition"), seed=11)
     config = hs.Config.ci(limits=hs.Limits(worker_lease_s=1.0, crash_budget=1000))

@@ -49,6 +49,7 @@ def force(group, *options):
     return run_command("force-new-cluster", "--connect", ",".join(group.places), *options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disk", [False, True], ids=["memory", "disk"])
 @pytest.mark.timeout(300)  # it starts dozens of interpreters, one after the other
 def test_three_voters_work_after_a_sample_of_all_orders_of_stops_and_starts(tmp_path, disk):
@@ -85,6 +86,7 @@ def test_status_prints_the_command_that_continues_from_the_surviving_log(tmp_pat
         eventually(lambda: len(client.events.filter("recovered")))
 
 
+@pytest.mark.slow
 def test_voters_that_are_named_as_lost_are_not_waited_for_and_tokens_grow(tmp_path):
     with Group(spec(tmp_path)) as group, connect(*group.places) as client:
         eventually(lambda: is_whole(client))
@@ -119,6 +121,7 @@ def grown_cluster(folder, **options):
     return group
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_accepted", [False, True])
 def test_a_first_voter_that_lost_its_disk_yields_to_its_cluster(tmp_path, has_accepted):
     with grown_cluster(tmp_path) as group, connect(*group.places[1:]) as client:
@@ -142,6 +145,7 @@ def test_a_first_voter_that_lost_its_disk_yields_to_its_cluster(tmp_path, has_ac
         assert pending(client) == {kept.task_id}
 
 
+@pytest.mark.slow
 def test_a_voter_that_joined_the_emptied_first_one_yields_with_it(tmp_path):
     with grown_cluster(tmp_path, disk=False) as group, connect(group.places[2]) as client:
         eventually(lambda: is_whole(client))
@@ -158,6 +162,7 @@ def test_a_voter_that_joined_the_emptied_first_one_yields_with_it(tmp_path):
         assert pending(client) == {kept.task_id}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_late", [False, True])
 def test_status_at_empty_founders_finds_the_voters_that_joined_later(tmp_path, is_late):
     group = Group(spec(tmp_path, disk=False))
@@ -191,6 +196,7 @@ def test_status_at_empty_founders_finds_the_voters_that_joined_later(tmp_path, i
             assert pending(client) == {kept.task_id}
 
 
+@pytest.mark.slow
 def test_a_client_follows_its_former_cluster_when_a_restore_is_undone(tmp_path):
     with Group(spec(tmp_path, voters=1)) as group, connect(*group.places) as client:
         folder, file = group["n1"].data_dir, str(tmp_path / "backup")
@@ -207,6 +213,7 @@ def test_a_client_follows_its_former_cluster_when_a_restore_is_undone(tmp_path):
         echo(client)
 
 
+@pytest.mark.slow
 def test_a_follower_that_was_rolled_back_joins_under_a_new_id(tmp_path):
     with Group(spec(tmp_path)) as group, connect(*group.places) as client:
         eventually(lambda: is_whole(client))
@@ -227,6 +234,7 @@ def test_a_follower_that_was_rolled_back_joins_under_a_new_id(tmp_path):
         assert pending(client) == {kept.task_id}
 
 
+@pytest.mark.slow
 def test_a_voter_whose_committed_entries_the_leader_lacks_stops_and_keeps_them(tmp_path):
     with Group(spec(tmp_path)) as group, connect(*group.places) as client:
         eventually(lambda: is_whole(client))
@@ -256,6 +264,7 @@ def test_a_voter_whose_committed_entries_the_leader_lacks_stops_and_keeps_them(t
             group["n3"].start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lost", "new"), [(1, 1), (1, 400), (400, 1)])
 def test_a_voter_stops_if_old_copies_of_the_others_reuse_its_term(tmp_path, monkeypatch, lost, new):
     # With 400 tasks, the entries at which the histories part are in a snapshot.
@@ -298,6 +307,7 @@ def test_a_voter_stops_if_old_copies_of_the_others_reuse_its_term(tmp_path, monk
             assert "is kept" in node.last_words()
 
 
+@pytest.mark.slow
 def test_a_client_that_follows_a_new_cluster_warns(tmp_path, caplog):
     with Group(spec(tmp_path, voters=1, disk=False)) as group, connect(*group.places) as client:
         lost = accept_delayed(client)
@@ -308,6 +318,7 @@ def test_a_client_that_follows_a_new_cluster_warns(tmp_path, caplog):
         echo(client)
 
 
+@pytest.mark.slow
 def test_a_client_that_starts_with_new_nodes_can_use_every_option(tmp_path):
     for turn in range(3):
         with Group(spec(tmp_path / str(turn))) as group, connect(*group.places) as client:
@@ -336,6 +347,7 @@ def test_a_deleted_data_directory_ends_its_node(tmp_path):
         assert str(group["n1"].data_dir) in group["n1"].last_words()
 
 
+@pytest.mark.slow
 def test_no_command_prints_the_control_characters_of_a_task(tmp_path):
     text = "row \x1b[2J\x07"
     with Group(spec(tmp_path, voters=1, disk=False)) as group, connect(*group.places) as client:
@@ -369,6 +381,7 @@ def accept_delayed_call(cluster):
     return future
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", [False, True])
 def test_a_local_cluster_continues_from_its_last_log_and_then_from_none(isolated):
     with local(4, voters=3, isolated=isolated) as cluster:
@@ -386,6 +399,7 @@ def test_a_local_cluster_continues_from_its_last_log_and_then_from_none(isolated
         assert isinstance(kept.exception(60), hs.TaskLostError)
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_of_a_local_cluster_in_memory_loses_nothing():
     with local(3) as cluster:
         kept = accept_delayed_call(cluster)
@@ -398,6 +412,7 @@ def test_a_rolling_restart_of_a_local_cluster_in_memory_loses_nothing():
         assert cluster._client.status()["recovery"] is None
 
 
+@pytest.mark.slow
 def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
     local(3, data_dir=tmp_path).close()
     with pytest.raises(hs.ConfigError, match="also has the voters n2, n3"):
@@ -406,6 +421,7 @@ def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
         local(2, data_dir=tmp_path)
 
 
+@pytest.mark.slow
 def test_a_local_cluster_on_the_directories_of_two_clusters_says_so(tmp_path):
     for name in "ab":
         local(3, data_dir=tmp_path / name).close()
@@ -415,6 +431,7 @@ def test_a_local_cluster_on_the_directories_of_two_clusters_says_so(tmp_path):
         local(3, data_dir=tmp_path / "a")
 
 
+@pytest.mark.slow
 def test_a_local_cluster_that_is_restored_beside_its_other_voters_says_so(tmp_path):
     file, folder = str(tmp_path / "backup"), tmp_path / "data"
     with local(1) as cluster:
@@ -430,6 +447,7 @@ def test_a_local_cluster_that_is_restored_beside_its_other_voters_says_so(tmp_pa
         local(3, data_dir=folder)
 
 
+@pytest.mark.slow
 def test_tasks_that_were_not_accepted_are_not_reported_as_kept(tmp_path, capsys):
     with hs.Cluster.local(3, slots=1, config=hs.Config.ci(), data_dir=tmp_path) as cluster:
         accept_delayed_call(cluster)
@@ -440,6 +458,7 @@ def test_tasks_that_were_not_accepted_are_not_reported_as_kept(tmp_path, capsys)
     assert f"1 unfinished tasks are kept in {tmp_path}; 1 tasks were not accepted" in told
 
 
+@pytest.mark.slow
 def test_a_group_continues_when_its_killed_nodes_are_restarted():
     nodes = (hs.Node(name, tasks=["fault_tasks"], slots=1, config=hs.Config.ci()) for name in "abc")
     with hs.Node.start_all(nodes) as group:
@@ -454,6 +473,7 @@ def test_a_group_continues_when_its_killed_nodes_are_restarted():
             assert before < lead.token < 2**63
 
 
+@pytest.mark.slow
 def test_the_first_voter_may_die_as_soon_as_the_third_counts_as_one():
     for _ in range(10):
         with hs.Node.start_all([hs.Node("a", slots=0, config=hs.Config.ci())]) as group:

@@ -208,6 +208,7 @@ def test_a_vote_stands_before_the_leader_it_elected(cluster: hs.Cluster) -> None
     eventually(elected)
 
 
+@pytest.mark.slow
 def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
     cut = (6.0, "partition", ["n1", "n2"], ["n3", "n4", "n5"])
     script = [(2.0, "kill", "n1"), (4.0, "restart", "n1"), cut, (9.0, "heal")]

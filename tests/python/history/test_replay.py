@@ -47,6 +47,7 @@ def in_order(text: str, *sentences: str) -> bool:
     return re.search(".*".join(map(re.escape, sentences)), text, re.DOTALL) is not None
 
 
+@pytest.mark.slow
 def test_each_kind_of_election_is_told_in_plain_sentences(replay: Any) -> None:
     founding, kill, freeze, cut, handover = scenes(replay.text)
     assert in_order(founding, "Nobody leads yet", "n1 has", "leads in term 1")
@@ -82,6 +83,7 @@ def test_each_kind_of_election_is_told_in_plain_sentences(replay: Any) -> None:
     assert in_order(handover, "n2 hands over to n4", "n4 stands", "n4 leads in term 5")
 
 
+@pytest.mark.slow
 def test_a_split_vote_is_told_with_its_reason() -> None:
     """Plain Raft with slow messages: two stand at once now and then."""
     for seed in range(40):
@@ -111,6 +113,7 @@ def test_what_cannot_be_replayed_is_refused() -> None:
     assert "Term 55:" in page.text
 
 
+@pytest.mark.slow
 def test_the_command_writes_the_page(tmp_path: Path) -> None:
     out = tmp_path / "out.html"
     command = [sys.executable, "-m", "hustings", "sim", "--seconds", "6", "--at", "5:kill:leader"]
@@ -156,6 +159,7 @@ def file(replay: Any, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_it_begins_by_itself_with_the_first_election_that_matters(browser: Any, file: Path) -> None:
     tab = Tab(browser, file)
     tab.page.wait_for_selector("[data-playing=yes]")
@@ -171,6 +175,7 @@ def test_it_begins_by_itself_with_the_first_election_that_matters(browser: Any, 
     assert tab.faults == []
 
 
+@pytest.mark.slow
 def test_keys_step_through_every_sentence(browser: Any, file: Path) -> None:
     tab = Tab(browser, file, 390, reduced_motion="reduce", color_scheme="dark")
     tab.page.wait_for_selector("[data-ready=yes][data-playing=no]")
@@ -188,6 +193,7 @@ def test_keys_step_through_every_sentence(browser: Any, file: Path) -> None:
     assert tab.faults == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [390, 1280])
 def test_every_election_fits_its_window(browser: Any, file: Path, width: int) -> None:
     tab = Tab(browser, file, width, reduced_motion="reduce")
@@ -227,6 +233,7 @@ def test_without_script_the_sentences_are_there(browser: Any, file: Path) -> Non
     assert "n1, the leader, is killed" in tab.page.inner_text("details[open]")
 
 
+@pytest.mark.slow
 def test_a_notebook_shows_it_in_a_frame(browser: Any, replay: Any, tmp_path: Path) -> None:
     cell = tmp_path / "cell.html"
     cell.write_text(f"<!doctype html><body>{replay._repr_html_()}", encoding="utf-8")
@@ -236,6 +243,7 @@ def test_a_notebook_shows_it_in_a_frame(browser: Any, replay: Any, tmp_path: Pat
     assert frame.locator(".rp-voter").count() == 5
 
 
+@pytest.mark.slow
 def test_an_election_of_a_live_cluster_is_replayed(
     browser: Any, isolated: hs.Cluster, tmp_path: Path
 ) -> None:

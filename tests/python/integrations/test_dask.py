@@ -44,6 +44,7 @@ def test_delayed_calls_run_in_the_cluster(cluster: hs.Cluster) -> None:
     assert compute(cluster, dask.delayed(pid_of)(1)) != os.getpid()
 
 
+@pytest.mark.slow
 def test_an_array(cluster: hs.Cluster) -> None:
     from dask import array  # slow, and each runner imports this file
 
@@ -60,6 +61,7 @@ def test_a_bag(cluster: hs.Cluster) -> None:
     assert dict(compute(cluster, words)) == {"a": 1, "b": 3, "c": 1}
 
 
+@pytest.mark.slow
 def test_a_shuffle_loses_no_rows_on_nodes_that_share_no_folder(tmp_path):
     from hustings.integrations.dask import get
 

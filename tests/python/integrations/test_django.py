@@ -142,6 +142,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
         yield run
 
 
+@pytest.mark.slow
 def test_a_view_begins_a_task_and_another_process_shows_its_result(shop: Run) -> None:
     view = "from django.test import RequestFactory\nimport json\nfrom shop import views\n"
     made = shop(view + "print(json.loads(views.begin(RequestFactory().get('/')).content)['id'])")
@@ -154,6 +155,7 @@ def test_a_view_begins_a_task_and_another_process_shows_its_result(shop: Run) ->
     assert shown.strip() == '{"status": "SUCCESSFUL", "value": 3}'
 
 
+@pytest.mark.slow
 def test_an_error_has_its_class_and_its_traceback(shop: Run) -> None:
     said = shop(
         """
@@ -169,6 +171,7 @@ print(error.traceback)
     assert "OwnError: broken" in said
 
 
+@pytest.mark.slow
 def test_what_django_asks_of_a_backend(shop: Run) -> None:
     said = shop(
         """
@@ -222,6 +225,7 @@ with transaction.atomic():
 """
 
 
+@pytest.mark.slow
 def test_what_was_committed_runs_once_whenever_its_process_dies(shop: Run) -> None:
     shop(
         """
@@ -273,6 +277,7 @@ assert [error.exception_class for error in result.errors] == [OwnError], result
 """
 
 
+@pytest.mark.slow
 def test_values_attempts_and_context_are_the_same_on_nodes_and_inline(shop: Run) -> None:
     shop("wait = int" + RETRIED)
     inline = 'hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle=False)'
@@ -301,6 +306,7 @@ print(error.exception_class.__name__, os.path.exists("cancelled"))
     assert said == "TaskTimeoutError True\n"
 
 
+@pytest.mark.slow
 def test_inline_tasks_run_within_the_transaction_of_the_test(shop: Run) -> None:
     shop(
         """
@@ -333,6 +339,7 @@ with hs.testing.inline(tasks=["hustings.integrations.django_node"]) as cluster:
     )
 
 
+@pytest.mark.slow
 def test_options_that_no_task_has_are_refused_with_their_place(shop: Run) -> None:
     said = shop(
         """

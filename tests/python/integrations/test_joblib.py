@@ -77,6 +77,7 @@ def test_views_of_a_memmap_and_a_replaced_file_keep_their_content(backend, tmp_p
         (tmp_path / "matrix").write_bytes(bytes(216))
 
 
+@pytest.mark.slow
 def test_calls_leave_this_process_on_a_cluster_of_one_slot():
     import hustings.integrations.joblib  # noqa: F401
 
@@ -112,6 +113,7 @@ def test_a_timeout_ends_the_run_and_cancels_the_rest(
     cluster.wait_idle(30)
 
 
+@pytest.mark.slow
 def test_after_a_failure_nothing_of_the_run_goes_on(
     cluster: hs.Cluster, backend: Any, gate: Any
 ) -> None:
@@ -122,6 +124,7 @@ def test_after_a_failure_nothing_of_the_run_goes_on(
     eventually(lambda: not cluster.tasks("assigned"))
 
 
+@pytest.mark.slow
 def test_nested_calls_do_not_wait_for_a_slot(backend: Any) -> None:
     assert joblib.Parallel(n_jobs=2)(joblib.delayed(_inner)(i) for i in range(4)) == [
         [i, i + 1, i + 2] for i in range(4)

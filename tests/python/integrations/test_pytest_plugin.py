@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PASSING = """
 import hustings as hs
 import pytest
@@ -48,12 +50,14 @@ def run(folder: Path, text: str, *arguments: str) -> subprocess.CompletedProcess
     )
 
 
+@pytest.mark.slow
 def test_its_fixtures_give_real_and_imagined_clusters(tmp_path: Path) -> None:
     done = run(tmp_path, PASSING)
     assert done.returncode == 0, done.stdout
     assert "3 passed" in done.stdout
 
 
+@pytest.mark.slow
 def test_a_failure_shows_the_seed(tmp_path: Path) -> None:
     done = run(tmp_path, FAILING, "--hustings-seed", "77")
     assert done.returncode == 1, done.stdout

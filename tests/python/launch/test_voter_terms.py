@@ -30,6 +30,7 @@ def share_with_majority(voters, wait, seed, *, spreads=True):
     return led / len(moments)
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("wait", [0, LIMIT / 10, LIMIT / 3])
 def test_a_majority_outlasts_the_waits_in_the_queue(voters, wait):

@@ -57,6 +57,7 @@ def tls(tmp_path):
     return tls
 
 
+@pytest.mark.slow
 def test_voters_find_each_other_at_swapped_new_and_renamed_addresses(start, tls, tmp_path):
     first, new = addresses(3), addresses(3)
     renamed = [address.replace("127.0.0.1", "localhost") for address in new]
@@ -147,6 +148,7 @@ def test_one_address_reaches_workers_that_have_no_inbound_port(start, tls, tmp_p
         wait_until("its drain", lambda: [m.name for m in cluster.members() if m.draining] == ["w1"])
 
 
+@pytest.mark.slow
 def test_a_worker_that_reconnects_late_learns_where_the_voters_are(start, tmp_path):
     first, second, nowhere = addresses(3)
     options = ["--data-dir", tmp_path / "a", "--slots", 0]

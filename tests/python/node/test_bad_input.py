@@ -97,6 +97,7 @@ def test_bad_lists_of_peers_are_refused() -> None:
     lost.abort()
 
 
+@pytest.mark.slow
 def test_even_voters_are_warned_about_and_impossible_ones_refused() -> None:
     """On the command line too."""
     with pytest.warns(hs.HustingsWarning, match="voters=4 is even: it survives no more failures"):

@@ -30,6 +30,7 @@ def solo(folder: Path | str, name: str = "solo") -> hs.Node:
     return node
 
 
+@pytest.mark.slow
 def test_a_node_comes_back_with_its_id_and_what_was_accepted(tmp_path: Path, gate: Any) -> None:
     folder = tmp_path / "data"
     node = solo(folder)
@@ -59,6 +60,7 @@ def test_a_node_comes_back_with_its_id_and_what_was_accepted(tmp_path: Path, gat
     assert again.stop(5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", [False, True])
 def test_a_local_cluster_goes_on_where_it_ended(tmp_path: Path, isolated: bool) -> None:
     folder = tmp_path / "nodes"
@@ -243,6 +245,7 @@ def kill_while_it_converts(voters: Voters, made: str) -> bool:
     return is_old()
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("saved", ["format5-log", "format5-snapshot"])
 def test_tasks_that_an_earlier_release_stored_run_though_a_node_was_killed_while_it_converted_them(
     voters: Voters, saved: str
@@ -280,6 +283,7 @@ def foreground(*arguments: str) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.slow
 def test_the_command_warns_of_memory_and_refuses_a_folder_that_is_taken(tmp_path: Path) -> None:
     folder = str(tmp_path / "data")
     for arguments, warned in ((("--data-dir", folder), False), ((), True)):

@@ -53,6 +53,7 @@ def test_tasks_in_memory_outlive_a_rolling_restart_as_the_manual_tells(tmp_path:
         assert [future.result(60) for future in futures] == [str(n) for n in range(9)]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*voters are even")
 def test_a_removed_node_says_how_it_can_come_back(tmp_path: Path) -> None:
     with voters(tmp_path) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
@@ -94,6 +95,7 @@ def test_a_task_outlives_more_orderly_stops_than_it_may_have_crashes(
         assert "crashed" not in events
 
 
+@pytest.mark.slow
 def test_a_signal_to_all_processes_leaves_a_running_task_its_grace(
     tmp_path: Path, gate: Any
 ) -> None:
@@ -153,6 +155,7 @@ print(waiter.wait(), waiter.came)
     assert done.stdout == "0 False\n", done.stderr
 
 
+@pytest.mark.slow
 def test_a_node_that_no_cluster_can_have_says_why_and_ends(tmp_path: Path) -> None:
     spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
@@ -165,6 +168,7 @@ def test_a_node_that_no_cluster_can_have_says_why_and_ends(tmp_path: Path) -> No
         assert '"n1" is in use by the node at' in twin.stderr
 
 
+@pytest.mark.slow
 def test_a_founder_with_another_list_does_not_become_one_more_voter(tmp_path: Path) -> None:
     with voters(tmp_path) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         eventually(lambda: whole(client), 60)
@@ -199,6 +203,7 @@ def test_a_node_whose_directory_is_a_cluster_of_its_own_says_that_it_does_not_jo
             node.wait(60)
 
 
+@pytest.mark.slow
 def test_a_node_that_finds_nobody_says_whom_it_asked(tmp_path: Path) -> None:
     listen, silent = (f"127.0.0.1:{port}" for port in free_ports(2))
     command = [sys.executable, "-m", "hustings", "node", "--listen", listen, "--join", silent]
@@ -235,6 +240,7 @@ def test_up_starts_those_again_that_died(tmp_path: Path) -> None:
         assert run_command("down", **here).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_voter_that_hears_no_leader_is_not_ready(tmp_path: Path) -> None:
     group = voters(tmp_path)
     for node in group:

@@ -22,6 +22,7 @@ def dealt(count: int, seed: int) -> tuple[list[float], str]:
     return loads, f"n{loads.index(LEVELS[0]) + 1}"
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(("count", "seed"), [(3, 0), (5, 1), (5, 2), (7, 3)])
 def test_the_best_node_leads_from_the_start(count: int, seed: int) -> None:
     loads, best = dealt(count, seed)
@@ -75,6 +76,7 @@ def test_the_best_founder_may_be_the_last_to_start() -> None:
             node.abort()
 
 
+@pytest.mark.slow
 def test_a_first_leader_yields_once_to_a_better_node_that_joins_it() -> None:
     with hs.Cluster.local(1, loads=[0.6]) as cluster:
         with pytest.warns(hs.HustingsWarning):
@@ -84,6 +86,7 @@ def test_a_first_leader_yields_once_to_a_better_node_that_joins_it() -> None:
         assert (handover.from_node, handover.to_node) == ("n1", "n2")
 
 
+@pytest.mark.slow
 def test_imagined_founders_choose_as_real_ones_do() -> None:
     for seed in range(30):
         loads, best = dealt((3, 5, 7)[seed % 3], seed)

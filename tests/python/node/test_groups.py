@@ -33,6 +33,7 @@ def draw_all(source):
         pyplot.close("all")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_disk", [False, True])
 def test_a_crashed_node_is_inspected_and_starts_again_with_its_functions(tmp_path, on_disk):
     with start(folder=tmp_path if on_disk else None, idle=0.8) as nodes:
@@ -54,6 +55,7 @@ def test_a_crashed_node_is_inspected_and_starts_again_with_its_functions(tmp_pat
             node.start()
 
 
+@pytest.mark.slow
 def test_a_whole_group_starts_again(tmp_path):
     with start(folder=tmp_path) as nodes:
         nodes.register("negate", "operator:neg")
@@ -140,6 +142,7 @@ def test_the_functions_of_a_script_are_submitted_and_a_stale_copy_warns():
     assert (done.stdout, done.stderr) == ("42 [2, 4]\n[2, 3]\n8\nTrue\nTrue\n3\n", "")
 
 
+@pytest.mark.slow
 def test_the_end_of_the_block_finishes_the_tasks_and_all_can_be_plotted_afterwards():
     with start(allow_pickle=True) as nodes:
         futures = [nodes.submit(time.sleep, 0.01) for _ in range(9)]
@@ -155,6 +158,7 @@ def test_the_end_of_the_block_finishes_the_tasks_and_all_can_be_plotted_afterwar
         nodes.submit(abs, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_crash", [False, True])
 def test_a_rolling_restart_in_memory_keeps_the_accepted_tasks(is_crash):
     with start() as nodes:
@@ -231,6 +235,7 @@ def test_a_start_is_tried_again_when_its_port_is_free():
         assert node.role == "leader"
 
 
+@pytest.mark.slow
 def test_run_forever_hears_sigterm_while_it_waits_for_the_other_founders():
     code = """
         import hustings as hs, logging, os, signal
@@ -248,6 +253,7 @@ def test_run_forever_hears_sigterm_while_it_waits_for_the_other_founders():
     assert (done.stdout, done.returncode) == ("stopped\n", 0)
 
 
+@pytest.mark.slow
 def test_the_history_goes_on_when_all_nodes_restart_empty():
     nodes, winners = start(), []
     for life in range(2):
@@ -285,6 +291,7 @@ def test_a_group_that_nobody_refers_to_ends():
     eventually(lambda: gc.collect() >= 0 and single() is None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", [False, True])
 def test_a_local_cluster_is_inspected_and_plotted_after_its_block(isolated):
     with hs.Cluster.local(1, slots=1, config=CI, isolated=isolated, idle=[0.5]) as cluster:
@@ -308,6 +315,7 @@ def test_only_the_latest_tasks_are_kept_and_that_is_said(monkeypatch):
         cluster.history(futures[0])
 
 
+@pytest.mark.slow
 def test_a_member_never_logs_that_it_is_none(caplog):
     with start(slots=0) as nodes:
         nodes.kill("a")

@@ -39,6 +39,7 @@ def holder(calls):
     return found[-1]
 
 
+@pytest.mark.slow
 def test_callbacks_alternate_and_tokens_grow_through_every_fault():
     with start() as nodes:
         calls, leads = record(nodes), []
@@ -77,6 +78,7 @@ def test_a_handover_releases_the_lease_and_tasks_never_wait_for_one():
         assert not any(lead.held for _, _, lead in calls)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_disk", [True, False])
 def test_the_token_grows_when_all_nodes_restart(tmp_path, on_disk):
     (node,) = start("a", tmp_path if on_disk else None)
@@ -255,6 +257,7 @@ def test_who_cannot_lead_is_told_so():
         pass
 
 
+@pytest.mark.slow
 def test_a_cluster_below_the_feature_level_says_why_nobody_holds_it(caplog):
     with start("a", config=hs.Config.ci(limits=hs.Limits(feature_level=6))) as nodes:
         calls = record(nodes)
@@ -262,6 +265,7 @@ def test_a_cluster_below_the_feature_level_says_why_nobody_holds_it(caplog):
         assert calls == []
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(60 + 10 * FAULTS)
 def test_the_leaderships_of_processes_never_overlap(tmp_path):
     with Holders(tmp_path) as holders:

@@ -31,12 +31,21 @@ def restart(node: NodeProcess, *options: str) -> None:
     node.launch()
 
 
+def test_a_feature_is_refused_until_the_only_voter_is_upgraded(tmp_path: Path) -> None:
+    old = hs.Config.ci(limits=hs.Limits(feature_level=1))
+    with (
+        hs.Cluster.local(1, data_dir=tmp_path, config=old) as cluster,
+        pytest.raises(hs.HustingsError, match="keep= needs feature level 2"),
+    ):
+        cluster.options(keep=3600).submit(abs, -3).result(60)
+    with hs.Cluster.local(1, data_dir=tmp_path, config=hs.Config.ci()) as cluster:
+        eventually(lambda: level(cluster) > 1)
+        assert cluster.options(keep=3600).submit(abs, -3).result(60) == 3
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(240)
-@pytest.mark.parametrize(
-    "leader_first",
-    [True, pytest.param(False, marks=pytest.mark.slow)],
-    ids=["leader first", "leader last"],
-)
+@pytest.mark.parametrize("leader_first", [True, False], ids=["leader first", "leader last"])
 @needs_toml
 def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_first: bool) -> None:
     (tmp_path / "old.toml").write_text(OLD)

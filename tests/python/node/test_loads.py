@@ -12,6 +12,7 @@ import hustings as hs
 from harness import eventually
 
 
+@pytest.mark.slow
 def test_sources_are_the_same_for_the_same_seed_and_differ_between_nodes() -> None:
     for make in (
         lambda s: hs.loads.wandering(seed=s),

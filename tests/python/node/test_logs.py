@@ -49,6 +49,7 @@ def test_elections_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     assert not [r for r in caplog.records if "scored" in r.getMessage()]
 
 
+@pytest.mark.slow
 def test_nothing_is_said_unless_it_is_asked_for() -> None:
     silent = run(ELECT)
     assert (silent.returncode, silent.stdout, silent.stderr) == (0, "n1\n", "")
@@ -74,6 +75,7 @@ def test_a_bad_filter_is_refused_by_name() -> None:
     assert 'ConfigError: HUSTINGS_LOG: "loud" is no level' in refused.stderr
 
 
+@pytest.mark.slow
 def test_what_there_is_no_room_for_is_counted() -> None:
     """A handler that is slow for ever holds up neither tasks nor their node."""
     counted: list[str] = []
@@ -101,6 +103,7 @@ def test_what_there_is_no_room_for_is_counted() -> None:
     assert "lines were dropped" in counted[0]
 
 
+@pytest.mark.slow
 def test_a_record_of_a_task_cannot_pass_for_one_of_its_node(tmp_path: Path) -> None:
     forged = "2026-01-01 00:00:00,000 INFO    hustings.events: n1 became_leader"
     text = f"""

@@ -70,6 +70,7 @@ def test_voters_and_workers_come_and_go_under_work(gate: Any) -> None:
         check_one_leader_per_term(cluster)
 
 
+@pytest.mark.slow
 def test_unsafe_removals_are_refused_and_change_nothing() -> None:
     with hs.Cluster.local(1, name="last", config=hs.Config.ci()) as alone:
         settle(alone)
@@ -107,6 +108,7 @@ def test_no_eighth_voter() -> None:
         assert len(voters(cluster)) == 7
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(EVEN)
 def test_a_change_during_a_partition_is_one_sides_business() -> None:
     with hs.Cluster.local(5, name="torn", config=hs.Config.ci()) as cluster:
@@ -152,6 +154,7 @@ def test_a_voter_that_is_gone_is_told_and_can_be_removed_by_name_from_elsewhere(
             assert {m.name for m in admin.members()} == set(states) - {dead}
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(EVEN)
 def test_a_removed_voter_that_was_not_told_is_not_heard() -> None:
     with hs.Cluster.local(4, voters=3, name="deaf", config=hs.Config.ci()) as cluster:
@@ -172,6 +175,7 @@ def test_a_removed_voter_that_was_not_told_is_not_heard() -> None:
         assert cluster.submit(sample_tasks.square, 3).result(60) == 9
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(EVEN)
 def test_two_admins_at_once_never_make_two_groups() -> None:
     with hs.Cluster.local(5, name="admins", config=hs.Config.ci()) as cluster:
@@ -206,6 +210,7 @@ def test_two_admins_at_once_never_make_two_groups() -> None:
         assert cluster.submit(sample_tasks.square, 3).result(60) == 9
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(EVEN)
 def test_a_newcomer_out_of_reach_holds_up_changes_only_and_gets_its_seat_later() -> None:
     with hs.Cluster.local(3, name="far-off", config=hs.Config.ci()) as cluster:

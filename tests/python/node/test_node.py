@@ -128,6 +128,7 @@ def test_a_taken_port_is_said_plainly(alone: hs.Node) -> None:
         hs.Node("second", listen=alone.address).bind()
 
 
+@pytest.mark.slow
 def test_a_node_without_pickle_runs_its_own_lambda_but_not_a_clients() -> None:
     with hs.Node.start_all([hs.Node("strict", slots=1, config=hs.Config.ci())]) as (node,):
         node.register("local", lambda: 1)

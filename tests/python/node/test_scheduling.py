@@ -21,6 +21,7 @@ def ran_on(cluster: hs.Cluster, futures: list[Any]) -> set[str]:
     return {known.get(str(future.node), str(future.node)) for future in futures}
 
 
+@pytest.mark.slow
 def test_needs_are_hard_and_impossible_ones_say_so() -> None:
     zones = [{"zone": "eu"}, {"zone": "us"}, None]
     with hs.Cluster.local(
@@ -44,6 +45,7 @@ def test_needs_are_hard_and_impossible_ones_say_so() -> None:
         assert ran_on(cluster, [greedy]) == {"n4"}
 
 
+@pytest.mark.slow
 def test_resources_are_not_shared(gate: Any) -> None:
     with hs.Cluster.local(
         2, name="gpus", voters=1, slots=4, resources=[GPU, None], config=hs.Config.ci()
@@ -60,6 +62,7 @@ def test_resources_are_not_shared(gate: Any) -> None:
         assert ran_on(cluster, [wide.submit(sample_tasks.square, i) for i in range(9)]) == {"n1"}
 
 
+@pytest.mark.slow
 def test_a_task_out_of_reach_waits_until_its_node_moves() -> None:
     with hs.Cluster.local(
         3,
@@ -101,6 +104,7 @@ def test_relays_and_distances_by_name() -> None:
                 eventually(lambda far=far, kind=kind: far.why().kind == kind)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("placement", ["auto", "window", "lpt", "p2c", "random"])
 def test_every_policy_runs_everything_once(placement: str) -> None:
     knobs = hs.Config.ci(placement=placement)
@@ -111,6 +115,7 @@ def test_every_policy_runs_everything_once(placement: str) -> None:
         assert (counters["succeeded"], counters["late_completions"]) == (300, 0)
 
 
+@pytest.mark.slow
 def test_steals_are_counted_and_refusals_have_reasons(gate: Any) -> None:
     with hs.Cluster.local(
         2, name="thieves", voters=1, slots=1, config=hs.Config.ci(placement="random")

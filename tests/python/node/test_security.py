@@ -336,6 +336,7 @@ def test_certs_on_the_command_line_step_by_step(tmp_path: Path) -> None:
         assert len(done.stderr.strip().splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_no_secret_shows_in_logs_errors_or_a_tasks_environment(tmp_path: Path) -> None:
     """The token and every line of every key are canaries: they are looked for in all that was
     said, at the most talkative level, with right and wrong tokens."""

@@ -66,6 +66,7 @@ def test_a_stopping_node_finishes_what_runs_and_hands_back_what_waits(
         assert client.metrics()["reassigned"] == client.metrics()["late_completions"] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 def test_a_task_on_a_stopping_node_gets_its_child(tmp_path, gate, leads):
     with (
@@ -86,6 +87,7 @@ def test_a_task_on_a_stopping_node_gets_its_child(tmp_path, gate, leads):
         assert node.wait() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["the grace ends", "a second signal"])
 def test_what_is_cut_off_runs_elsewhere_and_the_code_says_so(
     tmp_path: Path, gate: Any, how: str
@@ -135,6 +137,7 @@ def test_nodes_that_are_all_stopped_at_once_do_not_wait_for_each_other(
         assert client.metrics()["succeeded"] == 30
 
 
+@pytest.mark.slow
 def test_a_node_alone_refuses_work_while_it_finishes(tmp_path: Path, gate: Any) -> None:
     spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:

@@ -97,6 +97,7 @@ def test_a_worker_replaces_its_namesake_and_a_refused_one_ends():
         assert (twin.state, leader.state) == ("stopped", "running")
 
 
+@pytest.mark.slow
 def test_a_node_that_does_not_wait_runs_on_without_a_reference():
     (address,) = free_addresses(1)
     founders([address])[0].start(wait=False)
@@ -177,6 +178,7 @@ def test_an_own_score_elects_the_leader_of_a_local_cluster(isolated):
         eventually(lambda: cluster.wait_leader().name == "n3")
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("problem", "words"),
     [

@@ -45,6 +45,7 @@ def test_a_straggler_ends_by_its_copy_and_is_killed(gate: Any) -> None:
         assert (row["subject_name"], row["detail"]) == (copy.node, first.node)
 
 
+@pytest.mark.slow
 def test_the_command_line_says_that_a_task_may_run_twice(gate: Any) -> None:
     with hs.Cluster.local(2, name="submits", voters=1, slots=1, config=config()) as cluster:
         teach(cluster, gate.path)
@@ -55,6 +56,7 @@ def test_the_command_line_says_that_a_task_may_run_twice(gate: Any) -> None:
         assert json.loads(done.stdout)["result"] == 2, "only the second attempt can return"
 
 
+@pytest.mark.slow
 def test_why_tells_of_the_copy(gate: Any) -> None:
     with hs.Cluster.local(2, name="why-copies", voters=1, slots=1, config=config()) as cluster:
         known = "/" * len(gate.path)
@@ -68,6 +70,7 @@ def test_why_tells_of_the_copy(gate: Any) -> None:
         eventually(lambda: all(m.running == 0 for m in cluster.snapshot().members))
 
 
+@pytest.mark.slow
 def test_without_leave_nothing_is_copied(gate: Any) -> None:
     off = config(speculate=False)
     with hs.Cluster.local(2, name="no-copies", voters=1, slots=1, config=off) as cluster:
@@ -81,6 +84,7 @@ def test_without_leave_nothing_is_copied(gate: Any) -> None:
         hs.task(idempotent=1)(len)
 
 
+@pytest.mark.slow
 def test_tasks_of_a_frozen_node_end_by_their_copies(gate: Any) -> None:
     near = {"zone": "near"}
     with hs.Cluster.local(

@@ -51,6 +51,7 @@ def ids(span: Any) -> tuple[str, str]:
     return f"{context.trace_id:032x}", f"{context.span_id:016x}"
 
 
+@pytest.mark.slow
 def test_a_task_knows_its_trace_and_the_next_one_has_its_own(one: hs.Cluster) -> None:
     tell = tracing_tasks.tell
     assert tell.submit().result(60) is None
@@ -69,6 +70,7 @@ def test_every_call_of_a_map_has_it(one: hs.Cluster, chunksize: int) -> None:
     assert list(told) == [GIVEN] * 10
 
 
+@pytest.mark.slow
 def test_a_stolen_task_takes_it_along(gate: Any) -> None:
     config = hs.Config.ci(placement="random")
     with hs.Cluster.local(2, name="moved", voters=1, slots=1, config=config) as cluster:
@@ -187,6 +189,7 @@ def test_a_runner_without_opentelemetry_runs_traced_tasks(tmp_path: Any) -> None
         assert tracing_tasks.tell.options(traceparent=GIVEN).submit().result(60) == GIVEN
 
 
+@pytest.mark.slow
 def test_who_does_not_use_opentelemetry_does_not_import_it() -> None:
     done = run_script(
         "import sys\n"

@@ -23,6 +23,7 @@ READERS = {
 """The script that finishes an archive, by the first word of its name."""
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("release", sorted(COMPAT.glob("api-*.json")), ids=lambda path: path.stem)
 def test_nothing_that_a_release_offered_is_gone(release: Path) -> None:
     compare = [sys.executable, str(COMPAT / "api_snapshot.py"), str(ROOT), "--against"]
@@ -30,6 +31,7 @@ def test_nothing_that_a_release_offered_is_gone(release: Path) -> None:
     assert run.returncode == 0, run.stdout + run.stderr
 
 
+@pytest.mark.matrix
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("stored", sorted(COMPAT.glob("*.tgz")), ids=lambda path: path.stem)
 def test_all_work_that_a_release_stored_is_finished(stored: Path) -> None:

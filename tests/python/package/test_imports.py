@@ -109,6 +109,7 @@ def test_a_pinned_module_keeps_its_released_names(name):
     assert [x for x in names if not hasattr(module, x)] == []
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     "path", [x for x in MOVED if Path(hs.__path__[0], x.replace(".", "/") + ".py").is_file()]
 )
@@ -131,6 +132,7 @@ sys.addaudithook(note)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("imports_script", ["0", "1"])
 def test_new_pickles_name_only_what_the_previous_release_has(tmp_path, imports_script):
     (tmp_path / "sitecustomize.py").write_text(AUDIT)

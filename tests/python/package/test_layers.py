@@ -87,6 +87,7 @@ def import_graph() -> set[tuple[str, str, bool]]:
     return edges
 
 
+@pytest.mark.slow
 def test_the_package_has_no_import_cycle() -> None:
     edges = import_graph()
     allowed = {(f"hustings.{a}", f"hustings.{b}", True) for a, b in TYPE_ONLY_BACK_EDGES}
@@ -120,6 +121,7 @@ def test_an_import_of_the_runner_by_the_client_is_found(for_types: bool) -> None
     assert upward(planted) == planted
 
 
+@pytest.mark.slow
 def test_the_package_imports_no_forwarding_file() -> None:
     assert {x for x in import_graph() if x[1].removeprefix("hustings.") in MOVED} == set()
 

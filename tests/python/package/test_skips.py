@@ -26,6 +26,7 @@ def test_needs_root(): pass
 }
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("ci", "counts", "code"),
     [

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from typing import get_type_hints
 
+import pytest
+
 import hustings as hs
 from harness import ROOT
 from hustings._client.option_types import CallOptions, DecoratorOptions
@@ -34,6 +36,7 @@ def test_programs_can_read_the_annotations():
         assert "options" in get_type_hints(function)
 
 
+@pytest.mark.slow
 def test_mypy_finds_a_misspelled_option_and_a_wrong_type(tmp_path):
     right = [f"{x}(retries=3, timeout='1m', retry_on=OSError)" for x in TAKE_OPTIONS]
     wrong = [f"{x}({option})" for x in TAKE_OPTIONS for option in ("retires=3", "retries='3'")]

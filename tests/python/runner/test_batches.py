@@ -55,6 +55,7 @@ def count_starts(path: Path) -> collections.Counter[int]:
     return collections.Counter(map(int, path.read_text().split()))
 
 
+@pytest.mark.slow
 def test_odd_tasks_among_short_ones_keep_to_themselves(node: hs.Cluster, tmp_path: Path) -> None:
     kinds = [*ODD * 8, *["die"] * 3, *["plain"] * 4_000]
     random.Random(7).shuffle(kinds)
@@ -79,6 +80,7 @@ def test_a_long_task_holds_up_none_before_or_behind_it(node: hs.Cluster, tmp_pat
     assert long.result(60) == 700
 
 
+@pytest.mark.slow
 def test_all_that_long_tasks_passed_over_can_be_cancelled(node: hs.Cluster, tmp_path: Path) -> None:
     starts = tmp_path / "starts"
     futures = [node.submit(act, i, "wait" if i >= 700 else "", str(starts)) for i in range(900)]

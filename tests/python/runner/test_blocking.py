@@ -79,6 +79,7 @@ async def async_parent():
 WAYS = [by_result, by_map, by_wait, by_as_completed, by_shutdown, by_callbacks, by_as_future]
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("place", ["process", "thread"])
 @pytest.mark.parametrize("wait", [*WAYS, by_window])
 def test_a_parent_that_blocks_frees_its_slot(one_slot, wait, place):
@@ -98,6 +99,7 @@ def leave_a_callback():
     hs.current_cluster().executor(delay=3600).submit(abs, 1).add_done_callback(print)
 
 
+@pytest.mark.slow
 def test_a_callback_that_a_task_leaves_does_not_hold_up_the_next_task():
     with hs.Cluster.local(1, name="callback", slots=1, on_exit="cancel") as cluster:
         cluster.submit(leave_a_callback).result(60)

@@ -37,6 +37,7 @@ def test_progress_reaches_who_submitted_and_who_follows(one: hs.Cluster, tmp_pat
         assert stranger.result(30) == "n1"
 
 
+@pytest.mark.slow
 def test_a_leader_of_another_node_passes_progress_on(tmp_path: Path) -> None:
     with hs.Cluster.local(3, name="three", slots=1, config=hs.Config.ci()) as cluster:
         gate = tmp_path / "gate"
@@ -53,6 +54,7 @@ def test_progress_is_told_without_waiting(one: hs.Cluster) -> None:
     assert future.output() == ""
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     "task", [execution_tasks.work_until_cancelled, execution_tasks.wait_until_cancelled]
 )

@@ -30,6 +30,7 @@ def cluster():
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "most"),
     [("tasks.same", (17, 19)), ("own", (21, 23)), ("hs.task(tasks.same, codec='safe')", (13, 17))],
@@ -57,6 +58,7 @@ def test_an_empty_task_makes_few_python_calls(function, most):
     assert 5 < in_runner < most[1]
 
 
+@pytest.mark.slow
 def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster):
     port = int(cluster.nodes[0].address.rpartition(":")[2])
 

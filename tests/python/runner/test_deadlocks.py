@@ -35,11 +35,13 @@ def parent(way, **options):
     return child.result()
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("way", ["done", "wait", "callback"])
 def test_a_parent_that_polls_or_waits_for_a_callback_frees_its_slot(one_slot, way):
     assert one_slot.submit(parent, way).result(30) == 1
 
 
+@pytest.mark.slow
 def test_a_parent_that_holds_what_its_child_needs_gets_an_error(one_slot):
     cases = {
         'limit "a"': ("result", {"limit": hs.Limit("a", concurrent=1)}),
@@ -53,6 +55,7 @@ def test_a_parent_that_holds_what_its_child_needs_gets_an_error(one_slot):
             future.result(60)
 
 
+@pytest.mark.slow
 def test_a_script_is_told_why_nothing_can_run_the_task_that_it_waits_for(one_slot):
     with pytest.warns(hs.HustingsWarning, match="cannot start") as warned:  # noqa: PT031
         direct = one_slot.options(labels={"zone": "eu"}).submit(abs, 1)
@@ -64,12 +67,14 @@ def test_a_script_is_told_why_nothing_can_run_the_task_that_it_waits_for(one_slo
     assert all(future.cancel(kill=True) for future in [direct, *futures])
 
 
+@pytest.mark.slow
 def test_streams_give_up_their_slots_for_what_their_reader_waits_for(one_slot):
     streams = [one_slot.stream(count_up, 300) for _ in range(3)]
     rows = [one_slot.submit(sum, row).result(30) for row in zip(*streams, strict=True)]
     assert rows == [3 * i for i in range(300)]
 
 
+@pytest.mark.slow
 async def test_streams_of_large_items_are_read_side_by_side_in_a_coroutine(one_slot):
     size = 5 << 20
     with one_slot.stream(large, size, 4) as first, one_slot.stream(large, size, 4) as second:
@@ -88,6 +93,7 @@ def test_a_call_that_joins_other_arguments_is_told(one_slot, gate):
         assert other.result(30) == 1
 
 
+@pytest.mark.slow
 def test_a_local_cluster_uses_all_cores_and_runs_what_fits_its_machine(monkeypatch):
     monkeypatch.setattr(arguments._core, "usable_cores", lambda: 8)
     with hs.Cluster.local(config=hs.Config.ci(), on_exit="cancel") as cluster:

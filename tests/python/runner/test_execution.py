@@ -39,6 +39,7 @@ def test_a_timeout_raises_where_the_task_stands_and_spares_its_runner(
     assert execution_tasks.pid.submit().result(30) == before
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("task", [execution_tasks.swallow, execution_tasks.hold_the_interpreter])
 def test_what_does_not_heed_it_is_killed(one: hs.Cluster, task: hs.Task[[], object]) -> None:
     before = execution_tasks.pid.submit().result(30)

@@ -33,6 +33,7 @@ def cluster_of(*nodes):
         yield client
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("function", ["fault_tasks.echo", lambda text: text])
 def test_its_tasks_go_to_other_nodes_and_need_no_retry(function, python, caplog):
     with cluster_of(node("a", python), node("b", python), node("c", sys.executable)) as client:
@@ -42,6 +43,7 @@ def test_its_tasks_go_to_other_nodes_and_need_no_retry(function, python, caplog)
         eventually(lambda: "no runner could be started" in caplog.text)
 
 
+@pytest.mark.slow
 def test_without_another_node_a_registered_function_waits_and_any_other_fails(python):
     with cluster_of(node("a", python)) as client:
         once = client.options(retries=0)

@@ -13,6 +13,7 @@ from harness import SUPPORT, eventually, running_node
 from processes import free_ports
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["close", "close isolated", "replace", "stop"])
 def test_an_orderly_end_runs_hooks_and_flushes_files(end, tmp_path):
     def is_written():
@@ -40,6 +41,7 @@ def test_a_seed_at_the_top_of_a_module_is_ignored_and_that_of_an_initializer_is_
         assert cluster.submit(life_tasks.draw).result(60) == random.Random(7).random()
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("size", [3, 3_000_000])
 def test_each_executor_finds_what_its_initializer_prepared(size):
     with hs.Cluster.local(1, slots=1, config=hs.Config.ci()) as cluster:
@@ -59,6 +61,7 @@ def test_the_initializer_of_a_node_takes_large_arguments():
         assert cluster.submit(life_tasks.prepared).result(60) == (300_000, 1, "yes")
 
 
+@pytest.mark.slow
 def test_without_pickle_only_the_nodes_own_functions_are_initializers(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     options = "--tasks", "life_tasks", "--initializer", "life_tasks:prepare", "--slots", "1"
@@ -81,6 +84,7 @@ def test_runners_find_the_modules_of_the_current_folder(tmp_path, monkeypatch):
         assert cluster.submit("in_folder.one").result(60) == 1
 
 
+@pytest.mark.slow
 def test_a_model_that_memory_makes_each_runner_load_causes_a_warning(caplog):
     with hs.Cluster.local(1, slots=1, memory=220_000_000) as cluster:
 

@@ -21,11 +21,13 @@ def two_slots() -> hs.Cluster:
         yield made
 
 
+@pytest.mark.slow
 def test_parents_that_fill_every_slot_finish(two_slots: hs.Cluster) -> None:
     parents = [two_slots.submit(tasks.parent, 5) for _ in range(8)]
     assert hs.gather(parents, timeout=60) == [20] * 8
 
 
+@pytest.mark.slow
 def test_a_merge_sort_whose_halves_are_tasks(two_slots: hs.Cluster) -> None:
     items = random.Random(1).sample(range(1000), 12)
     assert two_slots.submit(tasks.sort, items).result(90) == sorted(items)
@@ -72,6 +74,7 @@ def test_cancelling_a_parent_cancels_all_below(two_slots: hs.Cluster, tmp_path: 
     two_slots.wait_idle()
 
 
+@pytest.mark.slow
 def test_too_many_parents_are_told_the_limit() -> None:
     config = hs.Config(profile="ci", limits=hs.Limits(waiting_parents=2))
     with hs.Cluster.local(1, name="shallow", slots=1, config=config) as cluster:
@@ -85,6 +88,7 @@ def test_a_task_has_no_more_rights_than_a_script(two_slots: hs.Cluster) -> None:
     assert "may not call Handover" in told
 
 
+@pytest.mark.slow
 def test_tasks_of_a_node_inside_tls_need_no_certificate_and_get_no_pickle(tmp_path: Path) -> None:
     certs.create_authority(tmp_path / "ca")
     for role, hosts in [("peer", ["127.0.0.1"]), ("client", [])]:
@@ -103,6 +107,7 @@ def test_tasks_of_a_node_inside_tls_need_no_certificate_and_get_no_pickle(tmp_pa
         node.stop(5)
 
 
+@pytest.mark.slow
 def test_a_tree_outlives_its_leader() -> None:
     with hs.Cluster.local(3, name="tree", slots=1, isolated=True, config=hs.Config.ci()) as cluster:
         tree = cluster.submit(tasks.count_tree, 3, 3)
@@ -140,6 +145,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_cluster_of_a_module_is_the_one_that_runs_the_task(tmp_path: Path) -> None:
     (tmp_path / "shop_module.py").write_text(MODULE)
     (tmp_path / "user.py").write_text(USER)

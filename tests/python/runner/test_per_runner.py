@@ -80,6 +80,7 @@ def token():
 """
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("form", "place"),
     [
@@ -114,6 +115,7 @@ def user_of(folder):
     return lambda: resource()
 
 
+@pytest.mark.slow
 def test_cleanups_run_at_a_renewal_and_at_the_end_of_the_cluster(tmp_path):
     use = user_of(tmp_path)
     with hs.Cluster.local(1, slots=2) as cluster:

@@ -98,6 +98,7 @@ def test_a_later_registration_is_known_at_once(strict: hs.Node, plain: hs.Cluste
     eventually(known)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entries", [20_000, 100])
 def test_what_an_old_folder_holds_changes_no_name(tmp_path: Path, entries: int) -> None:
     """With few entries the log was cut, and a snapshot says what clients once sent."""
@@ -208,6 +209,7 @@ def test_clients_that_allow_pickle_do_not_meddle_with_each_other() -> None:
             assert other.submit("same", "a").result(30) == 1
 
 
+@pytest.mark.slow
 def test_functions_of_any_size_and_number() -> None:
     """More than the cluster keeps without a task, and larger than a message."""
     config = hs.Config.ci(limits=hs.Limits(functions=20))

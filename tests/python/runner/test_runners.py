@@ -87,6 +87,7 @@ def runs(mark: Path) -> bool:
     return False
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("how", ["child", "background", "orphan", "group", "session"])
 def test_programs_end_when_the_time_is_up(one: hs.Cluster, tmp_path: Path, how: str) -> None:
     mark = tmp_path / "mark"
@@ -98,6 +99,7 @@ def test_programs_end_when_the_time_is_up(one: hs.Cluster, tmp_path: Path, how: 
     assert one.submit(os.getpid).result(30) == before
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("how", ["child", "orphan", "group", "session"])
 def test_programs_end_with_a_cancelled_task(one: hs.Cluster, tmp_path: Path, how: str) -> None:
     mark = tmp_path / "mark"
@@ -107,6 +109,7 @@ def test_programs_end_with_a_cancelled_task(one: hs.Cluster, tmp_path: Path, how
     eventually(lambda: not runs(mark))
 
 
+@pytest.mark.slow
 def test_programs_end_with_a_task_that_has_to_be_killed(one: hs.Cluster, tmp_path: Path) -> None:
     mark = tmp_path / "mark"
     late = one.options(timeout=1).submit(tasks.stay_with_program, str(mark))
@@ -127,6 +130,7 @@ def test_a_timeout_spares_the_programs_of_earlier_tasks(one: hs.Cluster, tmp_pat
     eventually(lambda: not alive(pid))
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("how", ["child", "group", "session"])
 def test_programs_end_with_their_node(isolated: hs.Cluster, tmp_path: Path, how: str) -> None:
     mark = tmp_path / "mark"
@@ -151,12 +155,14 @@ def test_forked_children_can_be_interrupted(one: hs.Cluster) -> None:
 # --- replacement ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_runner_is_replaced_after_so_many_tasks() -> None:
     with hs.Cluster.local(1, name="spent", slots=1, max_tasks_per_runner=3) as c:
         pids = [c.submit(os.getpid).result(30) for _ in range(9)]
     assert [pids.count(pid) for pid in dict.fromkeys(pids)] == [3, 3, 3]
 
 
+@pytest.mark.slow
 def test_a_task_that_takes_too_much_memory_has_an_outcome_of_its_own() -> None:
     with hs.Cluster.local(1, name="memory", slots=1, memory=200 << 20) as c:
         before = c.submit(tasks.take, 50).result(30)
@@ -171,6 +177,7 @@ def test_a_task_that_takes_too_much_memory_has_an_outcome_of_its_own() -> None:
         assert len(set(after)) > 1, "what tasks leave behind is not charged to the next"
 
 
+@pytest.mark.slow
 def test_a_task_has_a_limit_of_its_own(one: hs.Cluster) -> None:
     assert one.submit(tasks.take, 300).result(30)
     with pytest.raises(hs.TaskMemoryError):
@@ -237,6 +244,7 @@ def test_each_task_draws_numbers_of_its_own(one: hs.Cluster) -> None:
     assert in_thread[0] != in_thread[1]
 
 
+@pytest.mark.slow
 def test_libraries_have_the_threads_of_the_slots_a_task_takes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -251,6 +259,7 @@ def test_libraries_have_the_threads_of_the_slots_a_task_takes(
         assert c.submit(tasks.threads_of_numpy).result(60) == cores
 
 
+@pytest.mark.slow
 def test_gpus_are_given_out_by_number_and_never_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -152,6 +152,7 @@ def test_numbered_steps_of_an_earlier_release_are_replayed(cluster, log, gate):
     assert job.result(60) == "old"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resume", [True, False])
 def test_a_failed_task_is_resumed_or_begun_again(cluster, log, gate, resume):
     job = cluster.submit(tasks.pay_and_ship, log, gate.path)
@@ -168,6 +169,7 @@ def test_a_failed_task_is_resumed_or_begun_again(cluster, log, gate, resume):
     assert tasks.read(log) == ["paid"] * (1 if resume else 2)
 
 
+@pytest.mark.matrix
 @RUN_IN
 @pytest.mark.parametrize("has_slept", [False, True])
 def test_a_cancelled_task_runs_its_finally_block_once(cluster, log, run_in, has_slept):
@@ -179,6 +181,7 @@ def test_a_cancelled_task_runs_its_finally_block_once(cluster, log, run_in, has_
     assert tasks.read(log) == ["reserved", "released"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_slept", [False, True])
 def test_a_cancelled_parent_does_not_take_it_for_a_failure_of_its_child(cluster, log, has_slept):
     job = cluster.submit(tasks.ship_after_approval, log, has_slept)
@@ -196,6 +199,7 @@ def test_a_task_that_cannot_be_suspended_waits_in_its_process(cluster, log):
     assert (job.result(60), tasks.read(log)) == (bytes(300_000), ["begun", "slept"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limits", "error", "words"),
     [
@@ -213,6 +217,7 @@ def test_limits(limits: dict[str, Any], error: type[Exception], words: str) -> N
         tight.options(retries=0).submit(tasks.carry, 30_000).result(60)
 
 
+@pytest.mark.slow
 def test_bad_input(cluster: hs.Cluster, log: str) -> None:
     with pytest.raises(hs.StepError, match=r"'note' was called while step .* runs"):
         cluster.submit(tasks.nest, log).result(60)

@@ -45,6 +45,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("module", "where"), [("worker", "isolated"), ("worker", "here"), ("finder", "isolated")]
 )
@@ -53,6 +54,7 @@ def test_runners_set_an_application_up_first(app: Path, module: str, where: str)
     assert done.stdout.split() == ["2", "3", "4"], done.stderr
 
 
+@pytest.mark.slow
 def test_a_set_up_that_fails_costs_no_task_and_is_tried_again(app: Path) -> None:
     done = run_script(
         """

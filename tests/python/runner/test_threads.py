@@ -97,6 +97,7 @@ def test_at_its_timeout_it_raises_where_it_stands(cluster: hs.Cluster) -> None:
         assert place in str(caught.value.__cause__)
 
 
+@pytest.mark.slow
 def test_one_that_does_not_heed_its_timeout_is_given_up(cluster: hs.Cluster, gate: Any) -> None:
     try:
         # More than there are slots: each takes the place of one that was given up.
@@ -232,6 +233,7 @@ def test_a_generator_cannot_run_there() -> None:
         hs.task(run_in="thread")(numbers)
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("state", ["asleep", "busy", "waiting for the lock of a thread", "done"])
 def test_a_script_ends_whatever_its_threads_do(state: str, tmp_path: Path) -> None:
     script = tmp_path / "script.py"

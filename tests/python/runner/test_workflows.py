@@ -17,6 +17,7 @@ def test_simulated_programs_do_what_their_interpreter_says(tmp_path):
     assert {seed: found for seed in SEEDS if (found := simulate(seed, tmp_path))} == {}
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings(f"ignore:{EXPECTED_WARNING}")
 def test_so_do_programs_on_processes_under_kills(tmp_path):
     wrong, _ = run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5)
@@ -69,6 +70,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_that_is_put_back_is_found(fault, monkeypatch, tmp_path):
     owner, name, replace = FAULTS[fault]

@@ -30,6 +30,7 @@ async def test_a_handler_can_do_all_without_blocking(service):
     assert [x async for x in await service.stream_async(app.parcels, 1)] == [app.Parcel(0)]
 
 
+@pytest.mark.slow
 async def test_calls_of_any_size_keep_their_order_through_an_outage(tmp_path, ledger):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     node = functools.partial(node_at, tmp_path, address, "--data-dir", "data", "--slots", "2")
@@ -73,6 +74,7 @@ print(app.plain.submit("works").result(60))
     assert (done.stdout.split(), done.stderr) == (["raised"] * 2 + ["works"] * 3, "")
 
 
+@pytest.mark.slow
 def test_dropped_connections_close_after_their_work_and_the_current_one_stays(address, ledger):
     script = """
 import gc, os, sys, hustings as hs

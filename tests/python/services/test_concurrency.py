@@ -52,6 +52,7 @@ def test_timeouts_exits_and_cancellations_end_only_their_own_call(service, ledge
     assert [future.attempt for future in others] == [1] * 7
 
 
+@pytest.mark.slow
 def test_only_the_call_that_kills_its_runner_is_quarantined(service, ledger, gate):
     others = begin_calls(ledger, gate, 40)
     crash = app.misbehave.submit("crash")
@@ -61,6 +62,7 @@ def test_only_the_call_that_kills_its_runner_is_quarantined(service, ledger, gat
     assert isinstance(crash.exception(90), hs.TaskLostError)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "timeout"), [("block", None), ("ignore", 0.1)])
 def test_the_neighbours_of_a_call_that_does_not_end_run_again(
     service, node_folder, ledger, gate, how, timeout
@@ -78,6 +80,7 @@ def test_the_neighbours_of_a_call_that_does_not_end_run_again(
     assert len(hs.gather(*others, timeout=60)) == 2
 
 
+@pytest.mark.slow
 def test_a_blocking_wait_for_a_child_on_the_same_loop_raises():
     with hs.Cluster.local(1, slots=1, on_exit="cancel"):
         future = app.misbehave.submit("result")
@@ -89,6 +92,7 @@ def test_large_values_pass_between_other_calls(service):
     assert list(app.echo.map(values, timeout=90)) == values
 
 
+@pytest.mark.slow
 def test_parents_free_their_part_of_the_only_slot(service):
     assert app.tree.submit(3).result(90) == 8
 
@@ -107,6 +111,7 @@ def test_why_suggests_the_option(service, gate):
     hs.gather(*futures, timeout=60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [50, None])
 def test_workflows_replay_awaitables_under_the_next_leader(isolated, ledger, concurrency):
     chat = app.chat.options(concurrency=concurrency)

@@ -12,6 +12,7 @@ from service_node import words
 BOTH = pytest.mark.parametrize("concurrency", [None, 10])
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize(
     ("task", "how"),
@@ -27,6 +28,7 @@ def test_nothing_writes_beside_a_retry(service, ledger, task, how, concurrency):
     assert (rows[-1], rows.count("2")) == ("2", 1)
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_call_starts_after_the_end_of_the_one_that_it_replaced(cluster, ledger, concurrency):
     report = app.report.options(concurrency=concurrency)
@@ -36,6 +38,7 @@ def test_a_call_starts_after_the_end_of_the_one_that_it_replaced(cluster, ledger
     assert (words(ledger), words(ledger)[-1]) == (sorted(words(ledger)), "8")
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_pool_is_opened_once_runs_between_tasks_and_is_closed(ledger, concurrency):
     query, tick = app.query.options(concurrency=concurrency), Path(f"{ledger}.tick")
@@ -48,6 +51,7 @@ def test_a_pool_is_opened_once_runs_between_tasks_and_is_closed(ledger, concurre
     assert words(ledger) == ["opened", "closed"]
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_workflow_is_not_suspended_while_it_waits_for_a_pool(service, ledger, concurrency):
     locked = app.locked.options(concurrency=concurrency)
@@ -78,6 +82,7 @@ def test_tasks_of_a_pool_are_no_children_of_the_call_that_opened_it(service, led
     assert service.future(task_id).result(60) is None
 
 
+@pytest.mark.slow
 def test_a_pool_opens_although_that_takes_longer_than_the_timeout(service, ledger):
     assert app.connect_hastily.submit(ledger).exception(90) is None
 
@@ -87,6 +92,7 @@ def test_a_coroutine_in_a_global_outlives_a_failed_attempt(service, ledger):
     eventually(lambda: words(ledger) == ["audit", "audit"])
 
 
+@pytest.mark.slow
 def test_another_task_cancels_its_coroutines_with_one_warning():
     with (
         hs.Cluster.local(1, slots=1),
@@ -96,6 +102,7 @@ def test_another_task_cancels_its_coroutines_with_one_warning():
     assert len(seen) == 1
 
 
+@pytest.mark.slow
 def test_tasks_start_from_the_variables_of_imports_even_of_late_ones(tmp_path, monkeypatch):
     (tmp_path / "precise.py").write_text("import decimal\ndecimal.getcontext().prec = 50\n")
     monkeypatch.syspath_prepend(tmp_path)

@@ -186,6 +186,7 @@ def test_data_never_chooses_what_to_import():
     assert "this" not in sys.modules
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("task", [app.ship, app.ship_as_task])
 def test_they_travel_as_arguments_inputs_steps_signals_and_results(service, task):
     future = task.submit(app.pack.submit(Parcel(1), bytes(200_000)))
@@ -274,6 +275,7 @@ async def work(job: Job):
 """
 
 
+@pytest.mark.slow
 def test_a_begun_workflow_waits_for_code_that_can_build_its_arguments(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
 

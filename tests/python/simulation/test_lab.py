@@ -31,6 +31,7 @@ def test_the_classic_score_has_the_given_weights_and_jitter():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["lan", "raft", "classic"])
 def test_equal_nodes_win_about_equally_often(profile):
     sweep = hs.Simulation(5, config=hs.Config(profile=profile), **KILL).sweep(range(60), seconds=1)
@@ -38,6 +39,7 @@ def test_equal_nodes_win_about_equally_often(profile):
     assert sweep.fairness("failover") > 0.8
 
 
+@pytest.mark.slow
 def test_plain_raft_elects_by_the_papers_timer_and_records_its_votes():
     simulation = hs.Simulation(5, config=hs.Config.raft(), **KILL)
     took = [change.duration_s for change in simulation.sweep(range(30), seconds=1.5).failovers()]
@@ -71,6 +73,7 @@ def test_a_simulation_raises_if_the_score_is_no_number_from_0_to_1(result):
         hs.Simulation(3, score_fn=lambda _: result).run(seconds=3600)
 
 
+@pytest.mark.slow
 def test_a_simulation_raises_what_the_score_raises_or_that_it_hangs(monkeypatch):
     with pytest.raises(KeyError, match="cpu"):
         hs.Simulation(3, score_fn=lambda load: load["cpu"]).sweep(range(500), seconds=3600)
@@ -125,6 +128,7 @@ def test_a_sweep_refuses_bad_settings_before_it_runs(settings, words):
         hs.Simulation(3).sweep(range(10_000), seconds=3600, settings=settings)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("scene", "words"),
     [
@@ -141,12 +145,14 @@ def test_a_scene_shows_what_it_is_named_for(scene, words, seed):
     assert not replay.run.violations
 
 
+@pytest.mark.slow
 def test_a_scripted_fault_meets_every_phase_of_the_heartbeats():
     simulation = hs.Simulation(3, script=[(0.5, "freeze", "leader")], writes_per_s=0, heal=False)
     took = [change.duration_s for change in simulation.sweep(range(30), seconds=1).failovers()]
     assert max(took) - min(took) > 0.015, "of a heartbeat interval of 0.02 s"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stop", "start"), [("kill", "restart"), ("freeze", "resume")])
 def test_a_script_brings_back_the_leader_that_it_stopped(stop, start):
     script = [(0.5, stop, "leader"), (1, start, "leader"), (2, stop, "leader")]
@@ -154,6 +160,7 @@ def test_a_script_brings_back_the_leader_that_it_stopped(stop, start):
     assert [change.duration_s < 0.5 for change in run.failovers()] == [True, True]
 
 
+@pytest.mark.slow
 def test_all_configurations_of_a_sweep_meet_the_same_failures():
     config = hs.Config(faults=hs.RandomFailures(1, 0.2))
     settings = {"config": [config, hs.Config.raft()]}
@@ -176,6 +183,7 @@ def test_numbers_of_numpy_are_numbers():
     hs.Node("a", position=np.array([1, 2]), slots=np.int64(1), load=np.float32(0.5))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away_s", [0.6, 3])
 def test_a_follower_that_returns_deposes_a_plain_leader_only_for_one_timeout(away_s):
     script = [(0.5, "isolate", "best"), (0.5 + away_s, "heal")]

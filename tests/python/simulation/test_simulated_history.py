@@ -22,9 +22,8 @@ def test_one_kill_is_read_as_the_simulation_saw_it() -> None:
     assert read[1].phases.win_ms is not None
 
 
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 8))]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
 def test_many_failures_are_read_as_the_simulation_saw_them(seed: int) -> None:
     failures = hs.RandomFailures(6.0, 2.0, kinds=("kill", "freeze", "partition"), seed=seed)
     run = hs.Simulation(5, seed=seed, failures=failures, **QUIET).run(seconds=120)

@@ -21,6 +21,7 @@ def storm(seed: int) -> hs.Simulation:
     return hs.Simulation(3, workers=1, tasks_per_s=3, disk="imagined", failures=failures, seed=seed)
 
 
+@pytest.mark.slow
 def test_tasks_come_out_once_whatever_fails_and_both_sides_of_the_border_say_so():
     run = storm(5).run(seconds=60)
     assert not run.violations
@@ -83,6 +84,7 @@ def test_a_leader_that_comes_back_with_less_than_it_sent_votes_for_who_has_it() 
     assert any(15e6 < at_us < 35e6 for at_us in accepted)
 
 
+@pytest.mark.slow
 def test_a_history_with_a_hole_in_it_is_found_out():
     rows = list(storm(6).run(seconds=30).task_rows)
     task = next(row["task"] for row in rows if row["kind"] == "accepted")
@@ -142,6 +144,7 @@ def test_disks_fail_only_where_there_are_some():
         hs.Simulation(3, failures=failures).run(seconds=1)
 
 
+@pytest.mark.slow
 def test_a_leader_hands_over_each_time_that_its_disk_hangs():
     script = []
     for at in (1, 16):

@@ -42,6 +42,7 @@ def test_a_heartbeat_is_sent_and_answered_once():
     assert 2 * heartbeats * 0.95 < run.messages < 2 * heartbeats * 1.2
 
 
+@pytest.mark.slow
 def test_the_rows_are_those_of_a_live_cluster():
     run = hs.Simulation(3, script=[(5, "kill", "leader")]).run(seconds=10)
     (failover,) = run.events.failovers()
@@ -50,6 +51,7 @@ def test_the_rows_are_those_of_a_live_cluster():
     assert {"suspected", "polled", "campaigned", "voted"} <= {row["kind"] for row in run.events}
 
 
+@pytest.mark.slow
 def test_hours_of_schedules_are_judged_and_a_planted_bug_is_found():
     command = [sys.executable, "-m", "hustings", "sim", "--json", "--hours", "12", "--seed", "3"]
     told = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=100).stdout)
@@ -62,6 +64,7 @@ def test_hours_of_schedules_are_judged_and_a_planted_bug_is_found():
         run_hours(-1)
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_in_two_processes():
     command = [sys.executable, "-m", "hustings", "sim", "--json", "--seed", "7", "--seconds", "40"]
     command += ["--mtbf", "6", "--mttr", "1.5", "--kinds", ",".join((*KINDS, *SIMULATED_KINDS))]
@@ -77,6 +80,7 @@ def test_the_same_seed_gives_the_same_run_in_two_processes():
     assert other.trace != told["trace"]
 
 
+@pytest.mark.slow
 def test_a_sweep_gives_each_seed_what_a_run_of_its_own_gives():
     sweep = hs.Simulation(3, failures=EVERYTHING).sweep(range(4), seconds=30, threads=2)
     assert [outcome.seed for outcome in sweep] == [0, 1, 2, 3]
@@ -87,6 +91,7 @@ def test_a_sweep_gives_each_seed_what_a_run_of_its_own_gives():
     assert len(sweep.changes()) == sum(len(outcome.changes) for outcome in sweep)
 
 
+@pytest.mark.slow
 def test_a_planted_bug_is_reported_with_its_promise():
     # Where messages take their time, two candidates ask at once now and then.
     kills = [(second, "kill", "leader") for second in (3, 6, 9)]
@@ -133,6 +138,7 @@ def test_an_unknown_bug_is_refused_with_the_known_ones():
         hs.Simulation(3, bug="typo").run(seconds=1)
 
 
+@pytest.mark.slow
 def test_the_example_of_the_page_runs():
     page = (ROOT / "docs" / "simulation.md").read_text(encoding="utf-8")
     example = page.split("```python\n")[1].split("```")[0]
@@ -151,6 +157,7 @@ def test_what_can_only_be_imagined_does_not_befall_live_nodes():
         FailureInjector(None, hs.RandomFailures(1, 1, kinds=("kill", "one_way")), ["n1"])
 
 
+@pytest.mark.slow
 def test_an_election_after_the_loss_of_a_leader_is_never_needless() -> None:
     kills = [part for at in (5, 6, 7) for part in ("--at", f"{at}:kill:leader")]
     said = run_command("sim", "--seed", "1", *kills, "--seconds", "20").stdout
@@ -158,6 +165,7 @@ def test_an_election_after_the_loss_of_a_leader_is_never_needless() -> None:
     assert "needless" not in said
 
 
+@pytest.mark.slow
 def test_a_voter_does_not_take_its_own_freeze_for_a_long_round_trip():
     script = [(5, "freeze", "n2"), (20, "resume", "n2"), (22, "freeze", "leader")]
     run = hs.Simulation(3, idle=[0.9, 0.8, 0.7], script=script).run(seconds=27)

@@ -206,6 +206,7 @@ def unfound(rows: list[Row], task: str) -> tuple[list[Row], str]:
     return [*kept, row("started", task, 7), row("outcome", task, 99, word or "ok")], "unfounded"
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(good_history())
 def test_a_good_history_is_good(rows: list[Row]) -> None:
@@ -218,6 +219,7 @@ def test_a_good_history_is_good(rows: list[Row]) -> None:
     assert verdict.duplicate_starts == {t: n - 1 for t, n in sorted(starts.items()) if n > 1}
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("break_it", [lose, split, invent, contradict, unfound])
 @settings(max_examples=80, deadline=None)
 @given(data=st.data())
@@ -233,6 +235,7 @@ def test_a_good_history_with_one_thing_changed_is_not(break_it: Any, data: st.Da
     assert not verdict.ok
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(data=st.data())
 def test_the_native_checker_agrees(data: st.DataObject) -> None:

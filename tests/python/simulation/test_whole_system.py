@@ -27,6 +27,7 @@ def texts(axes):
     return " ".join(text.get_text() for text in axes.figure.findobj(matplotlib.text.Text))
 
 
+@pytest.mark.slow
 def test_one_run_elects_assigns_within_reach_steals_and_fails():
     config = hs.Config(assign_reach=1, steal=hs.StealPolicy(reach=1))
     options = {"positions": range(5), "idle": RANKED, "tasks_per_s": 25, "config": config}
@@ -56,6 +57,7 @@ def test_a_script_reconnects_one_node_and_leaves_the_other_cut_off():
     assert (followers, run.violations) == ({"n1", "n4", "n5"}, ())
 
 
+@pytest.mark.slow
 def test_followers_that_lag_hear_the_leader_and_cannot_succeed_it():
     script = [(0.8, "campaign", "n1"), (1, "lag", "n2"), (1, "lag", "n3"), (2, "kill", "leader")]
     options = {"config": hs.Config.raft(), "idle": RANKED, "writes_per_s": 0, "heal": False}
@@ -115,6 +117,7 @@ def test_positions_without_tasks_have_a_map():
     assert "n3" in texts(hs.viz.map(run))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disk", [True, False])
 def test_nine_voters_elect_and_replace_one_of_them(disk):
     script = [(1, "kill", "leader"), (2, "restart", "leader")]
@@ -122,6 +125,7 @@ def test_nine_voters_elect_and_replace_one_of_them(disk):
     assert (len(run.nodes), len(run.failovers()), run.violations) == (9, 1, ())
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("timers", [(0.075, 0.15, 0.155), (0.006, 0.012, 0.024), (0.5, 1, 2)])
 def test_plain_raft_takes_the_timers_of_the_paper_and_of_courses(timers):
     names = ("heartbeat_s", "suspicion_min_s", "suspicion_max_s")
@@ -158,6 +162,7 @@ def test_elections_that_never_ended_are_in_every_table_and_plot():
     assert "1 unfinished" in texts(hs.viz.failover_cdf(run.events))
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     "call",
     [

@@ -56,6 +56,7 @@ def test_five_nodes_elect_run_tasks_lose_their_leader_and_finish(tmp_path):
         assert c.wait_leader(WAIT_S).name != first.name
 
 
+@pytest.mark.slow
 def test_a_simulation_is_plotted(tmp_path):
     from matplotlib import pyplot
 
@@ -101,6 +102,7 @@ def test_a_path_of_another_system_is_explained(other_nodes):
                 future.result(WAIT_S)
 
 
+@pytest.mark.slow
 def test_a_task_submits_tasks_times_out_and_takes_a_large_value():
     data = os.urandom(3 << 20)
     with local(1, slots=1):
@@ -111,6 +113,7 @@ def test_a_task_submits_tasks_times_out_and_takes_a_large_value():
         assert (guest_tasks.process.submit().result(WAIT_S) != os.getpid()) is HAS_PROCESSES
 
 
+@pytest.mark.slow
 def test_a_cluster_goes_on_from_its_data_directory(tmp_path):
     gate, data = tmp_path / "open", os.urandom(3 << 20)
     options = {"data_dir": tmp_path / "data", "isolated": HAS_PROCESSES, "on_exit": "cancel"}
@@ -152,12 +155,14 @@ def test_the_module_asks_for_the_gil():
     assert getattr(sys, "_is_gil_enabled", lambda: True)()
 
 
+@pytest.mark.slow
 def test_the_command_simulates(tmp_path):
     done = command("sim", "--at", "5:kill:leader", "--replay", str(tmp_path / "election.html"))
     assert done.returncode == 0, done.stderr
     assert "<html" in (tmp_path / "election.html").read_text("utf-8")
 
 
+@pytest.mark.slow
 def test_the_command_prints_any_text_in_any_encoding(monkeypatch):
     monkeypatch.setenv("PYTHONIOENCODING", "cp1252:surrogateescape")
     with local(1) as c:

@@ -49,6 +49,7 @@ def mixed(tmp_path):
             yield c
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("lacks", ["files", "the version", "the module"])
 def test_tasks_get_the_files_of_their_script(mixed, lacks, tmp_path):
     write_project(tmp_path, "new")
@@ -63,6 +64,7 @@ def test_tasks_get_the_files_of_their_script(mixed, lacks, tmp_path):
     assert (done.stdout, done.stderr) == ("new\n", "")
 
 
+@pytest.mark.slow
 def test_only_the_loaded_version_of_a_module_counts(mixed, tmp_path):
     def run_on_windows(version):
         write_project(tmp_path, version)
@@ -78,11 +80,13 @@ def test_only_the_loaded_version_of_a_module_counts(mixed, tmp_path):
     assert "restart its script" in run_on_windows("the second")
 
 
+@pytest.mark.slow
 def test_generators_run_on_the_other_node(mixed):
     streams = [mixed.stream("guest.count_to", 3) for _ in range(20)]
     assert [list(stream) for stream in streams] == [[0, 1, 2]] * 20
 
 
+@pytest.mark.slow
 def test_a_node_without_threads_loses_no_task(mixed):
     def block():
         import time

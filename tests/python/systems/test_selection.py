@@ -38,6 +38,7 @@ def python(system, *words, **variables):
     return subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", ["macos", "windows"])
 def test_the_implementations_of_another_system_pass_the_common_tests(system):
     tests = Path(__file__).with_name("test_everywhere.py")

@@ -36,6 +36,7 @@ def repeat(data: bytes, times: int) -> bytes:
     return data * times
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("size", [64 * 1024 - 200, 64 * 1024 + 1, 3 * MIB, 40 * MIB])
 def test_arguments_of_any_size_arrive_as_they_are(cluster: hs.Cluster, size: int) -> None:
     data = os.urandom(1024) * (size // 1024)
@@ -47,6 +48,7 @@ def test_large_results_come_back(cluster: hs.Cluster) -> None:
     assert result == b"hustings" * 2 * MIB
 
 
+@pytest.mark.slow
 def test_large_results_can_be_awaited_and_gathered(cluster: hs.Cluster) -> None:
     async def gather() -> list[bytes]:
         futures = [cluster.submit(repeat, bytes([i]), 200_000) for i in range(8)]
@@ -55,6 +57,7 @@ def test_large_results_can_be_awaited_and_gathered(cluster: hs.Cluster) -> None:
     assert asyncio.run(gather()) == [bytes([i]) * 200_000 for i in range(8)]
 
 
+@pytest.mark.slow
 def test_what_is_too_large_is_refused_by_name_and_nothing_is_stored() -> None:
     config = hs.Config.ci(limits=hs.Limits(blob_bytes=MIB))
     with hs.Cluster.local(1, name="small", config=config) as small:
@@ -149,6 +152,7 @@ def shared_memories(pid: int) -> int:
     return sum(SHARED_MEMORY in file for file in files)
 
 
+@pytest.mark.slow
 def test_many_large_results_do_not_use_up_the_files_of_a_node() -> None:
     with hs.Cluster.local(1, name="files", isolated=True, config=hs.Config.ci()) as made:
         node = made.wait_leader()
@@ -160,6 +164,7 @@ def test_many_large_results_do_not_use_up_the_files_of_a_node() -> None:
         assert eventually(lambda: 0 < shared_memories(node.pid) <= 256 // 8)
 
 
+@pytest.mark.slow
 def test_large_tasks_go_on_while_one_voter_of_three_is_frozen(isolated: hs.Cluster) -> None:
     leader = isolated.wait_leader()
     same = os.urandom(200_000)

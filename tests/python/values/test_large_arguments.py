@@ -27,6 +27,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[hs.Cluster]:
         yield made
 
 
+@pytest.mark.slow
 def test_the_same_array_is_one_piece_of_memory_for_all_tasks(cluster: hs.Cluster) -> None:
     frame = tasks.make_frame()
     places = hs.gather([cluster.submit(tasks.mapped, frame) for _ in range(6)], timeout=60)
@@ -87,6 +88,7 @@ def test_a_task_submits_a_large_array_too(cluster: hs.Cluster) -> None:
     assert cluster.submit(above, np.ones(200_000)).result(60) == 200_001
 
 
+@pytest.mark.slow
 def test_too_large_says_the_limit() -> None:
     config = hs.Config(limits=hs.Limits(blob_bytes=1 << 21))
     with hs.Cluster.local(1, name="narrow", config=config) as cluster:
@@ -143,6 +145,7 @@ def storing_less_than(limit, cluster, folder):
         end.touch()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [70_000, 1_200_000])
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_repeated_argument_of_any_type_is_shared(single, tmp_path, kind, size):
@@ -155,6 +158,7 @@ def test_a_repeated_argument_of_any_type_is_shared(single, tmp_path, kind, size)
     assert hs.gather(futures, timeout=60) == [i + len(value) for i in range(CALLS)]
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("chunksize", [1, 2])
 @pytest.mark.parametrize("way", ["argument", "partial", "closure", "generator"])
 def test_map_shares_a_large_value(single, tmp_path, way, chunksize):

@@ -23,6 +23,7 @@ def test_an_unread_result_stays_for_days_and_a_read_one_for_minutes():
             assert [read.why().kind, unread.why().kind] == kinds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ttl", [None, 900])
 def test_used_results_whose_futures_are_gone_share_a_bound(ttl):
     config = hs.Config.ci(limits=hs.Limits(dropped_bytes=5 * MIB, outcome_ttl_s=ttl))
@@ -55,6 +56,7 @@ def load(i):
     return bytes([i]) * MIB
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stages", [0, 1])
 def test_pairs_that_exceed_the_store_are_compared_across_a_change_of_leader(gate, stages):
     config = hs.Config.ci(limits=hs.Limits(blobs_bytes=24 * MIB, blob_bytes=8 * MIB))

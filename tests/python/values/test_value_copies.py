@@ -56,7 +56,8 @@ class Backlog:
         assert hs.gather(self.futures, timeout=60) == expected
 
 
-@pytest.mark.parametrize("stop", [pytest.param("terminate", marks=pytest.mark.slow), "kill"])
+@pytest.mark.slow
+@pytest.mark.parametrize("stop", ["terminate", "kill"])
 def test_a_rolling_restart_in_memory_loses_nothing(tmp_path, gate, stop):
     with group_in(tmp_path, disk=False) as group, connect(group) as cluster:
         await_ready(group)
@@ -98,6 +99,7 @@ def test_a_damaged_file_is_logged_and_repaired_before_the_voter_is_ready(tmp_pat
         backlog.check()
 
 
+@pytest.mark.slow
 def test_a_value_that_all_voters_lost_fails_its_task_and_blocks_nobody(tmp_path):
     with group_in(tmp_path) as group, connect(group) as cluster:
         future = cluster.options(delay=3).submit(len, os.urandom(100_000))
@@ -113,6 +115,7 @@ def test_a_value_that_all_voters_lost_fails_its_task_and_blocks_nobody(tmp_path)
         assert cluster.submit(len, os.urandom(100_000)).result(60) == 100_000
 
 
+@pytest.mark.slow
 def test_arguments_are_freed_after_a_restart_as_without_one(tmp_path, gate):
     with group_in(tmp_path, voters=1) as group, connect(group) as cluster:
         futures = [cluster.options(delay=2).submit(len, os.urandom(100_000)) for _ in range(10)]
@@ -143,6 +146,7 @@ def test_a_worker_is_ready_and_a_voter_shows_its_copies(tmp_path):
         assert [member.missing_copies for member in cluster.members()] == [0, 0]
 
 
+@pytest.mark.slow
 def test_a_large_call_is_queued_while_frozen_voters_hold_its_upload():
     with (
         hs.Cluster.local(3, isolated=True, slots=1, config=hs.Config.ci()) as cluster,

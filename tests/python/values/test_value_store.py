@@ -26,6 +26,7 @@ def store(cluster):
     return cluster._client.status()["store"]
 
 
+@pytest.mark.slow
 def test_read_results_make_room_for_new_ones():
     with small_store(slots=2) as cluster:
         results = cluster.map(os.urandom, [MIB] * 100, buffersize=4, timeout=100)
@@ -57,6 +58,7 @@ def test_a_mass_cancellation_frees_the_store(tmp_path):
         assert eventually(lambda: not list(tmp_path.rglob("blob-*")))
 
 
+@pytest.mark.slow
 def test_inputs_that_can_never_fit_fail_their_task_and_name_the_setting():
     with small_store(slots=2) as cluster:
         gate = cluster.options(delay=1).submit(int, MIB)
@@ -67,6 +69,7 @@ def test_inputs_that_can_never_fit_fail_their_task_and_name_the_setting():
         assert [len(piece.result(60)) for piece in pieces] == [MIB] * 40
 
 
+@pytest.mark.slow
 def test_a_full_store_holds_no_slot_and_why_names_it():
     with small_store(slots=1, limits={"payload_bytes": 65_536}) as cluster:
         gate = cluster.options(delay=1).submit(int, 3 * MIB)
@@ -158,6 +161,7 @@ def test_there_may_be_more_shared_arrays_than_file_descriptors():
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_a_closed_cluster_frees_its_values():
     def regions():
         gc.collect()
@@ -171,6 +175,7 @@ def test_a_closed_cluster_frees_its_values():
     assert eventually(lambda: regions() <= before)
 
 
+@pytest.mark.slow
 def test_a_voter_with_little_memory_refuses_a_backlog_that_does_not_fit(tmp_path):
     inline = {"HUSTINGS_LIMITS__PAYLOAD_BYTES": "65536"}
     spec = Spec(tmp_path, voters=1, disk=False, options=["--allow-pickle"], environment=inline)
@@ -190,6 +195,7 @@ def total_of_children(count, size):
     return sum(hs.current_cluster().map(np.max, arrays))
 
 
+@pytest.mark.slow
 def test_a_task_that_maps_over_more_than_the_store_holds_waits_without_its_slot():
     with small_store(slots=1) as cluster:
         assert cluster.submit(total_of_children, 12, 3 * MIB).result(100) == sum(range(12))
@@ -204,6 +210,7 @@ def test_a_task_that_holds_the_room_for_its_own_children_fails_and_names_the_set
             future.result(60)
 
 
+@pytest.mark.slow
 def test_the_result_of_a_step_has_room_where_that_of_a_task_has():
     with small_store() as cluster:
         cluster.options(delay=3600).submit(len, bytes(15 * MIB)).accepted(60)
@@ -211,6 +218,7 @@ def test_the_result_of_a_step_has_room_where_that_of_a_task_has():
         assert stepping.result(60) == 3 * MIB
 
 
+@pytest.mark.slow
 def test_a_result_may_take_the_room_of_the_inputs_that_its_task_frees():
     with small_store() as cluster:
         cluster.options(delay=3600).submit(len, bytes(7 * MIB)).accepted(60)

@@ -203,6 +203,7 @@ def test_a_reaction_is_the_next_move() -> None:
     assert log.reaction_s(START_US + 5_000_000) is None
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("draw", [hs.viz.load, hs.viz.elections, hs.viz.scores])
 def test_names_of_nodes_are_shown_as_they_were_written(draw: Any) -> None:
     names = {"n1": "_gpu", "n2": "a $x_1$ b", "n4": r"cost $\frac$"}
@@ -290,6 +291,7 @@ def test_a_node_without_work_has_a_line_at_zero() -> None:
     assert list(ax.get_lines()[0].get_ydata()) == [0.0, 0.0]
 
 
+@pytest.mark.slow
 def test_the_picture_is_saved_without_a_display(tmp_path: Path) -> None:
     file = tmp_path / "picture.png"
     hs.viz.picture(make_rows(), "a title").savefig(file)

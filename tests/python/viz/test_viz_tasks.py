@@ -37,6 +37,7 @@ def title(ax: Any) -> str:
     return str(ax.get_title(loc="left"))
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("columns", [2, 4, 8])
 @pytest.mark.parametrize("draw", [hs.viz.tasks, hs.viz.load, hs.viz.map, hs.viz.steals])
 def test_every_picture_is_legible(draw: Any, columns: int) -> None:

@@ -9,11 +9,13 @@ from workflow_trials import endings, run_on_processes, simulate
 SEEDS = range(100)
 
 
+@pytest.mark.slow
 def test_each_ends_right_or_stops_without_a_further_effect(tmp_path):
     assert {seed: found for seed in SEEDS if (found := simulate(seed, tmp_path, strict=True))} == {}
     assert {endings[seed] for seed in SEEDS} == {"ended", "ended after a change", "stopped"}
 
 
+@pytest.mark.slow
 def test_so_do_those_on_processes_under_kills(tmp_path):
     assert run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5, strict=True)[0] == {}
 
@@ -24,6 +26,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_planted_fault_is_found(fault, monkeypatch, tmp_path):
     monkeypatch.setattr(*FAULTS[fault])

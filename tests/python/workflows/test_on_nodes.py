@@ -57,6 +57,7 @@ async def order(ledger, is_async):
         ctx.step(note, ledger, f"released-{held}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_step_finishes_after_a_cancellation_and_a_change_of_leader(cluster, ledger, is_async):
     future = order.submit(ledger, is_async)
@@ -68,6 +69,7 @@ def test_a_step_finishes_after_a_cancellation_and_a_change_of_leader(cluster, le
     assert words(ledger) == ["reserving", "go", "reserved", "released-reserved"]
 
 
+@pytest.mark.slow
 def test_it_is_killed_when_its_grace_is_over(ledger):
     with hs.Cluster.local(
         1, slots=1, config=hs.Config(limits=hs.Limits(cleanup_grace_s=0.3))
@@ -79,6 +81,7 @@ def test_it_is_killed_when_its_grace_is_over(ledger):
     assert words(ledger) == ["reserving", "released-nothing"]
 
 
+@pytest.mark.slow
 def test_the_end_of_a_cluster_waits_for_the_retry_of_a_step(ledger):
     with hs.Cluster.local(1, slots=1):
         flow = hs.workflow(
@@ -94,6 +97,7 @@ def die_once(ledger):
     return ctx.attempt if ctx.attempt > 1 else os._exit(1)
 
 
+@pytest.mark.slow
 def test_each_interrupted_step_runs_again_with_its_key_and_its_own_crash_budget(cluster, ledger):
     future = hs.workflow(
         lambda: [hs.get_context().step(die_once, ledger) for _ in range(4)]
@@ -109,6 +113,7 @@ def hang_once(ignored):
     return hs.get_context().attempt
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("own", "options", "ignored"),
     [
@@ -125,6 +130,7 @@ def test_a_step_that_hangs_is_retried(cluster, own, options, ignored):
     assert hs.workflow(body, **options).submit().result(60) == 2
 
 
+@pytest.mark.slow
 def test_no_thread_of_a_step_runs_beside_its_retry(cluster, ledger):
     def hang():
         note(ledger, os.getpid())
@@ -158,6 +164,7 @@ def fragile(ledger, kind, compensates=False):
         raise
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "failed"), [("step", "aa"), ("children", "aabb")])
 def test_resume_repeats_what_failed_last(cluster, ledger, kind, failed):
     future = fragile.submit(ledger, kind)
@@ -166,6 +173,7 @@ def test_resume_repeats_what_failed_last(cluster, ledger, kind, failed):
     assert sorted(words(ledger)) == [*failed, "caught", "first"]
 
 
+@pytest.mark.slow
 def test_resume_repeats_a_failed_compensation_and_is_refused_after_it(cluster, ledger):
     future = fragile.submit(ledger, "step", compensates=True)
     assert str(future.exception(60)) == "undo"
@@ -210,6 +218,7 @@ async def family(ledger, compensates):
     await asyncio.gather(*children)
 
 
+@pytest.mark.slow
 def test_a_resumed_parent_restarts_no_child(cluster, ledger):
     future = family.submit(ledger, False)
     assert isinstance(future.exception(60), ConnectionError)
@@ -230,6 +239,7 @@ def parent(depth):
     return parent.submit(depth - 1).result() if depth else hs.get_context().sleep("1d")
 
 
+@pytest.mark.slow
 def test_parents_of_sleeping_children_hold_no_process():
     config = hs.Config(limits=hs.Limits(waiting_parents=1))
     with hs.Cluster.local(1, slots=1, config=config, on_exit="cancel") as own:
@@ -285,6 +295,7 @@ def unrecorded():
 """
 
 
+@pytest.mark.slow
 def test_a_run_pauses_until_its_code_is_back_and_keeps_its_rules(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = f"127.0.0.1:{probe.getsockname()[1]}"

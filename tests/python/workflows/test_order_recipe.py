@@ -62,6 +62,7 @@ def run_order(recipe, faults, is_paid):
     return future.state, moves
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("is_paid", [True, False])
 @pytest.mark.parametrize("kinds", list(itertools.product(FAULTS, repeat=2)), ids="-".join)
 def test_any_two_faults(recipe, kinds, is_paid):

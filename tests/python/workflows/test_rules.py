@@ -264,6 +264,7 @@ def test_a_source_that_a_replay_has_not_advanced_is_reported(make, is_named):
         start(body).result()
 
 
+@pytest.mark.slow
 def test_sources_of_one_step_and_models_that_are_only_used_are_not_reported():
     from sklearn.feature_extraction.text import TfidfVectorizer
     from sklearn.neighbors import KNeighborsRegressor

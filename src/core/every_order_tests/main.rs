@@ -7,12 +7,16 @@
 //!
 //! Two states are equal if leader, log, workers and messages are. States cannot be copied, so the search returns to a
 //! state by repeating its steps from the start.
+//!
+//! This is a test program of its own because it needs optimisation, and the other tests of the core do not.
+
+#![allow(clippy::expect_used, reason = "a test that cannot go on has failed")]
 
 mod model;
 mod search;
 
-use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::testing::Delivery;
+use hustings_core::ids::{FencingToken, NodeId, TaskId};
+use hustings_core::testing::Delivery;
 use search::{Found, Search};
 
 /// How often each optional event may happen.

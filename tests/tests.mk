@@ -1,0 +1,77 @@
+# The tests that CI runs: part of the Makefile. Each test belongs either to `make test` or to `make test-slow`.
+
+.PHONY: test test-slow test-rust test-core compile-slow-tests
+
+ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
+
+# Parts of the names of the simulator's tests and the integration tests that need optimisation.
+SLOW_RUST_TESTS := instructions:: hours:: simulated_ simulation:: storage::bounds:: storage::power:: storage::rot:: \
+	storage::suite:: after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
+# The count of instructions fails without valgrind. Outside of CI it is left out then, with a message.
+NEEDS_VALGRIND := $(if $(CI)$(shell command -v valgrind),,tasks_cost_no_more_instructions)
+
+# The test programs link the libraries that the extension was built from. A second package beside the core keeps the
+# features of all dependencies as they are in the extension.
+UNIT_TESTS := --package hustings-core --package hustings-node --lib
+SIMULATOR_TESTS := --package hustings-sim
+INTEGRATION_TESTS := --package hustings --test integration
+SEARCH := --package hustings-core --package hustings --test every_order --profile optimised
+# $(call optimised_except,PACKAGE): a test program itself needs no optimisation, which saves four fifths of its compilation.
+optimised_except = --profile optimised $(patsubst %,--config profile.optimised.package.$(1).%,opt-level=0 debug-assertions=true)
+SLOW_SIMULATOR_TESTS := $(SIMULATOR_TESTS) $(call optimised_except,hustings-sim)
+SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) $(call optimised_except,hustings)
+COMPILE := $(CARGO) test --locked --no-run
+
+# Rust's tests have no time limit of their own, so a program that hangs is ended. The summary names its open tests.
+RUST_TESTS_S ?= 1200
+TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(RUST_TESTS_S)"'
+# $(call rust,PROGRAMS,FILTERS). Output is not captured, so that a panic stands beside the name of its test in any
+# excerpt of a log. macOS has no `timeout`.
+rust = $(CARGO) test --locked --no-fail-fast $(1) $(if $(shell command -v timeout || true),$(TIME_LIMIT)) -- \
+	--test-threads $(JOBS) --nocapture $(2)
+skip = $(patsubst %,--skip %,$(1))
+
+# $(call part,NAME,COMMAND) never fails, so that one run tells all that is wrong. $(SUMMARY) fails instead.
+REPORTS = target/reports/$@
+part = $(PYTHON) tests/report.py run $(REPORTS) '$(1)' $(2)
+SUMMARY = $(PYTHON) tests/report.py summary $(REPORTS)
+
+test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least one of each promise and feature
+	@rm -rf $(REPORTS)
+	@# An error of the compiler shows again below. One collection writes the bytecode that all test processes need.
+	@$(COMPILE) --profile dev --workspace --lib --test integration & \
+	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
+	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
+	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
+	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS)))
+	@$(call part,Rust simulator,$(call rust,--profile dev $(SIMULATOR_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
+	@$(call part,Rust integration,$(call rust,--profile dev $(INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
+	@$(SUMMARY)
+
+test-slow: $(OPTIMISED_BUILD)  ## all other tests, on an optimised build: faults, searches, long simulations, notebooks
+	@rm -rf $(REPORTS)
+	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m slow)
+	@$(call part,Python with large values,env $(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(ALL_LARGE_SAMPLE))
+	@$(call part,Notebooks,$(RUN_NOTEBOOKS))
+	@$(call part,Rust search,$(call rust,$(SEARCH)))
+	@$(call part,Rust simulator,$(call rust,$(SLOW_SIMULATOR_TESTS),$(SLOW_RUST_TESTS)))
+	@$(call part,Rust integration,$(call rust,$(SLOW_INTEGRATION_TESTS),$(SLOW_RUST_TESTS) $(call skip,$(NEEDS_VALGRIND))))
+	@$(if $(NEEDS_VALGRIND),echo "SKIPPED $(NEEDS_VALGRIND): valgrind is missing; install the package valgrind")
+	@$(SUMMARY)
+
+# Most of the compilation for `test-slow`. It leaves $(VENV) alone, so .ci/run does it beside `make test`.
+compile-slow-tests:
+	$(COMPILE) $(SLOW_INTEGRATION_TESTS)
+	$(COMPILE) $(SLOW_SIMULATOR_TESTS)
+	$(COMPILE) $(SEARCH)
+
+test-rust:  ## the Rust tests of both targets; ONLY=storage chooses by name
+	@rm -rf $(REPORTS)
+	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS),$(ONLY)))
+	@$(call part,Rust search,$(call rust,$(SEARCH),$(ONLY)))
+	@$(call part,Rust simulator,$(call rust,$(SLOW_SIMULATOR_TESTS),$(ONLY)))
+	@$(call part,Rust integration,$(call rust,$(SLOW_INTEGRATION_TESTS),$(ONLY)))
+	@$(SUMMARY)
+
+test-core:  ## the tests of the core, without the exhaustive search: the quick check after an edit there
+	$(CARGO) test --profile dev --locked --package hustings-core --lib -- $(ONLY)
