@@ -179,6 +179,13 @@ async fn a_copy_of_a_data_directory_is_refused_while_the_node_lives_and_an_old_o
     let again = bind(|| on(Arc::new(disks[0].clone()), "n1", &place)).await;
     again.enter(entry()).unwrap();
     again.wait_ready(PATIENCE).await.unwrap();
+    // A node is ready once the leader has connected to it, which can be before it has told anyone of its start.
+    for_condition("the second start to be in the log", async || {
+        let members = cluster.nodes[1].status().await.ok()?.members;
+        let mut members = members.into_iter().filter_map(|status| status.member);
+        members.find(|member| member.name == "n1" && member.incarnation == 2)
+    })
+    .await;
     again.abort();
     let stale = copy.copy();
     for start in 1..=3 {
