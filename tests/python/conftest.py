@@ -18,10 +18,14 @@ from harness import ROOT
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+LONGEST = ("test_real_networks", "test_restarts")
+"""These files run first, so that no process works on one alone at the end."""
+
+
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run files in the order of their names, whatever folder they are in, and apply ``matrix``."""
-    items.sort(key=lambda item: item.path.name)
+    items.sort(key=lambda item: (item.path.stem not in LONGEST, item.path.name))
     begun = set()
     for item in items:
         function = item.nodeid.partition("[")[0]

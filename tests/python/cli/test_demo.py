@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+import hustings as hs
 from harness import run_command
 from hustings._core import OPTIMISED
 from hustings.cli import demo
+from rows import make_rows
 
 
 def make_folder(root: Path, files: int) -> Path:
@@ -55,6 +57,16 @@ def test_files_are_found_and_bad_folders_refused(tmp_path: Path) -> None:
     for bad in (tmp_path / "none", folder / "notes.txt", empty):
         with pytest.raises(demo.DemoInputError):
             demo.find_files(str(bad))
+
+
+def test_it_says_why_the_best_survivor_does_not_lead() -> None:
+    rows, said = make_rows(), []  # n1 follows n3
+    for node in ("n1", "n5"):
+        rows.add(4.515, node, "poll_lost", "n3", term=1, detail="has a newer log")
+    for score in (0.7, 0.85):
+        scores = {"n3": 0.9, "n1": 0.8, "n5": score}
+        demo._explain_successor(scores, hs.EventLog(rows), said.append)
+    assert said == ["the best survivor, n5, lost its poll; the answers: has a newer log"]
 
 
 @pytest.mark.timeout(400)
