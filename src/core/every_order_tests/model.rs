@@ -47,7 +47,7 @@ impl Model {
     /// All tasks are on the first node, and one of them runs. The other nodes have just joined and are idle.
     pub(super) fn new(size: Size) -> Self {
         let mut config = Config { placement: Placement::Random, ..Config::default() };
-        config.steal.profit = 0.0;
+        config.set("steal.profit", 0.0).expect("the setting exists");
         config.steal.reach = f64::INFINITY;
         config.steal.cooldown = Duration::ZERO;
         config.limits.crash_budget = 100;
