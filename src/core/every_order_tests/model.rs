@@ -46,7 +46,8 @@ pub(super) struct Model {
 impl Model {
     /// All tasks are on the first node, and one of them runs. The other nodes have just joined and are idle.
     pub(super) fn new(size: Size) -> Self {
-        let mut config = Config { placement: Placement::Random, ..Config::default() };
+        let mut config = Config::default();
+        config.placement = Placement::Random;
         config.set("steal.profit", 0.0).expect("the setting exists");
         config.steal.reach = f64::INFINITY;
         config.steal.cooldown = Duration::ZERO;
