@@ -67,7 +67,10 @@ impl Consensus {
         if let Some(found) = found.filter(|_| is_current()) {
             self.inconsistency.set(found);
         }
-        self.inconsistency.get().is_none()
+        // After a rollback, a term can have had another leader. openraft would answer with that vote, and the sender
+        // would stop leading without giving way to an election.
+        let is_rival = log.vote().is_some_and(|own| own.partial_cmp(vote).is_none());
+        !is_rival && self.inconsistency.get().is_none()
     }
 
     pub(crate) fn outline(&self) -> LogOutline {

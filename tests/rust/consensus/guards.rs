@@ -1,4 +1,5 @@
-//! Provokes the three safety bugs of openraft before 0.10.2, which leaders of earlier releases still have.
+//! Provokes the three safety bugs of openraft before 0.10.2, which leaders of earlier releases still have, and the
+//! second leader that a term can get after a rollback.
 
 use super::{Group, OPEN, PATIENCE, task};
 use futures::{StreamExt, stream};
@@ -62,6 +63,22 @@ fn a_repeated_heartbeat_is_refused_once_the_follower_has_a_later_term() {
     assert_eq!([repeat(), repeat()], [(Some(last), None); 2]);
     assert!(is_confirmed(&group, follower, heartbeat(vote.term + 1)));
     assert_eq!(repeat(), (None, Some(vote.term + 1)));
+}
+
+#[test]
+fn a_second_leader_of_the_followers_term_gets_no_answer() {
+    let (group, follower, vote, last) = lone_follower();
+    let heartbeat = |node| pb::AppendEntries {
+        vote: Some(pb::Vote { node, ..vote }),
+        previous: Some(last),
+        ..Default::default()
+    };
+    let node = &group.nodes[&follower];
+    let requests = stream::iter([Ok(heartbeat(!vote.node))]).boxed();
+    let mut answers = node.consensus.on_append(Lane::Heartbeat, requests);
+    let answer = node.runtime.as_ref().unwrap().block_on(answers.next());
+    assert!(answer.is_none(), "{answer:?}");
+    assert!(is_confirmed(&group, follower, heartbeat(vote.node)));
 }
 
 #[test]
