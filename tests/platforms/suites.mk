@@ -5,8 +5,8 @@ CROSS := $(abspath target/cross)
 CROSS_RUST := 1.96.0
 IN_CROSS = $(IN_VENV) env PATH="$(CROSS)/rust/bin:$(abspath $(BIN)):$$PATH" CARGO_TARGET_DIR=$(CROSS)/build
 
-# $(call cross_wheel,TARGET,FOLDER): the wheel for Python 3.11 and later. No library is prebuilt for these targets.
-cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile optimised --locked \
+# $(call cross_wheel,TARGET,FOLDER,PROFILE): the wheel for Python 3.11 and later. No library is prebuilt for the target.
+cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile $(3) --locked \
 	--features abi3 --target $(1) --auditwheel skip --compatibility linux --out $(2)
 # $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
 guest_packages = $(PIP_INSTALL) --upgrade --only-binary :all: \
@@ -55,7 +55,7 @@ arm64: $(VENV)/.built $(CROSS)/rust/.done $(ARM)/.python  ## a wheel for Linux o
 	$(call debian,qemu-aarch64,qemu-user)
 	$(call debian,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
 	export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc; \
-	$(call cross_wheel,aarch64-unknown-linux-gnu,$(ARM)/wheel)
+	$(call cross_wheel,aarch64-unknown-linux-gnu,$(ARM)/wheel,optimised)
 	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),--no-deps $(ARM)/wheel/*.whl)
 	$(WITH_LINUX_NODES) tests/platforms/with_qemu $(ARM)/root $(ARM)/root/usr/bin/python3.11 $(GUEST_TESTS)
 
@@ -77,7 +77,7 @@ $(WINDOWS)/.python: tests/platforms/process_prng.c | $(BIN)/python $(CROSS)/rust
 	touch $@
 
 windows: $(VENV)/.built $(CROSS)/rust/.done $(WINDOWS)/.python  ## a wheel for Windows, tested under Wine
-	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel)
+	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel,dev)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
 	@# Python under Wine needs pipes as its standard streams.
 	true | $(WITH_LINUX_NODES) $(IN_WINE) wine $(WINDOWS)/python/python.exe $(GUEST_TESTS) 2>&1 | cat

@@ -8,6 +8,7 @@ import pytest
 
 import hustings as hs
 from harness import run_command
+from hustings._platform import IS_LINUX
 
 
 def test_close_reports_dropped_tasks(capsys):
@@ -44,6 +45,7 @@ def test_a_module_that_waits_for_its_own_node_is_reported(tmp_path):
     assert done.returncode == 2
 
 
+@pytest.mark.skipif(not IS_LINUX, reason="platform: the devices of CUDA and ROCm are Linux's")
 def test_a_task_that_opens_a_gpu_without_a_request_is_reported():
     def open_device():
         import os

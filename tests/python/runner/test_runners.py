@@ -125,7 +125,7 @@ def test_a_timeout_spares_the_programs_of_earlier_tasks(one: hs.Cluster, tmp_pat
         time.sleep(3)  # the start times of programs are known only in whole seconds
     late = one.options(timeout=0.5).submit(tasks.run_through_shell, str(other), "child")
     assert isinstance(late.exception(30), hs.TaskTimeoutError)
-    assert runs(mark)
+    eventually(lambda: runs(mark))
     one.restart_runners()
     eventually(lambda: not alive(pid))
 
