@@ -82,7 +82,8 @@ sdist: $(VENV)/.maturin  ## the source distribution is installed and tested outs
 	cp target/sdist/*.tar.gz tests/python/systems/test_everywhere.py tests/support/guest_tasks.py "$$outside"; \
 	$(SDIST_PYTHON) -m venv "$$outside/env"; cd "$$outside"; \
 	env/bin/pip install --quiet ./*.tar.gz matplotlib pytest; \
-	env/bin/python -m pytest test_everywhere.py
+	env/bin/python -c 'from hustings._core import OPTIMISED; assert OPTIMISED'; \
+	env/bin/python -m pytest -o markers=slow test_everywhere.py
 
 soak: $(OPTIMISED_BUILD)  ## 25 minutes: kills, restarts, new voters, values up to 20 MB; SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out target/bench $(SOAK)
