@@ -4,9 +4,12 @@
 
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
-# Parts of the names of the simulator's tests and the integration tests that need optimisation.
-SLOW_RUST_TESTS := instructions:: hours:: simulated_ simulation:: storage::bounds:: storage::power:: storage::rot:: \
-	storage::suite:: after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
+# Parts of the names of slow Rust tests. The last two lists are for the simulator's tests and the integration tests.
+SLOW_UNIT_TESTS := an_outcome_outlives_thousands
+SLOW_IN_VIRTUAL_TIME := instructions:: hours:: simulated_ simulation:: storage::power:: storage::rot:: \
+	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
+SLOW_IN_REAL_TIME := storage::bounds:: storage::suite::
+SLOW_RUST_TESTS := $(SLOW_IN_VIRTUAL_TIME) $(SLOW_IN_REAL_TIME)
 # The count of instructions fails without valgrind. Outside of CI it is left out then, with a message.
 NEEDS_VALGRIND := $(if $(CI)$(shell command -v valgrind),,tasks_cost_no_more_instructions)
 
@@ -43,19 +46,31 @@ test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least on
 	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
 	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
 	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
-	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS)))
+	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS),$(call skip,$(SLOW_UNIT_TESTS))))
 	@$(call part,Rust simulator,$(call rust,--profile dev $(SIMULATOR_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
 	@$(call part,Rust integration,$(call rust,--profile dev $(INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
 	@$(SUMMARY)
 
+SLOW_PYTHON_PARTS = \
+	$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m slow); \
+	$(call part,Python with large values,env $(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(ALL_LARGE_SAMPLE)); \
+	$(call part,Notebooks,$(RUN_NOTEBOOKS))
+# These depend on no real clock, so they can use the cores while the Python tests wait for nodes.
+idle_part = nice -n 19 $(call part,$(1),$(call rust,$(2),$(3) $(call skip,$(NEEDS_VALGRIND))))
+SLOW_RUST_PARTS = \
+	$(call idle_part,Rust core and node,--profile dev $(UNIT_TESTS),$(SLOW_UNIT_TESTS)); \
+	$(call idle_part,Rust search,$(SEARCH)); \
+	$(call idle_part,Rust simulator,$(SLOW_SIMULATOR_TESTS),$(SLOW_RUST_TESTS)); \
+	$(call idle_part,Rust integration,$(SLOW_INTEGRATION_TESTS),$(SLOW_IN_VIRTUAL_TIME))
+
+# A program of low priority may last as long as all Python tests.
+test-slow: RUST_TESTS_S = 3000
 test-slow: $(OPTIMISED_BUILD)  ## all other tests, on an optimised build: faults, searches, long simulations, notebooks
-	@rm -rf $(REPORTS)
-	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m slow)
-	@$(call part,Python with large values,env $(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(ALL_LARGE_SAMPLE))
-	@$(call part,Notebooks,$(RUN_NOTEBOOKS))
-	@$(call part,Rust search,$(call rust,$(SEARCH)))
-	@$(call part,Rust simulator,$(call rust,$(SLOW_SIMULATOR_TESTS),$(SLOW_RUST_TESTS)))
-	@$(call part,Rust integration,$(call rust,$(SLOW_INTEGRATION_TESTS),$(SLOW_RUST_TESTS) $(call skip,$(NEEDS_VALGRIND))))
+	@rm -rf $(REPORTS) && mkdir -p $(REPORTS)
+	@# Both sides of a pipe run at once. Unlike a background job, both end at Ctrl-C.
+	@{ $(SLOW_RUST_PARTS); } >$(REPORTS)/output 2>&1 | { $(SLOW_PYTHON_PARTS); }
+	@cat $(REPORTS)/output
+	@$(call part,Rust storage,$(call rust,$(SLOW_INTEGRATION_TESTS),$(SLOW_IN_REAL_TIME)))
 	@$(if $(NEEDS_VALGRIND),echo "SKIPPED $(NEEDS_VALGRIND): valgrind is missing; install the package valgrind")
 	@$(SUMMARY)
 
@@ -73,5 +88,5 @@ test-rust:  ## the Rust tests of both targets; ONLY=storage chooses by name
 	@$(call part,Rust integration,$(call rust,$(SLOW_INTEGRATION_TESTS),$(ONLY)))
 	@$(SUMMARY)
 
-test-core:  ## the tests of the core, without the exhaustive search: the quick check after an edit there
-	$(CARGO) test --profile dev --locked --package hustings-core --lib -- $(ONLY)
+test-core:  ## the short tests of the core: the quick check after an edit there
+	$(CARGO) test --profile dev --locked --package hustings-core --lib -- $(ONLY) $(call skip,$(SLOW_UNIT_TESTS))

@@ -110,7 +110,7 @@ impl Log {
         assert_eq!(read, batch);
         let changes = self.state.apply(self.state.applied() + 1, &read);
         // Encoding the state after each entry of a long log would take too long.
-        if self.state.retention().done().len() <= 200 || self.state.applied().is_power_of_two() {
+        if self.state.retention().done().len() <= 1_000 {
             let (mut snapshot, state) = (Vec::new(), &self.state);
             state.encode(&mut snapshot).unwrap();
             assert_eq!(&ClusterState::decode(&mut snapshot.as_slice()).unwrap(), state);

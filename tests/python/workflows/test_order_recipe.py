@@ -1,5 +1,6 @@
 """The order of ``examples/recipes`` keeps its stock right, whatever happens at whichever points."""
 
+import functools
 import importlib
 import itertools
 import sqlite3
@@ -21,6 +22,8 @@ class Killed(BaseException):
 @pytest.fixture
 def recipe(monkeypatch):
     monkeypatch.syspath_prepend(ROOT / "examples" / "recipes")
+    # Each inline cluster would search the modules for the same tasks, which is most of its cost.
+    monkeypatch.setattr(hs.testing, "import_tasks", functools.cache(hs.testing.import_tasks))
     yield importlib.import_module("order")
     del sys.modules["order"]
 
