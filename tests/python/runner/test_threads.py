@@ -137,7 +137,8 @@ def test_a_timeout_before_the_first_line_leaves_the_thread_alive(cluster: hs.Clu
         over.set()
         sys.setswitchinterval(interval)
         busy.join()
-    assert all(error is None or isinstance(error, hs.TaskTimeoutError) for error in errors)
+    others = [x for x in errors if x is not None and not isinstance(x, hs.TaskTimeoutError)]
+    assert not others, list(map(repr, others))
 
 
 def test_a_cancelled_one_may_look(cluster: hs.Cluster, tmp_path: Path) -> None:
