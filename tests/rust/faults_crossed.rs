@@ -76,10 +76,9 @@ async fn call_all(peers: &GrpcRaftTransport, target: &Target) -> usize {
 async fn no_call_crosses_from_one_cluster_into_another() {
     let (x, y) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let (mine, theirs) = (x.leader().await, y.leader().await);
-    // The log then has the configuration, the first entry of the term, the member and its functions.
     let settled = for_condition("all that a new cluster writes by itself", async || {
         let status = status(&theirs).await;
-        (status.last_log_index >= 4).then_some(status)
+        (status.last_log_index >= 5).then_some(status)
     });
     let before = standing(&settled.await);
     let cluster = |s: &StatusResponse| ClusterId::from_bytes(&s.cluster_id).unwrap();
