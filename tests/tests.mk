@@ -4,7 +4,7 @@
 
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
-# Parts of the names of slow Rust tests. The last two lists are for the simulator's tests and the integration tests.
+# Parts of the names of slow Rust tests. Those of the simulator and in tests/rust belong in a list SLOW_IN_*.
 SLOW_UNIT_TESTS := an_outcome_outlives_thousands
 SLOW_IN_VIRTUAL_TIME := instructions:: hours:: simulated_ simulation:: storage::power:: storage::rot:: \
 	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
