@@ -200,7 +200,7 @@ impl SpanQueue {
 /// Opens the connection to the collector at `otlp`, or to the one that the environment names. `None`: no spans are
 /// wanted.
 #[cfg(feature = "otel")]
-pub fn open(otlp: Option<&str>, node: &str) -> Result<Option<Arc<SpanQueue>>> {
+pub(crate) fn open(otlp: Option<&str>, node: &str) -> Result<Option<Arc<SpanQueue>>> {
     otlp::open(otlp, node)
 }
 
