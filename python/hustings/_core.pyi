@@ -719,10 +719,10 @@ class Client:
     ) -> None:
         """``what``: ``"remove"``, ``"pause"`` or ``"resume"``; with a ``task_id`` it runs now,
         under that id. Blocks until that is committed."""
-    def schedules(self, timeout: float = 5.0) -> list[dict[str, Any]]:
+    def schedules(self, timeout: float = 5.0, name: str | None = None) -> list[dict[str, Any]]:
         """All schedules, by name, as ``{name, function, every_ms, cron, timezone, catch_up,
         overlap, declared, undeclared, paused, next_ms, last_ms, last_run, runs, skipped,
-        is_ahead, call_digest}``."""
+        is_ahead, call_digest}``. With ``name`` the others may be left out."""
     def journal(
         self,
         task_id: bytes,
@@ -767,6 +767,7 @@ class Client:
         limit: int = 1000,
         timeout: float = 5.0,
         only: tuple[str, str, str] | None = None,
+        newest_first: bool = False,
     ) -> list[dict[str, Any]]:
         """Tasks as ``{task_id, function, state, node, attempt, token, key, node_name, submitted_at,
         finished_at, error}``; ``state``: ``"pending"``, ``"assigned"``, ``"succeeded"``,

@@ -26,6 +26,7 @@ pub mod task;
 pub mod testing;
 pub mod trace;
 pub mod values;
+mod work;
 pub mod worker;
 
 /// Microseconds since this process started, monotonic. Never compared between nodes.

@@ -37,6 +37,8 @@ pub enum Event {
     LeadershipGained {
         term: Term,
     },
+    /// No quorum has answered this leader within its lease. The term goes on, and may be gained again.
+    LeaseLapsed,
     LeadershipLost,
     /// Entries were committed and applied. The changes are in log order.
     Applied {
@@ -353,7 +355,7 @@ pub enum Change {
         task: TaskId,
         node: NodeId,
     },
-    /// A task has got its first large input, and waits for others.
+    /// A task has got a large input, and waits for others.
     HoldsInput {
         task: TaskId,
     },

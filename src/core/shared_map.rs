@@ -5,10 +5,14 @@
 //! ```
 //!
 //! A snapshot is encoded from a clone of the state while the log is applied further. Copying all tasks at once would
-//! stop the node for tenths of a second.
+//! stop the node for tenths of a second. So would dropping a `BTreeMap` of that size, which also takes twice the
+//! memory when keys arrive in order.
 
 use crate::sorted::search;
+use crate::work;
+use std::borrow::Borrow;
 use std::collections::VecDeque;
+use std::fmt;
 use std::ops::{Index, RangeFrom};
 use std::sync::Arc;
 
@@ -25,7 +29,7 @@ struct Block<K, V> {
 }
 
 /// Has the methods of `BTreeMap` that are needed. Blocks move their values, so large ones belong into an `Arc`.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct SharedMap<K, V> {
     /// Each block with a lower bound of its keys. This bound is greater than all keys in the blocks before.
     blocks: Vec<(K, Arc<Block<K, V>>)>,
@@ -38,9 +42,13 @@ impl<K, V> Default for SharedMap<K, V> {
     }
 }
 
-impl<K: Copy + Ord, V> Block<K, V> {
-    fn find(&self, key: &K) -> Result<usize, usize> {
-        search(&self.keys, key, |key| key)
+impl<K: Clone + Ord, V> Block<K, V> {
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<usize, usize>
+    where
+        K: Borrow<Q>,
+    {
+        work::count(1);
+        search(&self.keys, key, K::borrow)
     }
 
     fn insert(&mut self, at: usize, key: K, value: V) {
@@ -57,13 +65,13 @@ impl<K: Copy + Ord, V> Block<K, V> {
         Block { keys: self.keys.split_off(at), values: self.values.split_off(at) }
     }
 
-    fn range(&self, from: K) -> impl Iterator<Item = (&K, &V)> {
-        let at = self.keys.partition_point(|key| *key < from);
+    fn range<'a>(&'a self, from: &K) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
+        let at = self.keys.partition_point(|key| key < from);
         self.keys.range(at..).zip(self.values.range(at..))
     }
 }
 
-impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
+impl<K: Clone + Ord, V: Clone> SharedMap<K, V> {
     pub fn len(&self) -> usize {
         self.len
     }
@@ -73,19 +81,28 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
     }
 
     /// The position of the block to which `key` belongs; `None`: it is less than all keys.
-    fn block_of(&self, key: &K) -> Option<usize> {
+    fn block_of<Q: Ord + ?Sized>(&self, key: &Q) -> Option<usize>
+    where
+        K: Borrow<Q>,
+    {
         match self.blocks.last()? {
-            (least, _) if least <= key => Some(self.blocks.len() - 1),
-            _ => self.blocks.partition_point(|(least, _)| least <= key).checked_sub(1),
+            (least, _) if least.borrow() <= key => Some(self.blocks.len() - 1),
+            _ => self.blocks.partition_point(|(least, _)| least.borrow() <= key).checked_sub(1),
         }
     }
 
-    pub fn get(&self, key: &K) -> Option<&V> {
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
         let (_, block) = &self.blocks[self.block_of(key)?];
         block.values.get(block.find(key).ok()?)
     }
 
-    pub fn contains_key(&self, key: &K) -> bool {
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
         self.get(key).is_some()
     }
 
@@ -98,22 +115,24 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         self.blocks.last()?.1.values.back()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.blocks.iter().flat_map(|(_, block)| block.keys.iter().zip(&block.values))
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        let all = self.blocks.iter().flat_map(|(_, block)| block.keys.iter().zip(&block.values));
+        all.inspect(|_| work::count(1))
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &K> {
-        self.blocks.iter().flat_map(|(_, block)| &block.keys)
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
     }
 
-    pub fn values(&self) -> impl Iterator<Item = &V> {
-        self.blocks.iter().flat_map(|(_, block)| &block.values)
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
     }
 
     pub fn range(&self, keys: RangeFrom<K>) -> impl Iterator<Item = (&K, &V)> {
         let from = keys.start;
         let first = self.block_of(&from).unwrap_or(0);
-        self.blocks[first..].iter().flat_map(move |(_, block)| block.range(from))
+        let all = self.blocks[first..].iter().flat_map(move |(_, block)| block.range(&from));
+        all.inspect(|_| work::count(1))
     }
 
     /// Replaces the value of a key that is already there.
@@ -123,7 +142,9 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         let Some((least, block)) = self.blocks.get_mut(place) else {
             return self.push_block(key, value);
         };
-        *least = key.min(*least);
+        if key < *least {
+            *least = key.clone();
+        }
         let at = match block.find(&key) {
             Ok(at) => return Arc::make_mut(block).values[at] = value,
             // Most keys arrive in order. Starting a new block at the end leaves the old ones full.
@@ -137,17 +158,20 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
             let upper = block.split_off(BLOCK / 2);
             block.keys.shrink_to_fit();
             block.values.shrink_to_fit();
-            self.blocks.insert(place + 1, (upper.keys[0], Arc::new(upper)));
+            self.blocks.insert(place + 1, (upper.keys[0].clone(), Arc::new(upper)));
         }
     }
 
     fn push_block(&mut self, key: K, value: V) {
-        let block = Block { keys: VecDeque::from([key]), values: VecDeque::from([value]) };
+        let block = Block { keys: VecDeque::from([key.clone()]), values: VecDeque::from([value]) };
         self.blocks.push((key, Arc::new(block)));
         self.len += 1;
     }
 
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
         let place = self.block_of(key)?;
         let (_, block) = &mut self.blocks[place];
         let at = block.find(key).ok()?;
@@ -162,9 +186,12 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
     }
 }
 
-impl<K: Copy + Ord, V: Clone> SharedMap<K, Arc<V>> {
+impl<K: Clone + Ord, V: Clone> SharedMap<K, Arc<V>> {
     /// The value for a change. It is copied first if a clone of the map has it too.
-    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
         let place = self.block_of(key)?;
         let (_, block) = &mut self.blocks[place];
         let at = block.find(key).ok()?;
@@ -172,7 +199,7 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, Arc<V>> {
     }
 }
 
-impl<K: Copy + Ord, V: Clone> Index<&K> for SharedMap<K, V> {
+impl<K: Clone + Ord, V: Clone> Index<&K> for SharedMap<K, V> {
     type Output = V;
 
     /// Panics without the key, as `BTreeMap` does.
@@ -184,8 +211,14 @@ impl<K: Copy + Ord, V: Clone> Index<&K> for SharedMap<K, V> {
     }
 }
 
+impl<K: Clone + Ord + fmt::Debug, V: Clone + fmt::Debug> fmt::Debug for SharedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
 /// Two maps are equal if their entries are, even if the blocks differ.
-impl<K: Copy + Ord, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
+impl<K: Clone + Ord, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 /// Like `binary_search_by_key`, but looks at both ends first: tasks come at one end and go at the other.
 #[inline]
-pub(super) fn search<T, K: Ord>(
+pub(super) fn search<T, K: Ord + ?Sized>(
     sorted: &VecDeque<T>,
     key: &K,
     key_of: impl Fn(&T) -> &K,

@@ -23,6 +23,7 @@ pub(crate) mod histogram;
 mod listeners;
 pub mod load;
 pub mod log;
+mod loop_watch;
 pub mod membership;
 pub(crate) mod metrics;
 pub mod net;

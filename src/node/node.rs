@@ -3,7 +3,7 @@
 mod restart;
 
 use crate::dashboard;
-use crate::driver::views::TaskQuery;
+use crate::driver::listing::{self, Order, TaskQuery};
 use crate::driver::{Input, Request};
 use crate::log::history;
 use crate::membership::Entry;
@@ -437,19 +437,16 @@ impl Node {
         limit: usize,
     ) -> Result<proto::ListTasksResponse> {
         let filter = state.unwrap_or(proto::TaskState::Unspecified);
-        let query = || TaskQuery {
-            filter,
-            wanted: Vec::new(),
-            after: None,
-            limit,
-            only: Default::default(),
-        };
-        self.ask(|answer| Request::Tasks(query(), answer)).await
+        let query =
+            &TaskQuery { filter, only: Default::default(), order: Order::ById(None), limit };
+        self.call(|parts| async move { listing::tasks(&parts.state, &parts.driver, query).await })
+            .await
     }
 
     /// The `limit` tasks that were accepted last, with their histories, as this node knows them.
     pub async fn latest_tasks(&self, limit: usize) -> Result<proto::ListTasksResponse> {
-        self.ask(|answer| Request::LatestTasks(limit, answer)).await
+        self.call(|parts| async move { listing::latest(&parts.state, &parts.driver, limit).await })
+            .await
     }
 
     /// The requests for nodes and what the waiting tasks need; `None` unless this node leads.

@@ -82,6 +82,7 @@ type Interpreters = (Vec<String>, Vec<(String, String)>, Option<Arc<dyn Threads>
 pub(crate) struct Parts {
     pub config: Arc<Config>,
     pub view: Arc<ClusterView>,
+    pub state: Replica,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -287,6 +288,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         stores,
         medium,
         options: pinned,
+        state: state.clone(),
         config,
         view,
         driver,
@@ -432,6 +434,9 @@ fn spawn_upkeep(
 ) {
     let Parts { config, driver, leader, pool, .. } = parts;
     spawn(leader.clone().follow(driver.clone()));
+    if let Some(consensus) = parts.view.consensus.clone() {
+        spawn(crate::loop_watch::run(consensus, driver.clone(), clock.clone()));
+    }
     if let Some(storage) = parts.view.storage.clone() {
         let history = parts.history.clone();
         let watch = DiskWatch {

@@ -386,12 +386,19 @@ impl Client {
     }
 
     /// All schedules, sorted by name.
-    #[pyo3(signature = (timeout=5.0))]
-    fn schedules<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Vec<Bound<'py, PyDict>>> {
+    #[pyo3(signature = (timeout=5.0, name=None))]
+    fn schedules<'py>(
+        &self,
+        py: Python<'py>,
+        timeout: f64,
+        name: Option<String>,
+    ) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let timeout = parse_seconds(py, "timeout", timeout)?;
         let listed = match &self.home.inline {
             Some(inline) => inline.schedules(),
-            None => self.ask(py, |home| async move { home.client.schedules(timeout).await })?,
+            None => self.ask(py, |home| async move {
+                home.client.schedules(&name.unwrap_or_default(), timeout).await
+            })?,
         };
         listed.iter().map(|schedule| schedule_dict(py, schedule)).collect()
     }
@@ -452,7 +459,7 @@ impl Client {
     }
 
     /// `only` is a function, a key and the end of an id; each may be empty.
-    #[pyo3(signature = (state=None, limit=1000, timeout=5.0, only=None))]
+    #[pyo3(signature = (state=None, limit=1000, timeout=5.0, only=None, newest_first=false))]
     fn tasks<'py>(
         &self,
         py: Python<'py>,
@@ -460,13 +467,14 @@ impl Client {
         limit: u32,
         timeout: f64,
         only: Option<(String, String, String)>,
+        newest_first: bool,
     ) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let (function, key, id_suffix) = only.unwrap_or_default();
         let only = hustings_node::net::task_filter::TaskFilter { function, key, id_suffix };
         let timeout = parse_seconds(py, "timeout", timeout)?;
         let wanted = state.map(words::state).transpose().map_err(|e| errors::raise(py, e))?;
         let listed = self.ask(py, |home| async move {
-            home.client.find_tasks(wanted, &only, limit, timeout).await
+            home.client.find_tasks(wanted, &only, (limit, newest_first), timeout).await
         })?;
         listed.tasks.iter().map(|task| task_dict(py, task)).collect()
     }

@@ -261,7 +261,7 @@ impl<'py> Attempt<'py> {
         if let Some(trace) = &spec.trace {
             info.set_item(intern!(py, "traceparent"), trace.to_string())?;
         }
-        let payload = match spec.blob {
+        let payload = match spec.own_blob() {
             Some(blob) => large(blob, &spec.payload, Role::Arguments)?,
             None => payload.into_any(),
         };

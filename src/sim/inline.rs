@@ -277,7 +277,7 @@ impl InlineCluster {
     }
 
     pub fn schedules(&self) -> Vec<pb::ScheduleInfo> {
-        schedules::rows_out(self.scheduler().schedule_rows(self.cluster.state())).schedules
+        schedules::rows_out(self.scheduler().schedule_rows(self.cluster.state(), "")).schedules
     }
 
     pub fn list_cache(&self, request: &pb::ListCacheRequest) -> Vec<pb::CacheEntry> {

@@ -42,7 +42,7 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
                 world.count_values(|figures| figures.stored += 1);
                 ids.insert(*id);
             }
-            Change::Submitted { spec } => ids.extend(spec.blob.map(|blob| blob.id)),
+            Change::Submitted { spec } => ids.extend(spec.own_blob().map(|blob| blob.id)),
             Change::Finished { finished, .. } => {
                 if let Outcome::Value(value) = &finished.outcome {
                     ids.extend(value.blob.map(|blob| blob.id));

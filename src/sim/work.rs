@@ -201,19 +201,19 @@ pub(crate) fn shipped() -> Function {
 pub(crate) fn enlarged(spec: &TaskSpec, size: u64) -> Arc<TaskSpec> {
     let (blob, spec) = (name(&argument(size)), spec.clone());
     if !(size / LARGE).is_multiple_of(BUNDLED) {
-        return Arc::new(TaskSpec { payload: Bytes::new(), blob: Some(blob), ..spec });
+        return Arc::new(TaskSpec { payload: Bytes::new(), blob: Some(blob.into()), ..spec });
     }
     Arc::new(TaskSpec {
-        function: shipped().to_ref(),
+        function: shipped().to_ref().into(),
         payload: Bytes::copy_from_slice(&size.to_le_bytes()),
-        bundle: Some(Box::new(SharedPart { blob, content: Bytes::new() })),
+        bundle: Some(Arc::new(SharedPart { blob, content: Bytes::new() })),
         ..spec
     })
 }
 
 /// The large value that a client uploads for the task.
 pub(crate) fn upload_of(spec: &TaskSpec) -> Option<BlobRef> {
-    spec.blob.or(spec.bundle_blob())
+    spec.own_blob().or(spec.bundle_blob())
 }
 
 /// True if the task has the bundle that its client gave it, or none if it gave none.

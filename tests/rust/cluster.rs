@@ -413,3 +413,29 @@ async fn a_voter_that_comes_back_after_the_log_was_cut_gets_a_snapshot() {
     .await;
     client.close().await;
 }
+
+/// Blocks the thread that wakes it, until its sender is dropped.
+struct BlockingWaker(std::sync::Mutex<std::sync::mpsc::Receiver<()>>);
+
+impl std::task::Wake for BlockingWaker {
+    fn wake(self: Arc<Self>) {
+        let _ = self.0.lock().unwrap().recv();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_task_loop_is_stuck_sends_heartbeats_until_it_hands_over() {
+    let cluster = Cluster::start(3).await;
+    let (client, leader) = (cluster.client().await, cluster.leader().await);
+    let (_release, blocked) = std::sync::mpsc::channel();
+    let waker = Arc::new(BlockingWaker(blocked.into())).into();
+    // The task loop wakes whoever waits for its answer.
+    let mut question = Box::pin(leader.running_tasks());
+    while question.as_mut().poll(&mut std::task::Context::from_waker(&waker)).is_ready() {
+        question = Box::pin(leader.running_tasks());
+    }
+    let handle = client.submit(request("f", None), None).unwrap();
+    outcome(handle).await.unwrap();
+    let mut records = leader.records_after(0).into_iter();
+    assert!(records.any(|row| row.kind == "handover_started" && row.detail.contains("stuck")));
+}

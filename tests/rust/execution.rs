@@ -271,7 +271,7 @@ async fn large_arguments_are_mapped_by_runners_that_can_and_sent_to_others() {
     for (mode, way) in [("near", "mapped"), ("", "sent")] {
         let mut bench = Bench::new(1, mode);
         let (payload, blob) = (region.content(), Some(region.blob()));
-        bench.run_as(1, |spec| TaskSpec { payload, blob, ..spec });
+        bench.run_as(1, |spec| TaskSpec { payload, blob: blob.map(Box::new), ..spec });
         assert_eq!(bench.next().await, (1, format!("{way}: {}", region.blob().id)));
     }
 }

@@ -286,10 +286,11 @@ class BaseCluster:
             name = call.name
             self._warn_of_replacing(name, digest, has_arguments=bool(args or kwargs))
         Bound(self, call).schedule(call, args, kwargs, pace.to_json(name), digest)
-        return find_schedule(self.schedules(), name)
+        rows = self._client.schedules(name=name)
+        return find_schedule([build_schedule(self._client, row) for row in rows], name)
 
     def _warn_of_replacing(self, name: str, digest: bytes, *, has_arguments: bool) -> None:
-        for known in self._client.schedules():
+        for known in self._client.schedules(name=name):
             # Those that code declares have no arguments. Those of earlier releases have no digest.
             is_other = (
                 has_arguments if known["declared"] else known["call_digest"] not in (b"", digest)

@@ -189,12 +189,13 @@ def _warn(text: str) -> None:
 
 def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     """Prints tasks, the newest first."""
-    asked = {name: getattr(arguments, name) for name in ("timeout", "name", "key")}
-    tasks = cluster.tasks(arguments.state, min(arguments.limit + 1, MAX_LISTED), **asked)
+    only = selection.check_filter(arguments.name, arguments.key)
+    limit = min(arguments.limit + 1, MAX_LISTED)
+    tasks = cluster._client.tasks(arguments.state, limit, arguments.timeout, only, True)
     if len(tasks) > arguments.limit:
-        # The cluster lists the oldest first.
-        tasks = cluster.tasks(arguments.state, MAX_LISTED, **asked)
         _warn(f"only the newest {arguments.limit} are listed; --limit N lists more")
+    elif len(tasks) == MAX_LISTED:
+        _warn(f"no list has more than {MAX_LISTED} tasks; select with --state, --name or --key")
     tasks.sort(key=lambda task: float(task["submitted_at"]), reverse=True)
     tasks = tasks[: arguments.limit]
     if arguments.json:

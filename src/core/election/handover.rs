@@ -34,6 +34,8 @@ pub enum HandoverReason {
     NoTakeover,
     /// The leader's disk hangs or is full.
     SickDisk,
+    /// The leader's task loop does not answer.
+    StuckLoop,
 }
 
 /// The best other voter that is caught up and `live`.

@@ -93,6 +93,7 @@ impl Elector {
             HandoverReason::Removal => (Cause::REMOVAL, "removal"),
             HandoverReason::BetterVoter => (Cause::BETTER_VOTER, "a better voter leads"),
             HandoverReason::SickDisk => (Cause::SICK_DISK, "its disk hangs or is full"),
+            HandoverReason::StuckLoop => (Cause::STUCK_LOOP, "its task loop is stuck"),
             HandoverReason::NoTakeover => {
                 (Cause::NO_TAKEOVER, "the first choice did not take over")
             }

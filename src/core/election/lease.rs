@@ -32,6 +32,14 @@ pub fn may_speak(now: MonotonicTime, last_quorum_ack: MonotonicTime, lease: Dura
     unheard < lease || turn % 2 == 1
 }
 
+/// Why nobody leads, for people.
+pub fn why_no_leader(reachable: usize, voters: usize) -> String {
+    match voters / 2 + 1 {
+need if reachable < need => format!("{reachable} of {voters} voters reachable, need {need}"),
+_ => "a majority of the voters was heard, but has not confirmed a leader: an election is under way, or \
+              they are overloaded".to_owned() }
+}
+
 /// What a leader last said about its quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {

@@ -95,13 +95,15 @@ pub struct EngineOptions {
     pub takes_code: bool,
     /// How many attempts may wait in the queues of the runners.
     pub stage: usize,
+    /// Most tasks that one step scans, wakes, expires or places. Simulations lower it, so that few tasks take many steps.
+    pub slice: usize,
     pub time_zones: TimeZones,
 }
 
 impl EngineOptions {
     pub fn new(config: Arc<Config>) -> Self {
         let (intervals, time_zones) = Default::default();
-        EngineOptions { config, intervals, takes_code: true, stage: 0, time_zones }
+        EngineOptions { config, intervals, takes_code: true, stage: 0, slice: 1_024, time_zones }
     }
 }
 
@@ -132,13 +134,14 @@ pub struct Engine {
 impl Engine {
     /// `seed` decides the random choices of the scheduler.
     pub fn new(me: &Member, options: &EngineOptions, seed: u64) -> Self {
-        let EngineOptions { config, intervals, takes_code, stage, time_zones } = options;
+        let EngineOptions { config, intervals, takes_code, stage, slice, time_zones } = options;
         Engine {
             scheduler: Scheduler::new(
                 me.id,
                 config.clone(),
                 *takes_code,
                 intervals.load_records,
+                *slice,
                 seed,
             )
             .with_time_zones(*time_zones),
@@ -180,6 +183,7 @@ impl Engine {
                 let clocks = (env.wall_ms(), self.has_followed && self.was_admitted);
                 scheduler.on_gained(now, &env.state(), (term, self.voters.clone()), clocks, out);
             }
+            Event::LeaseLapsed => self.lead(now, env, |s, _, out| s.on_lease_lapsed(now, out)),
             Event::LeadershipLost => {
                 self.lead(now, env, |scheduler, _, out| scheduler.on_lost(out));
                 // Clients and nodes ask the next leader.
@@ -195,7 +199,9 @@ impl Engine {
             Event::ProposalEnded { term, commands, is_committed } => {
                 self.in_flight.end(commands.len());
                 // A later term has rebuilt the scheduler from the log, and may have decided otherwise since.
-                if !is_committed && term == scheduler.term() {
+                if is_committed && term == scheduler.term() {
+                    scheduler.on_committed(&commands);
+                } else if term == scheduler.term() {
                     self.lead(now, env, |s, state, out| {
                         s.on_proposal_failed(now, state, commands, out)
                     });
@@ -301,7 +307,7 @@ impl Engine {
         // Without the lease, expired timers of the scheduler wait for the quorum or for the end of this leadership.
         let scheduler = match self.scheduler.leads() && !env.has_lease() {
             true => Some(now.after(self.intervals.lease_recheck)),
-            false => self.scheduler.next_deadline(),
+            false => self.scheduler.next_deadline().map(|due| due.max(now)),
         };
         let timers = [scheduler, self.announcements.next_deadline(), self.worker.next_deadline()];
         timers.into_iter().flatten().fold(self.next_status, MonotonicTime::min)
@@ -385,7 +391,7 @@ impl Engine {
     ) {
         let state = env.state();
         self.scheduler.see_log(now, &state);
-        if self.scheduler.leads() {
+        if self.scheduler.follows_log() {
             act(&mut self.scheduler, &state, &mut self.out);
         }
     }
@@ -444,7 +450,7 @@ fn is_member((node, incarnation): (NodeId, u64), state: &ClusterState) -> bool {
 impl fmt::Debug for Engine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Engine { worker, out, in_flight, announcements, voters, next_status, .. } = self;
-        let scheduler = self.scheduler.leads().then_some(&self.scheduler);
+        let scheduler = self.scheduler.follows_log().then_some(&self.scheduler);
         (scheduler, worker, out, in_flight, announcements, voters, next_status).fmt(f)
     }
 }

@@ -45,6 +45,7 @@ impl Cause {
     pub(crate) const BETTER_VOTER: Cause = Cause(Cow::Borrowed("better_voter"));
     pub(crate) const NO_TAKEOVER: Cause = Cause(Cow::Borrowed("no_takeover"));
     pub(crate) const SICK_DISK: Cause = Cause(Cow::Borrowed("sick_disk"));
+    pub(crate) const STUCK_LOOP: Cause = Cause(Cow::Borrowed("stuck_loop"));
 
     // Faults of a node.
     pub const KILLED: Cause = Cause(Cow::Borrowed("killed"));

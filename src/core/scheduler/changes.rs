@@ -2,6 +2,7 @@
 
 use super::Scheduler;
 use super::diagnoses::other_call;
+use super::queue::Turn;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason, ToClient, ToWorker};
@@ -56,7 +57,7 @@ impl Scheduler {
                 self.pending.remove(task);
                 if let Some(live) = state.live().get(&task).filter(|live| live.holder.is_none()) {
                     self.deadlines.track(now, &self.log_clock, live);
-                    self.enqueue_when_ready(now, task, live);
+                    self.enqueue_when_ready(now, live, Turn::Last);
                 }
             }
             Change::Progressed { task, progress } => self.on_progress(state, task, progress, out),
@@ -99,7 +100,7 @@ impl Scheduler {
             Change::Registered { function } => self.functions.on_registered(function.hash),
             Change::Forgotten { functions } => self.functions.on_forgotten(&functions),
             Change::Paused { name, paused: true } => self.on_paused(state, &name),
-            Change::Paused { name, paused: false } => self.on_resumed(state, &name),
+            Change::Paused { name, paused: false } => self.on_resumed(&name),
             Change::Admitted { member } => {
                 self.limits.outdate();
                 self.on_admitted(now, member, out);
@@ -134,13 +135,14 @@ impl Scheduler {
         out: &mut Outbox,
     ) {
         let (session, task) = (spec.session, spec.id);
+        self.scan.accepted += 1;
         self.proposals.end_submission(session, spec_bytes(spec));
         self.pending.remove(task);
         if let Some(live) = state.live().get(&task) {
             self.deadlines.track(now, &self.log_clock, live);
             // If the task has a node, the change that says so follows.
             if live.holder.is_none() {
-                self.enqueue_when_ready(now, task, live);
+                self.enqueue_when_ready(now, live, Turn::Last);
             }
         }
         if spec.has_large_inputs() {
@@ -334,11 +336,11 @@ impl Scheduler {
         let Some(live) = state.live().get(&spec.id) else { return };
         self.deadlines.track(now, &self.log_clock, live);
         if reason == RequeueReason::Suspended {
-            self.enqueue_when_ready(now, spec.id, live);
+            self.enqueue_when_ready(now, live, Turn::Last);
         } else if delay.is_zero() {
-            self.enqueue(spec.id, live);
+            self.enqueue(live, Turn::Last);
         } else {
-            self.pending.delay(spec.id, now.after(delay));
+            self.pending.delay(live, now.after(delay));
         }
     }
 }

@@ -7,10 +7,10 @@ use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::outbox::Outbox;
+use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{Command, ExpireCause};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// When to check again a task that is on its way to a node or was asked back from it.
@@ -19,18 +19,18 @@ pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// Tasks with a time limit, by the time of the next check.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    order: BTreeSet<(MonotonicTime, TaskId)>,
-    watched: BTreeMap<TaskId, MonotonicTime>,
+    order: SharedMap<(MonotonicTime, TaskId), ()>,
+    watched: SharedMap<TaskId, MonotonicTime>,
 }
 
 impl Deadlines {
     pub(super) fn next(&self) -> Option<MonotonicTime> {
-        self.order.first().map(|(due, _)| *due)
+        self.order.keys().next().map(|(due, _)| *due)
     }
 
     pub(super) fn watch(&mut self, task: TaskId, due: MonotonicTime) {
         self.forget(task);
-        self.order.insert((due, task));
+        self.order.insert((due, task), ());
         self.watched.insert(task, due);
     }
 
@@ -41,30 +41,45 @@ impl Deadlines {
     }
 
     pub(super) fn pop(&mut self, now: MonotonicTime) -> Option<TaskId> {
-        let &(_, task) = self.order.first().filter(|(due, _)| *due <= now)?;
+        let &(_, task) = self.order.keys().next().filter(|(due, _)| *due <= now)?;
         self.forget(task);
         Some(task)
     }
 }
 
 /// The `queue_timeout` and `deadline` of the tasks.
-#[derive(Debug, Default)]
-pub(super) struct TimeLimits(Deadlines);
+#[derive(Debug)]
+pub(super) struct TimeLimits {
+    checks: Deadlines,
+    /// Tasks whose end is proposed. They are at most `slice`, so that other commands do not wait behind a million.
+    proposed: usize,
+    slice: usize,
+}
 
 impl TimeLimits {
+    pub(super) fn new(slice: usize) -> Self {
+        TimeLimits { checks: Deadlines::default(), proposed: 0, slice }
+    }
+
     pub(super) fn next(&self) -> Option<MonotonicTime> {
-        self.0.next()
+        self.checks.next().filter(|_| self.proposed < self.slice)
+    }
+
+    pub(super) fn on_committed(&mut self, commands: &[Command]) {
+        if self.proposed > 0 {
+            let ended = commands.iter().filter(|command| matches!(command, Command::Expire { .. }));
+            self.proposed = self.proposed.saturating_sub(ended.count());
+        }
     }
 
     pub(super) fn forget(&mut self, task: TaskId) {
-        self.0.forget(task);
+        self.checks.forget(task);
     }
 
     /// Schedules a check for the first time limit of a task.
     pub(super) fn track(&mut self, now: MonotonicTime, log_clock: &LogClock, live: &ActiveTask) {
-        let by = [live.start_by_ms(), live.end_by_ms()].into_iter().flatten().min();
-        if let Some(by_ms) = by {
-            self.0.watch(live.spec.id, log_clock.moment(now, by_ms));
+        if let Some(by_ms) = first_limit_ms(live) {
+            self.checks.watch(live.spec.id, log_clock.moment(now, by_ms));
         }
     }
 
@@ -78,7 +93,8 @@ impl TimeLimits {
         out: &mut Outbox,
     ) {
         let mut commands = Vec::new();
-        while let Some(task) = self.0.pop(now) {
+        for _ in self.proposed..self.slice {
+            let Some(task) = self.checks.pop(now) else { break };
             let Some(live) = state.live().get(&task) else { continue };
             let over = |by: Option<u64>| by.is_some_and(|by| by <= log_clock.log_ms(now));
             let (ends, starts) = (over(live.end_by_ms()), over(live.start_by_ms()));
@@ -89,15 +105,19 @@ impl TimeLimits {
                 commands.push(Command::Expire { task, cause: ExpireCause::NeverStarted });
             } else if starts && !is_running(workers, task, live) {
                 to_workers.ask_back(workers, state, task);
-                self.0.watch(task, now.after(LOOK_AGAIN));
+                self.checks.watch(task, now.after(LOOK_AGAIN));
             } else if let Some(by_ms) = live.end_by_ms() {
-                self.0.watch(task, log_clock.moment(now, by_ms));
+                self.checks.watch(task, log_clock.moment(now, by_ms));
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        self.proposed += commands.len();
+        out.propose(commands);
     }
+}
+
+/// The earliest time limit of a task, by the clock of the log.
+pub(super) fn first_limit_ms(live: &ActiveTask) -> Option<u64> {
+    live.start_by_ms().into_iter().chain(live.end_by_ms()).min()
 }
 
 fn is_running(workers: &Workers, task: TaskId, live: &ActiveTask) -> bool {

@@ -73,9 +73,9 @@ impl Scheduler {
                 }
             };
             for spec in told {
-                for session in self.followers.of(spec.id).iter().chain([&spec.session]) {
+                for session in self.followers.of(spec.id).chain([spec.session]) {
                     let diagnosis = Diagnosis { task: spec.id, kind, text: text.clone() };
-                    out.tell_client(*session, ToClient::Diagnosis(diagnosis));
+                    out.tell_client(session, ToClient::Diagnosis(diagnosis));
                 }
             }
         }

@@ -158,7 +158,7 @@ impl Durations {
 
 /// Number of doublings from [`SMALL`] to the size of the arguments.
 fn size_of(spec: &TaskSpec) -> u32 {
-    let bytes = spec.blob.map_or(spec.payload.len() as u64, |blob| blob.size);
+    let bytes = spec.own_blob().map_or(spec.payload.len() as u64, |blob| blob.size);
     u64::BITS - (bytes / SMALL as u64).leading_zeros()
 }
 

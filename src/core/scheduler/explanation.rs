@@ -212,7 +212,9 @@ impl Question<'_> {
                     ..Explanation::default()
                 }
             }
-            Some(Place::Paused) => {
+            Some(Place::Paused | Place::Queued(_) | Place::Limited(_))
+                if self.state.paused().contains(&live.spec.function.name) =>
+            {
                 let name = &live.spec.function.name;
                 let sentence =
                     format!("its function is paused; end that with: hustings resume {name}");
@@ -233,8 +235,14 @@ impl Question<'_> {
             Some(Place::Queued(spot)) => {
                 self.queued(live, self.leader.pending.queue().ahead(*spot, MAX_COUNTED))
             }
+            None | Some(Place::Paused) if self.leader.scan.is_running() => Explanation {
+                kind: "queued",
+                sentence: "the leader goes through the waiting tasks, and has not reached it"
+                    .to_owned(),
+                ..Explanation::default()
+            },
             // The log is slightly ahead of the leader's queue.
-            None => Explanation {
+            None | Some(Place::Paused) => Explanation {
                 kind: "queued",
                 sentence: "it was accepted, or given back, this moment".to_owned(),
                 ..Explanation::default()

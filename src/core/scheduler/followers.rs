@@ -2,24 +2,28 @@
 
 use crate::ids::{SessionId, TaskId};
 use crate::messages::Progress;
-use std::collections::BTreeMap;
+use crate::shared_map::SharedMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Followers {
-    sessions: BTreeMap<TaskId, Vec<SessionId>>,
+    by_task: SharedMap<(TaskId, SessionId), ()>,
+    by_session: SharedMap<(SessionId, TaskId), ()>,
+    /// Closed sessions whose tasks are still to be forgotten.
+    closed: BTreeSet<SessionId>,
     progress: BTreeMap<TaskId, Progress>,
 }
 
 impl Followers {
     pub(super) fn add(&mut self, session: SessionId, task: TaskId) {
-        let sessions = self.sessions.entry(task).or_default();
-        if !sessions.contains(&session) {
-            sessions.push(session);
-        }
+        self.closed.remove(&session);
+        self.by_task.insert((task, session), ());
+        self.by_session.insert((session, task), ());
     }
 
-    pub(super) fn of(&self, task: TaskId) -> &[SessionId] {
-        self.sessions.get(&task).map_or(&[], Vec::as_slice)
+    pub(super) fn of(&self, task: TaskId) -> impl Iterator<Item = SessionId> {
+        let all = self.by_task.range((task, SessionId(0))..);
+        all.map_while(move |(&(other, session), ())| (other == task).then_some(session))
     }
 
     pub(super) fn note_progress(&mut self, task: TaskId, progress: Progress) {
@@ -32,13 +36,29 @@ impl Followers {
 
     pub(super) fn take(&mut self, task: TaskId) -> Vec<SessionId> {
         self.progress.remove(&task);
-        self.sessions.remove(&task).unwrap_or_default()
+        let sessions: Vec<_> = self.of(task).collect();
+        sessions.iter().for_each(|session| self.remove(*session, task));
+        sessions
     }
 
-    pub(super) fn forget(&mut self, session: SessionId) {
-        self.sessions.retain(|_, sessions| {
-            sessions.retain(|s| *s != session);
-            !sessions.is_empty()
-        });
+    pub(super) fn on_closed(&mut self, session: SessionId) {
+        self.closed.insert(session);
+    }
+
+    /// Forgets up to `slice` tasks of closed sessions.
+    pub(super) fn forget_closed(&mut self, slice: usize) {
+        for _ in 0..slice {
+            let Some(&closed) = self.closed.first() else { return };
+            let first = self.by_session.range((closed, TaskId(0))..).next().map(|(key, ())| *key);
+            match first {
+                Some((session, task)) if session == closed => self.remove(session, task),
+                _ => drop(self.closed.remove(&closed)),
+            }
+        }
+    }
+
+    fn remove(&mut self, session: SessionId, task: TaskId) {
+        self.by_task.remove(&(task, session));
+        self.by_session.remove(&(session, task));
     }
 }

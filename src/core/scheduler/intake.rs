@@ -137,7 +137,7 @@ impl Scheduler {
         if hash == spec.function.hash {
             return Ok(spec);
         }
-        let function = FunctionRef { name: spec.function.name.clone(), hash };
+        let function = Arc::new(FunctionRef { name: spec.function.name.clone(), hash });
         Ok(Arc::new(TaskSpec { function, ..(*spec).clone() }))
     }
 
@@ -320,7 +320,10 @@ impl Scheduler {
                 self.values.on_delivery(session, finished);
                 outcomes.push(finished.clone());
             } else if state.live().contains_key(&task) || self.pending.place(task).is_some() {
-                self.followers.add(session, task);
+                // The submitter gets the outcome in any case.
+                if state.live().get(&task).is_none_or(|live| live.spec.session != session) {
+                    self.followers.add(session, task);
+                }
                 if let Some(progress) = self.progress_of(state, task) {
                     out.tell_client(session, ToClient::Progress { task, progress });
                 }
@@ -392,9 +395,8 @@ impl Scheduler {
         out: &mut Outbox,
     ) {
         let Some(live) = state.live().get(&task) else { return };
-        let others =
-            self.followers.of(task).iter().filter(|session| **session != live.spec.session);
-        for session in others.chain([&live.spec.session]).copied() {
+        let others = self.followers.of(task).filter(|session| *session != live.spec.session);
+        for session in others.chain([live.spec.session]) {
             out.tell_client(session, ToClient::Progress { task, progress: progress.clone() });
         }
         self.followers.note_progress(task, progress);
@@ -409,6 +411,6 @@ impl Scheduler {
 
     pub(super) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
         self.values.on_session_closed(now, session);
-        self.followers.forget(session);
+        self.followers.on_closed(session);
     }
 }

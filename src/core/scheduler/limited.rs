@@ -7,11 +7,13 @@
 
 use super::holdings::TaskCost;
 use super::log_clock::LogClock;
+use super::queue::Turn;
 use super::queue::{
     Key, Like, PRIORITIES, Queue, Spot, Waiting, like, oldest_of, priority_of, rank_of,
 };
 use crate::MonotonicTime;
 use crate::ids::TaskId;
+use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
 use crate::state::limits::{Gate, LimitedKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +21,6 @@ use std::sync::Arc;
 
 /// Groups of a key that can be passed.
 const GROUPS: usize = 64;
-/// Tasks without a number were accepted before all others.
-const NUMBERED: u64 = 1 << 62;
 
 /// Position of a task: its group, and its key there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ struct Lane {
 struct Group {
     lane: u32,
     charge: TaskCost,
-    tasks: BTreeMap<Key, Waiting>,
+    tasks: SharedMap<Key, Waiting>,
 }
 
 impl Limited {
@@ -136,14 +136,13 @@ impl Limited {
             None => {
                 let group = self.new_id();
                 self.by_like.insert(by, group);
-                let tasks = BTreeMap::new();
+                let tasks = SharedMap::default();
                 self.groups.insert(group, Group { lane, charge, tasks });
                 group
             }
         };
         self.arrivals += 1;
-        let key =
-            (rank_of(priority, depth), if number == 0 { self.arrivals } else { NUMBERED + number });
+        let key = (rank_of(priority, depth), Turn::Accepted(number).number(self.arrivals));
         self.change(group, |tasks| tasks.insert(key, Waiting { task, since_ms }));
         self.depths[priority_of(key.0)] += 1;
         self.touched.insert(lane);
@@ -151,7 +150,7 @@ impl Limited {
     }
 
     pub(super) fn remove(&mut self, Lot { group: at, key }: Lot) {
-        if self.change(at, |tasks| tasks.remove(&key)).is_none() {
+        if self.change(at, |tasks| tasks.remove(&key)).flatten().is_none() {
             return;
         }
         self.depths[priority_of(key.0)] -= 1;
@@ -170,11 +169,11 @@ impl Limited {
     }
 
     /// Changes the tasks of a group, and its position in its lane.
-    fn change(
+    fn change<T>(
         &mut self,
         at: u32,
-        change: impl FnOnce(&mut BTreeMap<Key, Waiting>) -> Option<Waiting>,
-    ) -> Option<Waiting> {
+        change: impl FnOnce(&mut SharedMap<Key, Waiting>) -> T,
+    ) -> Option<T> {
         let group = self.groups.get_mut(&at)?;
         let lane = self.lanes.get_mut(&group.lane)?;
         if let Some(first) = group.tasks.keys().next() {
@@ -182,7 +181,7 @@ impl Limited {
         }
         let changed = change(&mut group.tasks);
         lane.groups.extend(group.tasks.keys().next().map(|first| (*first, at)));
-        changed
+        Some(changed)
     }
 
     /// Removes a task that got a node. Returns its lane, for [`Limited::give_back`].
@@ -273,7 +272,7 @@ impl Limited {
                 Some(at) => before.swap_remove(at).1,
                 None => self.heads.push_ranked(
                     first.task,
-                    key.0 + lane.turn,
+                    (key.0 + lane.turn, Turn::Last),
                     first.since_ms,
                     group.charge.clone(),
                     0,
@@ -312,7 +311,10 @@ impl Limited {
         let lane = self.groups.get(&lot.group).and_then(|group| self.lanes.get(&group.lane));
         let groups = lane.into_iter().flat_map(|lane| lane.groups.values());
         let groups = groups.filter_map(|group| self.groups.get(group));
-        groups.flat_map(|group| group.tasks.range(..lot.key)).take(most).count()
+        groups
+            .flat_map(|group| group.tasks.keys().take_while(|key| **key < lot.key))
+            .take(most)
+            .count()
     }
 
     fn lane_of(&mut self, key: &Arc<str>) -> u32 {

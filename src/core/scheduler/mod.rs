@@ -33,6 +33,7 @@ pub(crate) mod queue;
 pub(crate) mod reach;
 mod replacements;
 mod rules;
+mod scan;
 mod schedule_changes;
 pub mod schedules;
 mod sessions;
@@ -77,9 +78,11 @@ use pending_steals::PendingSteals;
 use pending_tasks::PendingTasks;
 use pools::Pools;
 use proposals::Proposals;
+use queue::Turn;
 use reach::Reach;
 use replacements::Replacements;
 use rules::FittedLimits;
+use scan::Scan;
 use schedules::Schedules;
 use speculation::Copies;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +103,10 @@ pub struct Scheduler {
     config: Arc<Config>,
     term: Term,
     leading: bool,
+    /// The lease has lapsed. The scheduler follows the log, but has no sessions.
+    has_lapsed: bool,
+    /// See [`EngineOptions::slice`](crate::engine::EngineOptions::slice).
+    slice: usize,
     /// Changes up to this entry are included already.
     rebuilt_at: LogIndex,
     chance: SeededRng,
@@ -122,6 +129,9 @@ pub struct Scheduler {
 
     // The tasks.
     pending: PendingTasks,
+    scan: Scan,
+    /// The last step has placed a whole slice.
+    has_more_to_place: bool,
     durations: Durations,
     steals: PendingSteals,
     copies: Copies,
@@ -154,12 +164,15 @@ impl Scheduler {
         config: Arc<Config>,
         takes_code: bool,
         load_records: Duration,
+        slice: usize,
         seed: u64,
     ) -> Self {
         Scheduler {
             me,
             term: 0,
             leading: false,
+            has_lapsed: false,
+            slice,
             rebuilt_at: 0,
             chance: SeededRng::seeded(seed),
             codes: BTreeMap::new(),
@@ -176,11 +189,13 @@ impl Scheduler {
             load_failures: LoadFailures::default(),
             load_records: LoadRecords::new(load_records, MonotonicTime(0)),
             pending: PendingTasks::default(),
+            scan: Scan::default(),
+            has_more_to_place: false,
             durations: Durations::default(),
             steals: PendingSteals::default(),
             copies: Copies::default(),
             replacements: Replacements::default(),
-            deadlines: TimeLimits::default(),
+            deadlines: TimeLimits::new(slice),
             last_starts: LastStarts::default(),
             schedules: Schedules::default(),
             followers: Followers::default(),
@@ -199,7 +214,8 @@ impl Scheduler {
     /// A leader without any knowledge of tasks or nodes.
     fn afresh(&self) -> Self {
         let (takes_code, interval) = (self.functions.takes_code(), self.load_records.interval());
-        let fresh = Scheduler::new(self.me, self.config.clone(), takes_code, interval, 0);
+        let fresh =
+            Scheduler::new(self.me, self.config.clone(), takes_code, interval, self.slice, 0);
         Scheduler { chance: self.chance.clone(), log_clock: self.log_clock, ..fresh }
             .with_time_zones(self.schedules.time_zones())
     }
@@ -254,7 +270,7 @@ impl Scheduler {
         out: &mut Outbox,
     ) {
         match message {
-            FromClient::Submit { tasks, .. } if !self.leading => {
+            FromClient::Submit { tasks, .. } if !self.leads() => {
                 for spec in tasks {
                     let refusal = Refusal::NotLeader;
                     out.tell_client(session, ToClient::Rejected { task: spec.id, refusal });
@@ -348,6 +364,8 @@ impl Scheduler {
         if !self.leading {
             return;
         }
+        self.scan_slice(now, state);
+        self.followers.forget_closed(self.slice);
         self.check_timers(now, state, out);
         if self.limits.take_outdated() {
             let capacity = self.voters.capacity(state, &self.workers);
@@ -366,7 +384,7 @@ impl Scheduler {
 
     /// When the leader needs the next `TimerFired`.
     pub fn next_deadline(&self) -> Option<MonotonicTime> {
-        if !self.leading {
+        if !self.leads() {
             return None;
         }
         let timers = [
@@ -385,6 +403,7 @@ impl Scheduler {
     /// The next time at which a task becomes ready or reaches a time limit, or a schedule is due.
     pub fn next_due(&self) -> Option<MonotonicTime> {
         let timers = [
+            (self.scan.is_running() || self.has_more_to_place).then_some(MonotonicTime(0)),
             self.pending.next(),
             self.deadlines.next(),
             self.proposals.next(),
@@ -393,7 +412,8 @@ impl Scheduler {
         timers.iter().flatten().min().copied()
     }
 
-    /// Rebuilds the scheduler from the log. For `clocks`, see [`LogClock::begin`].
+    /// Rebuilds the scheduler from the log; the waiting tasks follow in slices.
+    /// For `clocks`, see [`LogClock::begin`].
     pub(crate) fn on_gained(
         &mut self,
         now: MonotonicTime,
@@ -402,6 +422,9 @@ impl Scheduler {
         clocks: (u64, bool),
         out: &mut Outbox,
     ) {
+        if self.leading && self.term == term {
+            return self.on_lease_renewed(now, out);
+        }
         self.log_clock.begin(now, state, clocks);
         let voters = Voters::new(voters, now.after(self.config.limits.worker_lease));
         *self = Scheduler { term, voters, ..self.afresh() };
@@ -416,20 +439,13 @@ impl Scheduler {
                 out.open_session(member.clone());
             }
         }
-        for (task, live) in state.live().iter() {
+        self.scan.accepted = state.counters().accepted;
+        self.scan.restart();
+        for live in state.assigned() {
+            let (task, Some(main)) = (&live.spec.id, live.holder) else { continue };
             self.deadlines.track(now, &self.log_clock, live);
-            if live.holder.is_some() {
-                self.pending.note_started(&live.spec);
-            }
-            match live.holder {
-                Some(holder) => self.last_starts.watch(
-                    (now, &self.log_clock),
-                    &self.workers,
-                    &live.spec,
-                    holder.node,
-                ),
-                None => self.enqueue_when_ready(now, *task, live),
-            }
+            self.pending.note_started(&live.spec);
+            self.last_starts.watch((now, &self.log_clock), &self.workers, &live.spec, main.node);
             for holder in live.holder.into_iter().chain(live.copy) {
                 let charge = self.cost_of(&live.spec);
                 match self.workers.get_mut(&holder.node) {
@@ -439,12 +455,8 @@ impl Scheduler {
             }
             match live.copy {
                 Some(copy) => self.copies.note(*task, copy.node),
-                None if live.holder.is_some() => self.watch_attempt(now, live),
-                None => {}
+                None => self.watch_attempt(now, live),
             }
-        }
-        for live in state.live().values().filter(|live| live.spec.has_large_inputs()) {
-            self.prefer_inputs_of(state, live.spec.id);
         }
         if let Some(recovery) = state.open_recovery() {
             self.give_up_former_members(now, recovery, out);
@@ -459,6 +471,26 @@ impl Scheduler {
         out.propose([Command::Release { task, replaces: token, cause }]);
     }
 
+    /// Closes the sessions, so that the nodes look for another leader. All else stays for [`Self::on_lease_renewed`].
+    pub(crate) fn on_lease_lapsed(&mut self, now: MonotonicTime, out: &mut Outbox) {
+        self.has_lapsed = true;
+        for node in self.workers.keys().collect::<Vec<_>>() {
+            self.on_broken(now, node, false, out);
+            out.push(Effect::CloseSession { node });
+        }
+    }
+
+    fn on_lease_renewed(&mut self, now: MonotonicTime, out: &mut Outbox) {
+        // The inventories will show what the nodes have missed.
+        (self.has_lapsed, self.to_workers) = (false, WorkerOutbox::default());
+        for node in self.workers.keys().collect::<Vec<_>>() {
+            if let Some(worker) = self.workers.get_mut(&node).filter(|worker| !worker.lost) {
+                (worker.heard, worker.open) = (now, false);
+                out.open_session(worker.member.clone());
+            }
+        }
+    }
+
     pub(crate) fn on_lost(&mut self, out: &mut Outbox) {
         for node in self.workers.keys() {
             out.push(Effect::CloseSession { node });
@@ -467,9 +499,10 @@ impl Scheduler {
     }
 
     fn check_timers(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
-        while let Some(task) = self.pending.pop_due(now) {
+        for _ in 0..self.slice {
+            let Some(task) = self.pending.pop_due(now) else { break };
             if let Some(live) = state.live().get(&task) {
-                self.enqueue(task, live);
+                self.enqueue(live, Turn::Last);
             }
         }
         if self.load_failures.try_again(now) {
@@ -488,6 +521,10 @@ impl Scheduler {
         let has_room = tasks < config.limits.queued_tasks && bytes < config.limits.queued_bytes;
         self.schedules.check(View { now, state, workers, log_clock }, self.term, has_room, out);
         self.load_records.check(now, self.term, &self.workers, out);
+    }
+
+    pub(crate) fn on_committed(&mut self, commands: &[Command]) {
+        self.deadlines.on_committed(commands);
     }
 
     pub(crate) fn on_proposal_failed(

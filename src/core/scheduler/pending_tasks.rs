@@ -4,9 +4,11 @@ use super::LogClock;
 use super::durations::{Durations, Kind};
 use super::holdings::TaskCost;
 use super::limited::{Limited, Lot};
+use super::queue::Turn;
 use super::queue::{Parked, Queue, Spot};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
+use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::task::TaskSpec;
@@ -25,7 +27,7 @@ pub(super) enum Place {
     Delayed(MonotonicTime),
     /// In `limited`.
     Limited(Lot),
-    /// In `paused`.
+    /// In `paused`; or its function was resumed, and the scan has not reached it.
     Paused,
     /// It waits until the task that it replaced has ended on this node.
     Replacing(NodeId),
@@ -36,12 +38,14 @@ pub(super) enum Place {
 /// Each task is in the collection that its [`Place`] names, and in no other.
 #[derive(Debug, Default)]
 pub(super) struct PendingTasks {
-    places: BTreeMap<TaskId, Place>,
+    places: SharedMap<TaskId, Place>,
     queue: Queue,
     limited: Limited,
-    delayed: BTreeSet<(MonotonicTime, TaskId)>,
+    /// True for those that wait for no retry. `postponed` is their number.
+    delayed: SharedMap<(MonotonicTime, TaskId), bool>,
+    postponed: usize,
     /// For each paused function, its tasks that would be queued otherwise. The log refuses to assign them in any case.
-    paused: BTreeMap<String, BTreeSet<TaskId>>,
+    paused: BTreeMap<String, SharedMap<TaskId, ()>>,
     /// Unfinished tasks whose results a task with large inputs waits for, wherever they are.
     preferred: BTreeSet<TaskId>,
 }
@@ -72,12 +76,12 @@ impl PendingTasks {
         &self.limited
     }
 
-    pub(super) fn delayed(&self) -> impl Iterator<Item = TaskId> {
-        self.delayed.iter().map(|(_, task)| *task)
+    pub(super) fn postponed(&self) -> usize {
+        self.postponed
     }
 
     /// The waiting tasks of a function, if it is paused.
-    pub(super) fn paused(&self, function: &str) -> Option<&BTreeSet<TaskId>> {
+    pub(super) fn paused(&self, function: &str) -> Option<&SharedMap<TaskId, ()>> {
         self.paused.get(function)
     }
 
@@ -93,16 +97,22 @@ impl PendingTasks {
 
     /// When the next delay ends or the next limit opens.
     pub(super) fn next(&self) -> Option<MonotonicTime> {
-        let delayed = self.delayed.first().map(|(due, _)| *due).filter(|due| *due != NEVER);
+        let delayed = self.delayed.keys().next().map(|(due, _)| *due).filter(|due| *due != NEVER);
         delayed.into_iter().chain(self.limited.next()).min()
     }
 
-    pub(super) fn push(&mut self, live: &ActiveTask, charge: TaskCost, durations: &Durations) {
+    pub(super) fn push(
+        &mut self,
+        live: &ActiveTask,
+        turn: Turn,
+        charge: TaskCost,
+        durations: &Durations,
+    ) {
         let (spec, task) = (&live.spec, live.spec.id);
         // A task with large inputs goes before others of its priority, because its end makes room in the store.
         let lead =
             if spec.has_large_inputs() { 2 } else { u32::from(self.preferred.contains(&task)) };
-        let rank = (spec.priority, spec.depth().saturating_add(lead));
+        let rank = (spec.priority, spec.depth().saturating_add(lead), turn);
         let place = match &spec.limit {
             Some(limit) => {
                 let order = (spec.priority, spec.depth(), live.number);
@@ -128,8 +138,10 @@ impl PendingTasks {
 
     /// The first and the last task of each group whose tasks have found no node.
     pub(super) fn unplaced(&self) -> impl Iterator<Item = TaskId> {
-        let paused =
-            self.paused.values().flat_map(|tasks| tasks.first().into_iter().chain(tasks.last()));
+        let paused = self
+            .paused
+            .values()
+            .flat_map(|tasks| tasks.keys().take(1).chain(tasks.keys().next_back()));
         self.queue.parked_ends().chain(self.limited.heads.parked_ends()).chain(paused.copied())
     }
 
@@ -149,23 +161,24 @@ impl PendingTasks {
         self.limited.note_ended(task);
     }
 
-    pub(super) fn delay(&mut self, task: TaskId, due: MonotonicTime) {
-        self.delayed.insert((due, task));
+    pub(super) fn delay(&mut self, live: &ActiveTask, due: MonotonicTime) {
+        let (task, is_postponed) = (live.spec.id, live.attempt == 0 || live.is_suspended);
+        self.postponed += usize::from(is_postponed);
+        self.delayed.insert((due, task), is_postponed);
         self.places.insert(task, Place::Delayed(due));
     }
 
     /// Removes a task whose delay is over.
     pub(super) fn pop_due(&mut self, now: MonotonicTime) -> Option<TaskId> {
-        self.delayed.first().filter(|(due, _)| *due <= now)?;
-        let (_, task) = self.delayed.pop_first()?;
-        self.places.remove(&task);
+        let &(_, task) = self.delayed.keys().next().filter(|(due, _)| *due <= now)?;
+        self.remove(task);
         Some(task)
     }
 
     /// Keeps the task and returns true if its function is paused.
     pub(super) fn hold(&mut self, function: &str, task: TaskId) -> bool {
         let Some(tasks) = self.paused.get_mut(function) else { return false };
-        tasks.insert(task);
+        tasks.insert(task, ());
         self.places.insert(task, Place::Paused);
         true
     }
@@ -174,16 +187,15 @@ impl PendingTasks {
         self.paused.entry(function.to_owned()).or_default();
     }
 
-    /// Returns the tasks of the function, which the caller queues again.
-    pub(super) fn resume(&mut self, function: &str) -> BTreeSet<TaskId> {
-        self.paused.remove(function).unwrap_or_default()
+    pub(super) fn resume(&mut self, function: &str) {
+        self.paused.remove(function);
     }
 
     pub(super) fn remove(&mut self, task: TaskId) {
         match self.places.remove(&task) {
             Some(Place::Queued(spot)) => self.queue.remove(spot),
             Some(Place::Delayed(due)) => {
-                self.delayed.remove(&(due, task));
+                self.postponed -= usize::from(self.delayed.remove(&(due, task)) == Some(true));
             }
             Some(Place::Limited(lot)) => self.limited.remove(lot),
             Some(Place::Paused) => {

@@ -1,10 +1,12 @@
 //! Assigns queued tasks to nodes, and keeps the queue and the leader's data about each node up to date.
 
 use super::Scheduler;
+use super::deadlines::first_limit_ms;
 use super::holdings::TaskCost;
 use super::pending_tasks::{Head, NEVER, Place};
 use super::placement::{Candidates, policy};
 use super::queue::Parked;
+use super::queue::Turn;
 use super::values::local_bytes;
 use crate::MonotonicTime;
 use crate::config::Placement;
@@ -36,13 +38,14 @@ impl Scheduler {
         TaskCost::of(spec, kind, code.clone())
     }
 
-    pub(super) fn enqueue(&mut self, task: TaskId, live: &ActiveTask) {
+    pub(super) fn enqueue(&mut self, live: &ActiveTask, turn: Turn) {
+        let task = live.spec.id;
         match live.replaced.as_deref().filter(|_| live.attempt == 0) {
             Some(replaced) => {
                 self.replacements.wait(task, *replaced);
                 self.pending.wait_for_replaced(task, replaced.1);
             }
-            None => self.enqueue_now(task, live),
+            None => self.enqueue_now(live, turn),
         }
     }
 
@@ -52,15 +55,17 @@ impl Scheduler {
             if let (Some(Place::Replacing(_)), Some(live)) =
                 (self.pending.place(task), state.live().get(&task))
             {
-                self.enqueue_now(task, live);
+                self.pending.remove(task);
+                self.enqueue_now(live, Turn::Last);
             }
         }
     }
 
-    fn enqueue_now(&mut self, task: TaskId, live: &ActiveTask) {
-        if !self.pending.hold(&live.spec.function.name, task) {
+    fn enqueue_now(&mut self, live: &ActiveTask, turn: Turn) {
+        if !self.scan.holds_back(live) && !self.pending.hold(&live.spec.function.name, live.spec.id)
+        {
             let charge = self.cost_of(&live.spec);
-            self.pending.push(live, charge, &self.durations);
+            self.pending.push(live, turn, charge, &self.durations);
         }
     }
 
@@ -75,7 +80,7 @@ impl Scheduler {
             stack.extend(missing.map(|input| input.task));
             if let Some(Place::Queued(_) | Place::Limited(_)) = self.pending.place(task) {
                 self.pending.remove(task);
-                self.enqueue(task, live);
+                self.enqueue(live, Turn::Last);
             }
         }
     }
@@ -83,36 +88,21 @@ impl Scheduler {
     /// Takes the function's tasks out of the queue, and asks the nodes for those that have not started.
     pub(super) fn on_paused(&mut self, state: &ClusterState, function: &str) {
         self.pending.pause(function);
-        for (task, live) in state.live().iter() {
-            if live.spec.function.name != function {
-                continue;
-            }
-            if let Some(Place::Queued(_) | Place::Limited(_)) = self.pending.place(*task) {
-                self.pending.remove(*task);
-                self.enqueue(*task, live);
-            } else if live.copy.is_none() {
-                self.to_workers.ask_back(&mut self.workers, state, *task);
+        self.scan.restart();
+        for live in state.assigned() {
+            if live.spec.function.name == function && live.copy.is_none() {
+                self.to_workers.ask_back(&mut self.workers, state, live.spec.id);
             }
         }
     }
 
-    /// Queues the function's tasks again, in the order in which they became ready.
-    pub(super) fn on_resumed(&mut self, state: &ClusterState, function: &str) {
-        let held = self.pending.resume(function);
-        let mut waiting: Vec<_> = held.iter().filter_map(|task| state.live().get(task)).collect();
-        waiting.sort_by_key(|live| live.ready_ms);
-        for live in waiting {
-            self.enqueue(live.spec.id, live);
-        }
+    pub(super) fn on_resumed(&mut self, function: &str) {
+        self.pending.resume(function);
+        self.scan.restart();
     }
 
     /// Queues a task, or delays it until it may start.
-    pub(super) fn enqueue_when_ready(
-        &mut self,
-        now: MonotonicTime,
-        task: TaskId,
-        live: &ActiveTask,
-    ) {
+    pub(super) fn enqueue_when_ready(&mut self, now: MonotonicTime, live: &ActiveTask, turn: Turn) {
         if live.is_blocked() {
             return;
         }
@@ -121,9 +111,9 @@ impl Scheduler {
             ready_ms => self.log_clock.moment(now, ready_ms),
         };
         if due <= now {
-            return self.enqueue(task, live);
+            return self.enqueue(live, turn);
         }
-        self.pending.delay(task, due);
+        self.pending.delay(live, due);
     }
 
     /// A task that was proposed for `node` will not go there.
@@ -147,7 +137,7 @@ impl Scheduler {
             self.pending.remove(task);
             let waits = state.live().get(&task).filter(|live| live.holder.is_none());
             if let Some(live) = waits {
-                self.enqueue(task, live);
+                self.enqueue(live, Turn::Last);
             }
         }
     }
@@ -160,7 +150,7 @@ impl Scheduler {
         spec: &TaskSpec,
     ) -> Option<NodeId> {
         self.follow_nodes();
-        let is_next = self.pending.is_hopeless();
+        let is_next = self.pending.is_hopeless() && !self.scan.is_running();
         let must_queue = spec.limit.is_some()
             || spec.dedup_key.as_ref().is_some_and(|key| key.on_duplicate == OnDuplicate::Replace)
             || self.values.holds_back(spec)
@@ -187,17 +177,29 @@ impl Scheduler {
         let mut failed = BTreeSet::new();
         self.follow_nodes();
         self.pending.follow_limits(now, &self.log_clock, state);
+        let mut skipped = 0;
+        self.has_more_to_place = false;
         while self.proposals.may_assign() && failed.len() < MAX_FAILURES {
             let Some((head, charge)) = self.pending.head(self.policy().longest_first()) else {
                 break;
             };
+            if commands.len() + skipped == self.slice {
+                self.has_more_to_place = true;
+                break;
+            }
             let Head { task, is_limited, .. } = head;
             let waits = state.live().get(&task).filter(|live| live.holder.is_none());
             let Some(live) = waits else {
                 // The log has decided about the task in the meantime; the change will arrive.
                 self.pending.drop_head(head);
+                skipped += 1;
                 continue;
             };
+            if self.set_aside(now, head, live) {
+                self.pending.follow_limits(now, &self.log_clock, state);
+                skipped += 1;
+                continue;
+            }
             let function = &live.spec.function;
             let able = self.pools.who_runs(&charge.code);
             let failing = self.load_failures.of(function).map(|_| function.clone());
@@ -246,6 +248,21 @@ impl Scheduler {
         }
         if !commands.is_empty() {
             out.propose(commands);
+        }
+    }
+
+    /// Takes a task out of the queue that is overdue or paused. Among many, its slice may not have come yet.
+    fn set_aside(&mut self, now: MonotonicTime, head: Head, live: &ActiveTask) -> bool {
+        let function = &live.spec.function.name;
+        if first_limit_ms(live).is_some_and(|by_ms| by_ms <= self.log_clock.log_ms(now)) {
+            self.pending.drop_head(head);
+            self.deadlines.track(now, &self.log_clock, live);
+            true
+        } else if self.pending.paused(function).is_some() {
+            self.pending.drop_head(head);
+            self.pending.hold(function, head.task)
+        } else {
+            false
         }
     }
 

@@ -16,6 +16,11 @@ use std::collections::BTreeMap;
 
 impl Scheduler {
     pub fn leads(&self) -> bool {
+        self.leading && !self.has_lapsed
+    }
+
+    /// True while this node leads its term, also if its lease has lapsed.
+    pub(crate) fn follows_log(&self) -> bool {
         self.leading
     }
 
@@ -59,9 +64,8 @@ impl Scheduler {
     }
 
     /// Number of tasks that were never tried because their `delay` has not passed, or that are suspended.
-    pub fn postponed(&self, state: &ClusterState) -> usize {
-        let delayed = self.pending.delayed().filter_map(|task| state.live().get(&task));
-        delayed.filter(|live| live.attempt == 0 || live.is_suspended).count()
+    pub fn postponed(&self) -> usize {
+        self.pending.postponed()
     }
 
     /// The limits that hold in the cluster while this node leads.
@@ -89,8 +93,9 @@ impl Scheduler {
         self.pending.paused(function).map_or(0, |tasks| tasks.len())
     }
 
-    pub fn schedule_rows(&self, state: &ClusterState) -> Vec<ScheduleRow> {
-        self.schedules.rows(state, &self.workers, &self.log_clock)
+    /// The schedule of this name; all for an empty one.
+    pub fn schedule_rows(&self, state: &ClusterState, name: &str) -> Vec<ScheduleRow> {
+        self.schedules.rows(state, name, &self.workers, &self.log_clock)
     }
 
     /// The waiting tasks by function and by the labels that they need, as `name=value,...`. Tasks behind a limit count
@@ -108,8 +113,15 @@ impl Scheduler {
     /// The waiting tasks of the functions that no member can run.
     pub fn missing_functions(&self, state: &ClusterState) -> BTreeMap<String, usize> {
         let mut missing = BTreeMap::new();
-        for (charge, tasks) in self.lines(state) {
-            if !self.workers.values().any(|worker| !worker.lost && worker.runs(&charge.code)) {
+        let is_missing = |charge: &TaskCost| {
+            !self.workers.values().any(|worker| !worker.lost && worker.runs(&charge.code))
+        };
+        // Every status asks, so the keys of limits are looked at only if the first task of one is concerned.
+        let limited = self.pending.limited();
+        let is_concerned = limited.heads.lines().any(|(charge, _)| is_missing(charge));
+        let limited = if is_concerned { limited.startable(state) } else { Vec::new() };
+        for (charge, tasks) in self.pending.queue().lines().chain(limited) {
+            if is_missing(charge) {
                 *missing.entry(charge.code.name.to_string()).or_default() += tasks;
             }
         }

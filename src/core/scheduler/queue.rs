@@ -11,6 +11,7 @@
 use super::durations::Kind;
 use super::holdings::TaskCost;
 use crate::ids::{FunctionHash, TaskId};
+use crate::shared_map::SharedMap;
 use crate::state::needs::Needs;
 use crate::task::shares::Share;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,11 +38,31 @@ pub(crate) struct Spot {
     key: Key,
 }
 
-/// The lowest goes first: the rank, then the number of the arrival. The rank has 9 minus the priority in the high bits,
+/// The lowest goes first: the rank, then the [`Turn::number`]. The rank has 9 minus the priority in the high bits,
 /// then [`MAX_DEPTH`] minus the depth, then the turn, which is 0 for tasks without a limit.
 pub(super) type Key = (u64, u64);
 
-pub(super) fn rank_of(priority: u8, depth: u32) -> u64 {
+/// The place of a task among those of its rank.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// By this number of its acceptance, before all that take the last place. Tasks of earlier releases have 0, and go
+    /// first.
+    Accepted(u64),
+    Last,
+}
+
+impl Turn {
+    /// The second half of a [`Key`], for the `arrival`th task of a queue.
+    pub(super) fn number(self, arrival: u64) -> u64 {
+        match self {
+            Turn::Accepted(0) => arrival,
+            Turn::Accepted(number) => 1 << 62 | number,
+            Turn::Last => 1 << 63 | arrival,
+        }
+    }
+}
+
+pub(crate) fn rank_of(priority: u8, depth: u32) -> u64 {
     let height = MAX_DEPTH - u64::from(depth).min(MAX_DEPTH);
     (u64::from(9 - priority.min(9)) << DEPTH_BITS) | (height << TURN_BITS)
 }
@@ -52,7 +73,7 @@ fn urgency(rank: u64) -> u8 {
 }
 
 /// The priority, from 0 to 9.
-pub(super) fn priority_of(rank: u64) -> usize {
+pub(crate) fn priority_of(rank: u64) -> usize {
     9 - usize::from(urgency(rank)).min(9)
 }
 
@@ -89,7 +110,7 @@ pub(super) fn like(charge: &TaskCost) -> Like {
 #[derive(Debug)]
 struct Line {
     charge: TaskCost,
-    tasks: BTreeMap<Key, Waiting>,
+    tasks: SharedMap<Key, Waiting>,
     length: u32,
     parked: Option<Parked>,
 }
@@ -102,7 +123,7 @@ pub(super) struct Waiting {
 }
 
 /// Arrival of the oldest task. The first of each priority and depth is the oldest one.
-pub(super) fn oldest_of(tasks: &BTreeMap<Key, Waiting>) -> Option<u64> {
+pub(super) fn oldest_of(tasks: &SharedMap<Key, Waiting>) -> Option<u64> {
     let (mut from, mut oldest) = ((0, 0), None);
     while let Some((key, waiting)) = tasks.range(from..).next() {
         oldest = oldest.into_iter().chain([waiting.since_ms]).min();
@@ -192,31 +213,31 @@ impl Queue {
     pub(crate) fn push(
         &mut self,
         task: TaskId,
-        (priority, depth): (u8, u32),
+        (priority, depth, turn): (u8, u32, Turn),
         since_ms: u64,
         charge: TaskCost,
         length: u32,
     ) -> Spot {
-        self.push_ranked(task, rank_of(priority, depth), since_ms, charge, length)
+        self.push_ranked(task, (rank_of(priority, depth), turn), since_ms, charge, length)
     }
 
     /// Adds a task whose rank contains its turn.
     pub(super) fn push_ranked(
         &mut self,
         task: TaskId,
-        rank: u64,
+        (rank, turn): (u64, Turn),
         since_ms: u64,
         charge: TaskCost,
         length: u32,
     ) -> Spot {
         self.arrivals += 1;
-        let key = (rank, self.arrivals);
+        let key = (rank, turn.number(self.arrivals));
         let by = like(&charge);
         let line = match self.by_charge.get(&by) {
             Some(line) => *line,
             None => {
                 self.next_line = self.next_line.wrapping_add(1);
-                let line = Line { charge, tasks: BTreeMap::new(), length, parked: None };
+                let line = Line { charge, tasks: SharedMap::default(), length, parked: None };
                 self.lines.insert(self.next_line, line);
                 self.by_charge.insert(by, self.next_line);
                 self.next_line
@@ -294,7 +315,10 @@ impl Queue {
     /// Number of tasks before this one by priority, depth and arrival, counted up to `most`.
     pub(crate) fn ahead(&self, spot: Spot, most: usize) -> usize {
         let lines = self.lines.values();
-        lines.flat_map(|line| line.tasks.range(..spot.key)).take(most).count()
+        lines
+            .flat_map(|line| line.tasks.keys().take_while(|key| **key < spot.key))
+            .take(most)
+            .count()
     }
 
     /// The first task by priority, depth and arrival.
@@ -361,11 +385,11 @@ mod tests {
     fn priority_comes_before_arrival_whatever_the_line() {
         let [short, long, _] = charges();
         let mut queue = Queue::default();
-        queue.push(TaskId(1), (5, 0), 0, short.clone(), 1);
-        queue.push(TaskId(2), (5, 0), 0, long.clone(), 9);
-        queue.push(TaskId(3), (9, 0), 0, short.clone(), 1);
-        queue.push(TaskId(4), (0, 0), 0, long, 9);
-        queue.push(TaskId(5), (5, 0), 0, short, 1);
+        queue.push(TaskId(1), (5, 0, Turn::Last), 0, short.clone(), 1);
+        queue.push(TaskId(2), (5, 0, Turn::Last), 0, long.clone(), 9);
+        queue.push(TaskId(3), (9, 0, Turn::Last), 0, short.clone(), 1);
+        queue.push(TaskId(4), (0, 0, Turn::Last), 0, long, 9);
+        queue.push(TaskId(5), (5, 0, Turn::Last), 0, short, 1);
         let depths = [1, 0, 0, 0, 0, 3, 0, 0, 0, 1];
         assert_eq!((queue.depths(), queue.oldest_ms()), (depths, Some(0)));
         assert_eq!(drain(&mut queue, false), [3, 1, 2, 5, 4]);
@@ -378,10 +402,10 @@ mod tests {
         let [short, long, _] = charges();
         for longest_first in [false, true] {
             let mut queue = Queue::default();
-            queue.push(TaskId(1), (5, 0), 0, long.clone(), 30);
-            queue.push(TaskId(2), (5, 1), 5, short.clone(), 1);
-            queue.push(TaskId(3), (5, 2), 9, short.clone(), 1);
-            queue.push(TaskId(4), (9, 0), 9, short.clone(), 1);
+            queue.push(TaskId(1), (5, 0, Turn::Last), 0, long.clone(), 30);
+            queue.push(TaskId(2), (5, 1, Turn::Last), 5, short.clone(), 1);
+            queue.push(TaskId(3), (5, 2, Turn::Last), 9, short.clone(), 1);
+            queue.push(TaskId(4), (9, 0, Turn::Last), 9, short.clone(), 1);
             assert_eq!(queue.oldest_ms(), Some(0));
             assert_eq!(drain(&mut queue, longest_first), [4, 3, 2, 1]);
         }
@@ -393,7 +417,7 @@ mod tests {
         let mut queue = Queue::default();
         for id in 0..20 {
             let charge = if id < 4 { short.clone() } else { long.clone() };
-            queue.push(TaskId(id), (5, 0), 0, charge, if id < 4 { 1 } else { 9 });
+            queue.push(TaskId(id), (5, 0, Turn::Last), 0, charge, if id < 4 { 1 } else { 9 });
         }
         let order = drain(&mut queue, true);
         assert_eq!(order[..8], [0, 4, 5, 6, 7, 8, 9, 10]);
@@ -408,17 +432,17 @@ mod tests {
         // The expected durations are about 1 ms and 1 s.
         let came_ms = [5_000, 5_900, 6_100];
         for (id, ms) in (0..).zip(came_ms) {
-            queue.push(TaskId(id), (5, 0), ms, short.clone(), 10);
+            queue.push(TaskId(id), (5, 0, Turn::Last), ms, short.clone(), 10);
         }
-        queue.push(TaskId(9), (5, 0), 6_900, long, 20);
+        queue.push(TaskId(9), (5, 0, Turn::Last), 6_900, long, 20);
         // The first turn takes the oldest task.
         assert_eq!(drain(&mut queue, true), [0, 9, 1, 2]);
         let [short, long, _] = charges();
         let mut queue = Queue::default();
         for (id, ms) in (0..).zip(came_ms) {
-            queue.push(TaskId(id), (5, 0), ms, short.clone(), 10);
+            queue.push(TaskId(id), (5, 0, Turn::Last), ms, short.clone(), 10);
         }
-        queue.push(TaskId(9), (5, 0), 7_100, long, 20);
+        queue.push(TaskId(9), (5, 0, Turn::Last), 7_100, long, 20);
         assert_eq!(drain(&mut queue, true), [0, 1, 9, 2]);
     }
 
@@ -426,9 +450,9 @@ mod tests {
     fn a_kind_that_turns_out_long_moves_ahead() {
         let [short, long, _] = charges();
         let mut queue = Queue::default();
-        queue.push(TaskId(0), (5, 0), 0, short.clone(), 5);
-        queue.push(TaskId(1), (5, 0), 0, short, 5);
-        queue.push(TaskId(2), (5, 0), 0, long.clone(), 5);
+        queue.push(TaskId(0), (5, 0, Turn::Last), 0, short.clone(), 5);
+        queue.push(TaskId(1), (5, 0, Turn::Last), 0, short, 5);
+        queue.push(TaskId(2), (5, 0, Turn::Last), 0, long.clone(), 5);
         queue.set_length(long.kind, 20);
         assert_eq!(drain(&mut queue, true), [0, 2, 1], "the first turn is for age");
     }
@@ -440,7 +464,7 @@ mod tests {
         let spots: Vec<Spot> = [short, long, other]
             .into_iter()
             .zip(1..)
-            .map(|(charge, id)| queue.push(TaskId(id), (5, 0), 0, charge, 1))
+            .map(|(charge, id)| queue.push(TaskId(id), (5, 0, Turn::Last), 0, charge, 1))
             .collect();
         queue.park(spots[0], Parked::NoPlace);
         queue.park(spots[1], Parked::NoOffer);

@@ -72,7 +72,8 @@ impl Scheduler {
                 let due_ms = due_ms.ok_or("cron: that time never comes")?;
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
-                let task = Arc::new(TaskSpec { function, ..(*schedule.task).clone() });
+                let task =
+                    Arc::new(TaskSpec { function: function.into(), ..(*schedule.task).clone() });
                 let task = self.with_concurrency(task, || state.supports(Feature::SharedRunners));
                 let task = fit_to_nodes(state, self.limits.get(), without_unused_code(state, task));
                 let schedule = Arc::new(Schedule { task, ..schedule });

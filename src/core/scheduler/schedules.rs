@@ -357,6 +357,7 @@ impl Schedules {
     pub(super) fn rows(
         &self,
         state: &ClusterState,
+        name: &str,
         workers: &Workers,
         log_clock: &LogClock,
     ) -> Vec<ScheduleRow> {
@@ -379,6 +380,9 @@ impl Schedules {
                 scheduled: scheduled.clone(),
             }
         };
-        state.schedules().values().map(row).collect()
+        match name {
+            "" => state.schedules().values().map(row).collect(),
+            name => state.schedules().get(name).into_iter().map(row).collect(),
+        }
     }
 }

@@ -392,7 +392,8 @@ mod tests {
     fn check(newcomer: &Member, lost: bool, max: f64, expected: Option<&str>) {
         let mut config = Config::default();
         config.set("limits.members", max).unwrap();
-        let mut leader = Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 0);
+        let mut leader =
+            Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 1, 0);
         let mut worker = WorkerState::new(member(1, "a", "h:1"), MonotonicTime(0));
         (worker.lost, worker.open) = (lost, !lost);
         leader.workers.insert(worker);

@@ -17,6 +17,7 @@ use crate::values::table::Use;
 use crate::values::uploads::{Denial, HEADROOM, Purpose, Uploads, admits_result};
 use crate::values::{Lease, Stamp, ValueCommand};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between checks for results that are delivered.
@@ -28,6 +29,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// A result whose download no client will confirm is protected from eviction for this long. Its client may be
 /// reconnecting, or be of a release that does not confirm.
 const UNCONFIRMED: Duration = Duration::from_secs(5);
+/// Tasks that one check for a deadlock looks at. The next check goes on with the rest.
+const SEARCHED: usize = 1 << 15;
 /// Tasks in one command.
 const DELIVERED_PER_COMMAND: usize = 4_096;
 
@@ -42,7 +45,9 @@ pub(super) struct ValueTracker {
     /// Undelivered results, with the time from which they count as delivered unless a client downloads them.
     releases: BTreeMap<TaskId, MonotonicTime>,
     /// Functions whose tasks are not started, because too many of their results wait for room.
-    throttled: BTreeSet<FunctionRef>,
+    throttled: BTreeSet<Arc<FunctionRef>>,
+    /// The search for their tasks: where it goes on, and those found that hold values or are waited for.
+    search: (TaskId, Vec<TaskId>),
     /// The task that the last check would have abandoned, and the bytes that could not be freed.
     deadlock: Option<(TaskId, u64)>,
     /// An upload was refused since the last check.
@@ -213,8 +218,7 @@ impl ValueTracker {
         let is_many = bytes > limit / HEADROOM;
         let tasks = waiting_results(workers).filter(|_| is_many);
         let live = tasks.filter_map(|(task, _)| state.live().get(&task));
-        let throttled: BTreeSet<FunctionRef> =
-            live.map(|live| live.spec.function.clone()).collect();
+        let throttled: BTreeSet<_> = live.map(|live| live.spec.function.clone()).collect();
         if throttled != self.throttled {
             self.throttled = throttled;
             pending.unpark(false);
@@ -230,7 +234,8 @@ impl ValueTracker {
         limit: u64,
         out: &mut Outbox,
     ) -> Option<ValueCommand> {
-        let found = self.find_deadlock(state, workers, limit);
+        let held_back = self.search_held_back(state)?;
+        let found = Self::find_deadlock(state, workers, limit, held_back);
         // The statuses of the nodes may be outdated, so the same deadlock must be found twice.
         let before = std::mem::replace(&mut self.deadlock, found);
         let (task, bytes) = found.filter(|_| before == found)?;
@@ -248,11 +253,31 @@ impl ValueTracker {
         Some(ValueCommand::Abandon { task, reason })
     }
 
+    /// The queued tasks of throttled functions that matter for a deadlock; `None` until all tasks were looked at.
+    fn search_held_back(&mut self, state: &ClusterState) -> Option<Vec<TaskId>> {
+        let (first, mut found) = std::mem::take(&mut self.search);
+        if self.throttled.is_empty() {
+            return Some(Vec::new());
+        }
+        let (mut rest, mut blobs) = (state.live().range(first..), BTreeSet::new());
+        for (task, live) in rest.by_ref().take(SEARCHED) {
+            if live.holder.is_none() && self.holds_back(&live.spec) {
+                let before = blobs.len();
+                blobs.extend(state.blobs_of(live));
+                let matters = blobs.len() > before || state.dependents(*task).next().is_some();
+                found.extend(matters.then_some(*task));
+            }
+        }
+        let Some((next, _)) = rest.next() else { return Some(found) };
+        self.search = (*next, found);
+        None
+    }
+
     fn find_deadlock(
-        &self,
         state: &ClusterState,
         workers: &Workers,
         limit: u64,
+        mut next: Vec<TaskId>,
     ) -> Option<(TaskId, u64)> {
         let admits_none = |taken: u64| {
             let admits = |(task, size)| {
@@ -265,11 +290,7 @@ impl ValueTracker {
         {
             return None;
         }
-        let mut next: Vec<TaskId> = waiting_results(workers).map(|(task, _)| task).collect();
-        if !self.throttled.is_empty() {
-            let queued = state.live().values().filter(|live| live.holder.is_none());
-            next.extend(queued.filter(|l| self.holds_back(&l.spec)).map(|l| l.spec.id));
-        }
+        next.extend(waiting_results(workers).map(|(task, _)| task));
         let mut stuck = BTreeSet::new();
         while let Some(task) = next.pop() {
             if stuck.insert(task) {

@@ -3,7 +3,7 @@
 use super::ClusterState;
 use super::active::{ActiveTask, fingerprint, fingerprint_as, former_fingerprint, spec_bytes};
 use super::command::{DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
-use super::history::{Step, StepKind, TaskHistory};
+use super::history::{Step, StepKind};
 use super::journal::Replay;
 use super::journal::entry::Key;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
@@ -11,7 +11,6 @@ use crate::messages::{Change, Difference, Refusal};
 use crate::state::command::AssignCause;
 use crate::task::Input;
 use crate::values::table::Use;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ impl ClusterState {
         }
         let spec = renewed.as_ref().unwrap_or(spec);
         let (task, session, asked) = (spec.id, spec.session, spec.asked_as());
-        let holder = spec.dedup_key.as_ref().and_then(|dedup_key| self.keys.get(&dedup_key.key));
+        let holder = spec.dedup_key.as_ref().and_then(|dedup_key| self.keys.get(&*dedup_key.key));
         let replaced = holder.and_then(|holder| self.live.get(holder)?.when_replaced());
         let met = known.unwrap_or_else(|| self.meet(spec, fingerprint, out));
         let next_round = match met {
@@ -165,29 +164,14 @@ impl ClusterState {
         self.live_bytes += spec_bytes(spec);
         spec.blobs().for_each(|blob| self.blobs.hold(blob, Use::Work));
         self.use_function(spec.function.hash);
-        if let Some(dedup_key) = &spec.dedup_key {
-            self.keys.entry(dedup_key.key.clone()).or_insert(task);
+        if let Some(dedup_key) = &spec.dedup_key
+            && !self.keys.contains_key(&*dedup_key.key)
+        {
+            self.keys.insert(dedup_key.key.as_str().into(), task);
         }
-        let live = ActiveTask {
-            spec: spec.clone(),
-            holder: None,
-            copy: None,
-            attempt: 0,
-            steals: 0,
-            story: TaskHistory::begin(self.clock_ms),
-            ready_ms: self.clock_ms.saturating_add(spec.timing.delay_ms),
-            deaths: Vec::new(),
-            joined: Vec::new(),
-            failures: 0,
-            crashes: 0,
-            reported: FencingToken(0),
-            output: Bytes::new(),
-            fingerprint,
-            polls: 0,
-            is_suspended: false,
-            number: self.counters.accepted,
-            replaced: None,
-        };
+        let live =
+            ActiveTask::new(spec.clone(), fingerprint, self.counters.accepted, self.clock_ms);
+        self.index.insert(&live);
         self.live.insert(task, Arc::new(live));
         self.join_family(spec);
         out.push(Change::Submitted { spec: spec.clone() });
@@ -245,7 +229,7 @@ impl ClusterState {
     /// Compares with a fingerprint of storage format 5. That format stored the hash of the function behind a name.
     /// Clients may submit tasks again that they first submitted before the upgrade.
     fn was_bound(&self, spec: &TaskSpec, known: u64) -> bool {
-        let FunctionRef { name, hash } = &spec.function;
+        let FunctionRef { name, hash } = &*spec.function;
         let mut alike = self.functions.values().filter(|function| function.name == *name);
         *hash == FunctionHash(0) && alike.any(|then| fingerprint_as(spec, then.hash) == known)
     }
@@ -258,7 +242,7 @@ impl ClusterState {
         fingerprint: u64,
         out: &mut Vec<Change>,
     ) -> Met {
-        let Some(&holder) = self.keys.get(&dedup_key.key) else { return Met::Nothing };
+        let Some(&holder) = self.keys.get(&*dedup_key.key) else { return Met::Nothing };
         if spec.is_cleanup() {
             let detail = format!("key {:?} is held by task {holder}", dedup_key.key);
             return Met::Refused(Refusal::Duplicate { existing: holder, detail });
@@ -270,7 +254,7 @@ impl ClusterState {
             return match self.meet_holder(spec, (dedup_key, holder), fingerprint, out) {
                 // The holder was replaced, and its cleanup may have the key now.
                 Met::Nothing => {
-                    self.keys.get(&dedup_key.key).copied().map_or(Met::Nothing, Met::After)
+                    self.keys.get(&*dedup_key.key).copied().map_or(Met::Nothing, Met::After)
                 }
                 met => met,
             };
@@ -302,11 +286,12 @@ impl ClusterState {
     /// Finds the holders of all keys, after a snapshot was read.
     pub(super) fn find_key_holders(&mut self) {
         let holds = |live: &ActiveTask| {
-            let key = live.spec.dedup_key.as_ref()?.key.clone();
+            let key = live.spec.dedup_key.as_ref()?.key.as_str().into();
             let waits = live.waits_for().any(|other| self.has_same_key(live.spec.id, other));
             (!waits).then_some((key, live.spec.id))
         };
-        self.keys = self.live.values().filter_map(|live| holds(live)).collect();
+        let holders: Vec<_> = self.live.values().filter_map(|live| holds(live)).collect();
+        holders.into_iter().for_each(|(key, task)| self.keys.insert(key, task));
     }
 
     fn meet_holder(

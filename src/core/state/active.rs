@@ -6,11 +6,27 @@ use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::proto as pb;
 use crate::task::{TaskSpec, id_bytes};
 use bytes::Bytes;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+/// An unfinished task. It dereferences to its [`Activity`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ActiveTask {
     pub spec: Arc<TaskSpec>,
+    pub story: TaskHistory,
+    /// The task does not start earlier, by the clock of the log: it was delayed, or it waits for a retry.
+    pub ready_ms: u64,
+    pub(super) fingerprint: u64,
+    /// Its number among all accepted tasks; 0 if an earlier release has accepted it.
+    pub number: u64,
+    /// Number of inputs that have not come.
+    pub(super) missing_inputs: usize,
+    activity: LazyActivity,
+}
+
+/// What has happened to a task since its acceptance. For most waiting tasks that is nothing, and takes no memory.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Activity {
     /// The main attempt; `None`: the task is queued.
     pub holder: Option<Holder>,
     /// A second attempt that runs at the same time. Never present without `holder`.
@@ -19,9 +35,6 @@ pub struct ActiveTask {
     pub attempt: u32,
     /// How often the task was stolen.
     pub steals: u32,
-    pub story: TaskHistory,
-    /// The task does not start earlier, by the clock of the log: it was delayed, or it waits for a retry.
-    pub ready_ms: u64,
     /// The last deaths of runners and nodes under this task, for people.
     pub(super) deaths: Vec<String>,
     /// Submissions that joined this task by its key.
@@ -32,15 +45,58 @@ pub struct ActiveTask {
     pub(super) reported: FencingToken,
     /// The last lines that all attempts printed and logged: see [`super::output`].
     pub(super) output: Bytes,
-    pub(super) fingerprint: u64,
     /// Failures that named the time of the next attempt. They do not lengthen the backoff.
     pub(super) polls: u32,
     /// True from the end of an attempt that waits for its journal until the next one is assigned.
     pub is_suspended: bool,
-    /// Its number among all accepted tasks; 0 if an earlier release has accepted it.
-    pub number: u64,
     /// The task that it has replaced, and the node on which that one may still run.
     pub replaced: Option<Box<(TaskId, NodeId)>>,
+}
+
+static NO_ACTIVITY: Activity = Activity {
+    holder: None,
+    copy: None,
+    attempt: 0,
+    steals: 0,
+    deaths: Vec::new(),
+    joined: Vec::new(),
+    failures: 0,
+    crashes: 0,
+    reported: FencingToken(0),
+    output: Bytes::new(),
+    polls: 0,
+    is_suspended: false,
+    replaced: None,
+};
+
+/// `None` stands for [`NO_ACTIVITY`].
+#[derive(Clone, Debug)]
+struct LazyActivity(Option<Box<Activity>>);
+
+impl LazyActivity {
+    fn get(&self) -> &Activity {
+        self.0.as_deref().unwrap_or(&NO_ACTIVITY)
+    }
+}
+
+impl PartialEq for LazyActivity {
+    fn eq(&self, other: &Self) -> bool {
+        self.get() == other.get()
+    }
+}
+
+impl Deref for ActiveTask {
+    type Target = Activity;
+
+    fn deref(&self) -> &Activity {
+        self.activity.get()
+    }
+}
+
+impl DerefMut for ActiveTask {
+    fn deref_mut(&mut self) -> &mut Activity {
+        self.activity.0.get_or_insert_with(|| Box::new(NO_ACTIVITY.clone()))
+    }
 }
 
 /// The node that holds a live attempt.
@@ -93,6 +149,19 @@ impl Holder {
 }
 
 impl ActiveTask {
+    /// The `number`th task, which is accepted at `at_ms`.
+    pub(super) fn new(spec: Arc<TaskSpec>, fingerprint: u64, number: u64, at_ms: u64) -> Self {
+        ActiveTask {
+            story: TaskHistory::begin(at_ms),
+            ready_ms: at_ms.saturating_add(spec.timing.delay_ms),
+            fingerprint,
+            number,
+            missing_inputs: spec.inputs.iter().filter(|input| !input.has_come).count(),
+            activity: LazyActivity(None),
+            spec,
+        }
+    }
+
     pub(super) fn to_proto(&self) -> pb::UnfinishedTask {
         pb::UnfinishedTask {
             task: Some(self.spec.to_proto()),
@@ -126,26 +195,27 @@ impl ActiveTask {
         let spec = TaskSpec::from_proto(task.task.ok_or("unfinished.task: missing")?);
         let mut spec = spec.map_err(|(_, text)| text)?;
         keep_arguments(&mut spec, keep);
-        Ok(ActiveTask {
-            spec: Arc::new(spec),
+        let activity = Activity {
             holder: task.holder.map(Holder::from_proto),
             copy: task.copy.map(Holder::from_proto),
             attempt: task.attempts,
             steals: task.steals,
-            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
-            ready_ms: task.ready_ms,
             deaths: task.deaths,
             joined: ids_from_proto(&task.joined)?,
             failures: task.failures,
             crashes: task.crashes,
             reported: FencingToken(task.reported),
             output: keep(&task.output),
-            fingerprint: task.fingerprint,
             polls: task.polls,
             is_suspended: task.is_suspended,
-            number: task.number,
             replaced: TaskId::from_bytes(&task.replaced_task)
                 .map(|id| Box::new((id, NodeId(task.replaced_node)))),
+        };
+        Ok(ActiveTask {
+            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
+            ready_ms: task.ready_ms,
+            activity: LazyActivity((activity != NO_ACTIVITY).then(|| Box::new(activity))),
+            ..ActiveTask::new(Arc::new(spec), task.fingerprint, task.number, 0)
         })
     }
 
@@ -290,7 +360,7 @@ pub(super) fn fingerprint_as(spec: &TaskSpec, function: FunctionHash) -> u64 {
     }
     hasher.update(&[spec.codec as u8]);
     hasher.update(&spec.payload);
-    if let Some(blob) = spec.blob {
+    if let Some(blob) = spec.own_blob() {
         hasher.update(&blob.id.0);
     }
     for input in &spec.inputs {
@@ -307,6 +377,7 @@ pub fn spec_bytes(spec: &TaskSpec) -> u64 {
     let trace = spec.trace.as_ref().map_or(0, |_| 48);
     let given = spec.given_id.as_ref().map_or(0, |_| 64);
     let rules = spec.retry_rules.as_ref().map_or(0, |rules| rules.size());
+    crate::work::count(spec.inputs.len());
     let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();
     let shared = (spec.shared.len() + usize::from(spec.bundle.is_some())) * 64;
     let limit = spec.limit.as_ref().map_or(0, |limit| limit.key.len() + 48);

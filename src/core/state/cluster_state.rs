@@ -7,6 +7,7 @@ use super::command::{
 };
 use super::failures::Failures;
 use super::history::{Step, StepKind};
+use super::index::TaskIndex;
 use super::journal::table::Journals;
 use super::limits::LimitedKeys;
 use super::notes::Notes;
@@ -25,6 +26,8 @@ use std::sync::Arc;
 
 /// Ids of expelled nodes that are remembered. Older ones are forgotten; their nodes have long noticed.
 const MAX_EXPELLED: usize = 1_000;
+/// So many tasks can end with another one within milliseconds.
+const MANY_LINKS: usize = 4_096;
 
 /// The replicated state. A new field must also be written to snapshots: see `snapshot.rs`.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,15 +37,16 @@ pub struct ClusterState {
     pub(super) clock_ms: u64,
     pub(super) live: SharedMap<TaskId, Arc<ActiveTask>>,
     pub(super) live_bytes: u64,
-    /// For each unfinished task, the tasks that wait for it. Derived from `live`.
-    pub(super) awaited_by: BTreeMap<TaskId, BTreeSet<TaskId>>,
+    pub(super) index: TaskIndex,
+    /// An unfinished task, a task that waits for it, and the position among the inputs of that one. Derived from `live`.
+    pub(super) awaited_by: SharedMap<(TaskId, TaskId, usize), ()>,
     /// The unfinished task that holds each key.
-    pub(super) keys: BTreeMap<String, TaskId>,
+    pub(super) keys: SharedMap<Arc<str>, TaskId>,
     /// For each task, its unfinished children: the tasks that it submitted or adopted. Derived from `live` and
     /// `adopted`; see `family.rs`.
-    pub(super) children: BTreeMap<TaskId, BTreeSet<TaskId>>,
+    pub(super) children: SharedMap<(TaskId, TaskId), ()>,
     /// Unfinished tasks whose parent has finished, each with the ancestor that has taken its place.
-    pub(super) adopted: BTreeMap<TaskId, TaskId>,
+    pub(super) adopted: SharedMap<TaskId, TaskId>,
     pub(super) journals: Journals,
     pub(super) retention: Retention,
     pub(super) cache: CacheTable,
@@ -256,6 +260,12 @@ impl ClusterState {
         &self.counters
     }
 
+    /// True if `batch` may change very many entries: the end of one task reaches all that wait for it or descend from it.
+    pub fn may_take_long(&self, batch: &Batch) -> bool {
+        self.awaited_by.len() + self.children.len() > MANY_LINKS
+            || batch.commands.iter().any(|command| matches!(command, Command::ClearCache { .. }))
+    }
+
     /// Applies one committed entry and returns the changes in order.
     pub fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Change> {
         debug_assert!(index > self.applied, "entries are applied once, in order");
@@ -427,6 +437,7 @@ impl ClusterState {
             out.push(Change::AssignmentVoid { task, to });
             return;
         };
+        self.index.assigned.insert(task, ());
         // A suspended attempt goes on.
         live.attempt += u32::from(!std::mem::take(&mut live.is_suspended));
         let holder = Some(Holder { node: to, token, attempt: live.attempt });

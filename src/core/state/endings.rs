@@ -150,7 +150,7 @@ impl ClusterState {
     fn decide(&mut self, task: TaskId, token: FencingToken) {
         let Some(live) = self.live.get_mut(&task) else { return };
         if live.copy.is_some_and(|copy| copy.token == token) {
-            std::mem::swap(&mut live.holder, &mut live.copy);
+            (live.holder, live.copy) = (live.copy, live.holder);
             self.counters.copies_first += 1;
         }
     }
@@ -248,6 +248,7 @@ impl ClusterState {
             return out.push(Change::Narrowed { spec, from, token, attempt, reason });
         }
         let Some(holder) = live.holder.take() else { return };
+        self.index.assigned.remove(&task);
         let spec = live.spec.clone();
         let wake_ms =
             if reason == RequeueReason::Suspended { self.suspend_journal(&spec) } else { 0 };
@@ -317,7 +318,7 @@ impl ClusterState {
                 let left = self.take_cancelled_with(&live.spec.clone());
                 ending.extend(left.into_iter().map(|child| (child, Outcome::Cancelled)));
             }
-            let awaited = self.awaited_by.get(&task).and_then(|_| self.live.get(&task));
+            let awaited = self.dependents(task).next().and_then(|_| self.live.get(&task));
             let told = awaited.map(|live| (live.spec.clone(), outcome.clone()));
             self.finish_one(task, outcome, out);
             if let Some((spec, outcome)) = told {
@@ -330,14 +331,15 @@ impl ClusterState {
     fn finish_one(&mut self, task: TaskId, outcome: Outcome, out: &mut Vec<Change>) {
         let Some(live) = self.live.remove(&task) else { return };
         let mut live = Arc::unwrap_or_clone(live);
+        self.index.remove(&live);
         self.leave_inputs(&live);
         self.leave_cache(&live.spec, &outcome);
         self.leave_family(&live.spec);
         self.live_bytes = self.live_bytes.saturating_sub(live.bytes());
         if let Some(dedup_key) = &live.spec.dedup_key
-            && self.keys.get(&dedup_key.key) == Some(&task)
+            && self.keys.get(&*dedup_key.key) == Some(&task)
         {
-            self.keys.remove(&dedup_key.key);
+            self.keys.remove(&*dedup_key.key);
         }
         match &outcome {
             Outcome::Value(_) => self.counters.succeeded += 1,

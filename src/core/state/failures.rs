@@ -367,7 +367,7 @@ mod tests {
             (rules.argument_bytes, rules.queued_bytes) = (2_500, 10_000);
         });
         let blob = BlobRef { id: BlobId([7; 32]), size: 1_500 };
-        end(&mut log, TaskSpec { blob: Some(blob), ..task(1, 0) }, failure());
+        end(&mut log, TaskSpec { blob: Some(blob.into()), ..task(1, 0) }, failure());
         assert!(log.state.blobs().needs(blob.id));
         end(&mut log, task(2, 1_000), failure());
         let complete = |log: &Log| -> Vec<u128> {

@@ -5,7 +5,6 @@ use super::ClusterState;
 use super::retention::End;
 use crate::ids::TaskId;
 use crate::task::TaskSpec;
-use std::collections::BTreeSet;
 
 impl ClusterState {
     /// The parent of an unfinished task, or the ancestor that has taken its place.
@@ -16,7 +15,7 @@ impl ClusterState {
 
     pub(super) fn join_family(&mut self, spec: &TaskSpec) {
         if let Some(ancestor) = self.ancestor_of(spec) {
-            self.children.entry(ancestor).or_default().insert(spec.id);
+            self.children.insert((ancestor, spec.id), ());
         }
     }
 
@@ -24,25 +23,25 @@ impl ClusterState {
     pub(super) fn leave_family(&mut self, spec: &TaskSpec) {
         let Some(ancestor) = self.ancestor_of(spec) else { return };
         self.adopted.remove(&spec.id);
-        self.detach(spec.id, ancestor);
-        if self.has_journals()
-            && let Some(children) = self.children.remove(&spec.journal())
-        {
-            self.adopted.extend(children.iter().map(|child| (*child, ancestor)));
-            self.children.entry(ancestor).or_default().extend(children);
+        self.children.remove(&(ancestor, spec.id));
+        if self.has_journals() {
+            for child in self.children_of(spec.journal()).collect::<Vec<_>>() {
+                self.adopted.insert(child, ancestor);
+                self.move_child(child, spec.journal(), ancestor);
+            }
         }
     }
 
     /// Takes the descendants that end with a cancelled task. The compensations of a workflow go on.
-    pub(super) fn take_cancelled_with(&mut self, spec: &TaskSpec) -> BTreeSet<TaskId> {
+    pub(super) fn take_cancelled_with(&mut self, spec: &TaskSpec) -> Vec<TaskId> {
         let compensates = |child: &TaskId| {
             let parent = self.live.get(child).and_then(|live| live.spec.parent.as_ref());
             spec.workflow && !spec.is_cleanup() && parent.is_some_and(|parent| parent.survives)
         };
-        let all = self.children.remove(&spec.journal()).unwrap_or_default();
-        let (kept, cancelled): (BTreeSet<_>, _) = all.into_iter().partition(compensates);
-        if !kept.is_empty() {
-            self.children.insert(spec.journal(), kept);
+        let cancelled: Vec<_> =
+            self.children_of(spec.journal()).filter(|child| !compensates(child)).collect();
+        for child in &cancelled {
+            self.children.remove(&(spec.journal(), *child));
         }
         cancelled
     }
@@ -53,18 +52,18 @@ impl ClusterState {
         if parent.is_some_and(|parent| parent.journal == journal)
             && let Some(ancestor) = self.adopted.remove(&child)
         {
-            self.detach(child, ancestor);
-            self.children.entry(journal).or_default().insert(child);
+            self.move_child(child, ancestor, journal);
         }
     }
 
-    fn detach(&mut self, child: TaskId, ancestor: TaskId) {
-        if let Some(siblings) = self.children.get_mut(&ancestor) {
-            siblings.remove(&child);
-            if siblings.is_empty() {
-                self.children.remove(&ancestor);
-            }
-        }
+    fn move_child(&mut self, child: TaskId, from: TaskId, to: TaskId) {
+        self.children.remove(&(from, child));
+        self.children.insert((to, child), ());
+    }
+
+    pub(crate) fn children_of(&self, journal: TaskId) -> impl Iterator<Item = TaskId> + use<'_> {
+        let all = self.children.range((journal, TaskId(0))..);
+        all.map_while(move |(&(parent, child), ())| (parent == journal).then_some(child))
     }
 
     /// True if the parent task was cut short before this child was applied, or has succeeded: a parent waits until its
@@ -85,7 +84,7 @@ impl ClusterState {
 
     /// The unfinished tasks that a task has submitted or joined.
     pub(crate) fn unfinished_children(&self, spec: &TaskSpec) -> Vec<TaskId> {
-        let own = self.children.get(&spec.journal()).into_iter().flatten().copied();
+        let own = self.children_of(spec.journal());
         let recorded = self.journal_of(spec).into_iter().flat_map(|journal| journal.child_tasks());
         let mut all: Vec<_> =
             own.chain(recorded.filter(|task| self.live.contains_key(task))).collect();

@@ -11,7 +11,7 @@ use crate::messages::Change;
 use crate::task::Input;
 use crate::values::table::Use;
 use bytes::Bytes;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Start of the traceback of a task that failed because its input failed.
@@ -20,18 +20,34 @@ pub const BECAUSE: &str = "It waited for task ";
 impl ActiveTask {
     /// Unfinished tasks whose values are missing.
     pub(crate) fn waits_for(&self) -> impl Iterator<Item = TaskId> + '_ {
-        self.spec.inputs.iter().filter(|input| !input.has_come).map(|input| input.task)
+        self.missing().map(|(_, task)| task)
+    }
+
+    /// The same, each with its position among the inputs.
+    pub(super) fn missing(&self) -> impl Iterator<Item = (usize, TaskId)> + '_ {
+        let inputs = self.spec.inputs.iter().enumerate().inspect(|_| crate::work::count(1));
+        inputs.filter(|(_, input)| !input.has_come).map(|(at, input)| (at, input.task))
     }
 
     pub fn is_blocked(&self) -> bool {
-        self.waits_for().next().is_some()
+        self.missing_inputs > 0
     }
 }
 
 impl ClusterState {
-    /// Number of tasks that wait for others.
-    pub fn blocked(&self) -> usize {
-        self.awaited_by.values().flatten().collect::<BTreeSet<_>>().len()
+    /// The unfinished tasks that wait for `task`.
+    pub(crate) fn dependents(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+        let mut last = None;
+        let all = self.inputs_from(task).map(|(dependent, _)| dependent);
+        all.filter(move |dependent| last.replace(*dependent) != Some(*dependent))
+    }
+
+    /// The same, once for each position at which they take its value.
+    fn inputs_from(&self, task: TaskId) -> impl Iterator<Item = (TaskId, usize)> {
+        let all = self.awaited_by.range((task, TaskId(0), 0)..);
+        all.map_while(move |(&(input, dependent, at), ())| {
+            (input == task).then_some((dependent, at))
+        })
     }
 
     /// The first input whose task is unknown or no longer has a value.
@@ -82,23 +98,21 @@ impl ClusterState {
     pub(super) fn await_inputs(&mut self, task: TaskId, out: &mut Vec<Change>) {
         let Some(live) = self.live.get(&task) else { return };
         let mut over = Vec::new();
-        let meant = |asked| (asked, self.stands_for(&live.spec, asked).unwrap_or(asked));
-        for (asked, parent) in live.waits_for().map(meant).collect::<Vec<_>>() {
+        let meant = |(at, asked)| (at, asked, self.stands_for(&live.spec, asked).unwrap_or(asked));
+        for (at, asked, parent) in live.missing().map(meant).collect::<Vec<_>>() {
             if self.live.contains_key(&parent) {
-                self.awaited_by.entry(parent).or_default().insert(task);
+                self.awaited_by.insert((parent, task, at), ());
             } else {
-                over.push((parent, self.outcome_of_input(parent)));
+                over.push((at, parent, self.outcome_of_input(parent)));
             }
             if parent != asked
                 && let Some(live) = self.live.get_mut(&task)
             {
-                let inputs = &mut Arc::make_mut(&mut live.spec).inputs;
-                let same = inputs.iter_mut().filter(|input| input.task == asked);
-                same.for_each(|input| input.task = parent);
+                Arc::make_mut(&mut live.spec).inputs[at].task = parent;
             }
         }
-        for (parent, outcome) in over {
-            if let Some(end) = self.give_input(task, parent, &outcome, out) {
+        for (at, parent, outcome) in over {
+            if let Some(end) = self.give_input((task, at), parent, &outcome, out) {
                 return self.finish(task, end, out);
             }
         }
@@ -107,29 +121,27 @@ impl ClusterState {
     /// Passes the outcome of `parent` to a task that waits for it. Returns an outcome if the waiting task ends with it.
     fn give_input(
         &mut self,
-        task: TaskId,
+        (task, at): (TaskId, usize),
         parent: TaskId,
         outcome: &Outcome,
         out: &mut Vec<Change>,
     ) -> Option<Outcome> {
         let Outcome::Value(payload) = outcome else { return Some(follows(parent, outcome)) };
         let live = self.live.get_mut(&task)?;
-        let before = live.bytes();
-        let is_first_large = payload.blob.is_some() && !live.spec.has_large_inputs();
-        let inputs = &mut Arc::make_mut(&mut live.spec).inputs;
-        let mut has_news = false;
-        for input in inputs.iter_mut().filter(|input| input.task == parent && !input.has_come) {
-            (input.has_come, has_news) = (true, true);
-            if !input.is_order_only() {
-                input.value = Some(payload.clone());
-                payload.blob.into_iter().for_each(|blob| self.blobs.hold(blob, Use::Work));
-            }
+        let input = Arc::make_mut(&mut live.spec).inputs.get_mut(at)?;
+        input.has_come = true;
+        let large = payload.blob.filter(|_| !input.is_order_only());
+        if !input.is_order_only() {
+            input.value = Some(payload.clone());
+            self.live_bytes += payload.body.len() as u64;
         }
-        self.live_bytes += live.bytes() - before;
+        large.into_iter().for_each(|blob| self.blobs.hold(blob, Use::Work));
+        live.missing_inputs -= 1;
         if !live.is_blocked() {
-            return has_news.then(|| self.unblock(task, out)).flatten();
+            self.index.blocked -= 1;
+            return self.unblock(task, out);
         }
-        if is_first_large && live.spec.has_large_inputs() {
+        if large.is_some() {
             out.push(Change::HoldsInput { task });
         }
         None
@@ -159,14 +171,16 @@ impl ClusterState {
         for equal in self.release_equal_calls(spec, outcome, ending) {
             ending.extend(self.unblock(equal, out).map(|end| (equal, end)));
         }
-        for child in self.awaited_by.remove(&task).unwrap_or_default() {
+        for (child, at) in self.inputs_from(task).collect::<Vec<_>>() {
+            self.awaited_by.remove(&(task, child, at));
             let own = self.live.get(&child).and_then(|live| live.spec.dedup_key.as_ref());
             let taken = key.filter(|key| own.is_some_and(|own| own.key == key.key));
             if let Some(key) = taken.filter(|_| spec.is_cleanup() || !outcome.is_cut_short()) {
-                self.keys.insert(key.key.clone(), child);
-                ending
-                    .extend(self.give_input(child, task, &no_value(), out).map(|end| (child, end)));
-            } else if let Some(end) = self.give_input(child, task, outcome, out) {
+                self.keys.insert(key.key.as_str().into(), child);
+                ending.extend(
+                    self.give_input((child, at), task, &no_value(), out).map(|end| (child, end)),
+                );
+            } else if let Some(end) = self.give_input((child, at), task, outcome, out) {
                 ending.push_back((child, end));
             }
         }
@@ -174,14 +188,8 @@ impl ClusterState {
 
     /// Stops waiting for inputs, because the task itself is over.
     pub(super) fn leave_inputs(&mut self, live: &ActiveTask) {
-        for input in &live.spec.inputs {
-            if let Some(children) = self.awaited_by.get_mut(&input.task).filter(|_| !input.has_come)
-            {
-                children.remove(&live.spec.id);
-                if children.is_empty() {
-                    self.awaited_by.remove(&input.task);
-                }
-            }
+        for (at, input) in live.missing() {
+            self.awaited_by.remove(&(input, live.spec.id, at));
         }
     }
 }

@@ -166,7 +166,7 @@ fn a_key_of_another_function_is_not_joined_and_reject_names_the_holder() {
     let mut log = Log::new();
     log.submit(&with_key(1, OnDuplicate::Join), Some(A));
     let mut stranger = (*with_key(2, OnDuplicate::Join)).clone();
-    stranger.function.name = "g".into();
+    Arc::make_mut(&mut stranger.function).name = "g".into();
     for refused in [Arc::new(stranger), with_key(2, OnDuplicate::Reject)] {
         let changes = log.submit(&refused, None);
         let [Change::Refused { refusal: Refusal::Duplicate { existing, .. }, .. }] = &changes[..]

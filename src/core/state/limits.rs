@@ -6,10 +6,10 @@
 use super::ClusterState;
 use crate::messages::{Change, Refusal};
 use crate::proto as pb;
+use crate::shared_map::SharedMap;
 use crate::state::needs::THOUSANDTHS;
 use crate::task::{Limit, TaskSpec};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,9 +27,11 @@ const FORGET_PER_ENTRY: usize = 4_096;
 /// The limits of all keys in use.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LimitedKeys {
-    by_key: BTreeMap<Arc<str>, LimitedKey>,
+    by_key: SharedMap<Arc<str>, Arc<LimitedKey>>,
     /// Keys without tasks. They are remembered until another start would be allowed, in microseconds.
-    idle: BTreeSet<(u64, Arc<str>)>,
+    idle: SharedMap<(u64, Arc<str>), ()>,
+    /// The other keys, by the number of their tasks.
+    busy: SharedMap<(Reverse<u64>, Arc<str>), ()>,
 }
 
 /// What the log knows about one key.
@@ -78,6 +80,14 @@ impl LimitedKey {
         if next_us <= now_us { Gate::Open } else { Gate::Until(next_us.div_ceil(1_000)) }
     }
 
+    fn count_task(&mut self, change: i64, busy: &mut SharedMap<(Reverse<u64>, Arc<str>), ()>) {
+        busy.remove(&(Reverse(self.tasks), self.limit.key.clone()));
+        self.tasks = self.tasks.saturating_add_signed(change);
+        if self.tasks > 0 {
+            busy.insert((Reverse(self.tasks), self.limit.key.clone()), ());
+        }
+    }
+
     /// Time between two starts.
     fn pace_us(&self) -> u64 {
         match self.limit.per_second {
@@ -110,23 +120,16 @@ impl LimitedKey {
 
 impl LimitedKeys {
     pub fn get(&self, key: &str) -> Option<&LimitedKey> {
-        self.by_key.get(key)
+        self.by_key.get(key).map(|known| &**known)
     }
 
     pub fn values(&self) -> impl Iterator<Item = &LimitedKey> {
-        self.by_key.values()
+        self.by_key.values().map(|known| &**known)
     }
 
-    /// Those with most unfinished tasks, at most `most`.
-    pub fn busiest(&self, most: usize) -> Vec<&LimitedKey> {
-        let mut all: Vec<&LimitedKey> = self.values().filter(|known| known.tasks > 0).collect();
-        let by_tasks = |known: &&LimitedKey| (Reverse(known.tasks), known.limit.key.clone());
-        if all.len() > most {
-            all.select_nth_unstable_by_key(most, |known| Reverse(known.tasks));
-            all.truncate(most);
-        }
-        all.sort_by_cached_key(by_tasks);
-        all
+    /// The keys that have unfinished tasks, those with most first.
+    pub fn busiest(&self) -> impl Iterator<Item = &LimitedKey> {
+        self.busy.keys().filter_map(|(_, key)| self.get(key))
     }
 
     /// Live attempts of all keys.
@@ -144,21 +147,24 @@ impl LimitedKeys {
 
     /// An unfinished task of a snapshot, with its live attempts.
     pub(super) fn take_task(&mut self, limit: &Arc<Limit>, live: u32) {
-        let new = || LimitedKey::new(limit);
-        let known = self.by_key.entry(limit.key.clone()).or_insert_with(new);
-        known.tasks += 1;
+        let Some(known) = key_of(&mut self.by_key, limit) else { return };
+        known.count_task(1, &mut self.busy);
         known.live += live;
     }
 
     /// A key of a snapshot. Its tasks came before.
     pub(super) fn take_key(&mut self, told: pb::LimitedKey) -> Result<(), String> {
         let limit = Arc::new(Limit::from_proto(told.limit.ok_or("limited_key.limit: missing")?));
-        let known = self.by_key.remove(&limit.key).unwrap_or_else(|| LimitedKey::new(&limit));
+        let known = self
+            .by_key
+            .remove(&limit.key)
+            .map_or_else(|| LimitedKey::new(&limit), Arc::unwrap_or_clone);
         let pb::LimitedKey { next_us, changes, .. } = told;
         if known.tasks == 0 {
-            self.idle.insert((next_us, limit.key.clone()));
+            self.idle.insert((next_us, limit.key.clone()), ());
         }
-        self.by_key.insert(limit.key.clone(), LimitedKey { limit, next_us, changes, ..known });
+        self.by_key
+            .insert(limit.key.clone(), Arc::new(LimitedKey { limit, next_us, changes, ..known }));
         Ok(())
     }
 
@@ -179,14 +185,22 @@ impl LimitedKeys {
         for _ in 0..FORGET_PER_ENTRY {
             let now_us = log_ms.saturating_mul(1_000);
             let over = |(next_us, _): &&(u64, Arc<str>)| next_us.saturating_add(SLACK_US) <= now_us;
-            if self.idle.first().filter(over).is_none() {
-                return;
-            }
-            if let Some((_, key)) = self.idle.pop_first() {
-                self.by_key.remove(&key);
-            }
+            let Some(first) = self.idle.keys().next().filter(over).cloned() else { return };
+            self.idle.remove(&first);
+            self.by_key.remove(&first.1);
         }
     }
+}
+
+/// The key of `limit`, which is added if it is new.
+fn key_of<'a>(
+    keys: &'a mut SharedMap<Arc<str>, Arc<LimitedKey>>,
+    limit: &Arc<Limit>,
+) -> Option<&'a mut LimitedKey> {
+    if !keys.contains_key(&limit.key) {
+        keys.insert(limit.key.clone(), Arc::new(LimitedKey::new(limit)));
+    }
+    keys.get_mut(&limit.key)
 }
 
 impl ClusterState {
@@ -212,12 +226,12 @@ impl ClusterState {
     pub(super) fn enter_limit(&mut self, spec: &TaskSpec, out: &mut Vec<Change>) {
         let Some(limit) = &spec.limit else { return };
         self.failures.note_limit(limit);
-        let LimitedKeys { by_key, idle } = &mut self.limited_keys;
-        let known = by_key.entry(limit.key.clone()).or_insert_with(|| LimitedKey::new(limit));
+        let LimitedKeys { by_key, idle, busy } = &mut self.limited_keys;
+        let Some(known) = key_of(by_key, limit) else { return };
         if known.tasks == 0 {
             idle.remove(&(known.next_us, limit.key.clone()));
         }
-        known.tasks += 1;
+        known.count_task(1, busy);
         if known.limit != *limit {
             known.changes = known.changes.saturating_add(1);
             let last_us = known.next_us.saturating_sub(known.pace_us());
@@ -232,11 +246,11 @@ impl ClusterState {
     pub(super) fn leave_limit(&mut self, spec: &TaskSpec, live: u32, out: &mut Vec<Change>) {
         let Some(limit) = &spec.limit else { return };
         self.end_attempts(spec, live, out);
-        let LimitedKeys { by_key, idle } = &mut self.limited_keys;
+        let LimitedKeys { by_key, idle, busy } = &mut self.limited_keys;
         let Some(known) = by_key.get_mut(&limit.key) else { return };
-        known.tasks = known.tasks.saturating_sub(1);
+        known.count_task(-1, busy);
         if known.tasks == 0 {
-            idle.insert((known.next_us, limit.key.clone()));
+            idle.insert((known.next_us, limit.key.clone()), ());
         }
     }
 

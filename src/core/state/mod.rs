@@ -9,6 +9,7 @@ mod endings;
 pub mod failures;
 mod family;
 pub mod history;
+pub(crate) mod index;
 pub mod inputs;
 pub mod journal;
 mod levels;

@@ -15,6 +15,7 @@ use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
+use crate::task::Interner;
 use crate::task::{function_hash, function_hash_to_proto, id_bytes, task_id};
 use bytes::Bytes;
 use std::io::{self, Read, Write};
@@ -78,7 +79,7 @@ impl ClusterState {
     pub fn encode(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut records = Records { out, buffer: Vec::new() };
         records.put(Record::Head(self.head()))?;
-        for (task, ancestor) in &self.adopted {
+        for (task, ancestor) in self.adopted.iter() {
             let (task_id, existing) = (id_bytes(task.to_bytes()), id_bytes(ancestor.to_bytes()));
             records.put(Record::Adopted(pb::JoinedTask { task_id, existing, fingerprint: 0 }))?;
         }
@@ -122,8 +123,9 @@ impl ClusterState {
             Some(Record::Head(head)) => ClusterState::begin(head)?,
             _ => return Err("it has no head".into()),
         };
+        let mut interner = Interner::default();
         while let Some(record) = next(encoded)? {
-            state.take(record, keep)?;
+            state.take(record, keep, &mut interner)?;
         }
         state.count_references();
         state.find_key_holders();
@@ -179,19 +181,26 @@ impl ClusterState {
         Ok(state)
     }
 
-    fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
+    fn take(
+        &mut self,
+        record: Record,
+        keep: Keep<'_>,
+        interner: &mut Interner,
+    ) -> Result<(), String> {
         match record {
             Record::Head(_) => return Err("it has two heads".into()),
             Record::Unfinished(mut task) => {
                 let steps = std::mem::take(&mut task.steps);
-                let live = ActiveTask::from_proto(task, keep)?;
+                let mut live = ActiveTask::from_proto(task, keep)?;
+                interner.intern(&mut live.spec);
                 let id = live.spec.id;
                 self.journals.take_steps(id, steps, keep)?;
                 self.live_bytes += live.bytes();
                 self.use_function(live.spec.function.hash);
-                for parent in live.waits_for() {
-                    self.awaited_by.entry(parent).or_default().insert(id);
+                for (at, input) in live.missing() {
+                    self.awaited_by.insert((input, id, at), ());
                 }
+                self.index.insert(&live);
                 self.join_family(&live.spec);
                 self.cache.take_task(&live);
                 if let Some(limit) = &live.spec.limit {

@@ -45,11 +45,6 @@ impl ClusterState {
         blobs.filter(|blob| self.blobs.has_one_user(*blob)).map(|blob| blob.size).sum()
     }
 
-    /// The unfinished tasks that wait for `task`.
-    pub(crate) fn dependents(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
-        self.awaited_by.get(&task).into_iter().flatten().copied()
-    }
-
     /// True if an entry at `now_ms` would drop outcomes, failed tasks or values.
     pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
         let Some(rules) = &self.rules else { return false };

@@ -39,9 +39,16 @@ impl TaskSpec {
             function: FunctionRef {
                 hash: function_hash(&spec.function_hash).map_err(invalid)?,
                 name: spec.function_name,
-            },
+            }
+            .into(),
             payload: spec.payload,
-            blob: spec.blob.as_deref().map(BlobRef::from_proto).transpose().map_err(invalid)?,
+            blob: spec
+                .blob
+                .as_deref()
+                .map(BlobRef::from_proto)
+                .transpose()
+                .map_err(invalid)?
+                .map(Box::new),
             retries: spec.retries,
             timeout_ms: spec.timeout_ms,
             priority,
@@ -83,7 +90,7 @@ impl TaskSpec {
                 .map_err(invalid)?,
             bundle: (spec.bundle.as_deref().map(BlobRef::from_proto).transpose())
                 .map_err(invalid)?
-                .map(|blob| Box::new(SharedPart { blob, content: Bytes::new() })),
+                .map(|blob| Arc::new(SharedPart { blob, content: Bytes::new() })),
             plain_function: function_hash(&spec.plain_function_hash).map_err(invalid)?,
             cache: spec
                 .cache
@@ -113,7 +120,7 @@ impl TaskSpec {
             function_hash: function_hash_to_proto(function.hash),
             codec: self.codec.to_proto(),
             payload: self.payload.clone(),
-            blob: self.blob.map(|blob| blob.to_proto().into()),
+            blob: self.own_blob().map(|blob| blob.to_proto().into()),
             retries: self.retries,
             timeout_ms: self.timeout_ms,
             priority: (self.priority != DEFAULT_PRIORITY).then_some(self.priority.into()),

@@ -39,7 +39,7 @@ pub enum OnDuplicate {
 }
 
 /// A bound for all tasks with the same key together.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit {
     pub key: Arc<str>,
     /// Attempts that are live at once; 0: no bound.

@@ -20,13 +20,13 @@ pub struct TaskSpec {
     pub id: TaskId,
     /// The client session that receives the outcome.
     pub session: SessionId,
-    pub function: FunctionRef,
+    pub function: Arc<FunctionRef>,
     /// Encoding of `payload`.
     pub codec: Codec,
     /// Encoded arguments. The leader never decodes them.
     pub payload: Bytes,
     /// Reference to the arguments if they are too large for the log. `payload` is then empty.
-    pub blob: Option<BlobRef>,
+    pub blob: Option<Box<BlobRef>>,
     /// Further attempts after user code failed.
     pub retries: u32,
     /// Longest duration of one attempt; 0: no limit.
@@ -63,7 +63,7 @@ pub struct TaskSpec {
     /// The task that submitted this one. Boxed, because most tasks are submitted by scripts.
     pub parent: Option<Box<Parent>>,
     /// Large buffers of the arguments. Several tasks may share one.
-    pub shared: Vec<SharedPart>,
+    pub shared: Box<[SharedPart]>,
     /// Shared with all tasks of the same key; `None`: no limit.
     pub limit: Option<Arc<Limit>>,
     /// The id of a large result may have a checksum instead of a hash, which is faster to compute.
@@ -71,7 +71,7 @@ pub struct TaskSpec {
     /// Set by nodes. Boxed, because most tasks have none; see [`TaskSpec::lineage`].
     pub lineage: Option<Box<Lineage>>,
     /// An archive with source and data files of the client. A runner serves the tasks of one bundle only.
-    pub bundle: Option<Box<SharedPart>>,
+    pub bundle: Option<Arc<SharedPart>>,
     /// The hash of the function without its description of the client; 0 if it has none.
     pub plain_function: FunctionHash,
     /// See [`crate::state::cache`].
@@ -89,6 +89,9 @@ pub struct TaskSpec {
     /// The priority on Django's finer scale. Only the task itself reads it.
     pub django_priority: Option<i8>,
 }
+
+// Every voter keeps one for each unfinished task. The next size of the allocator is a fifth larger.
+const _: () = assert!(size_of::<TaskSpec>() <= 304);
 
 /// What identifies a call in the cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -118,7 +121,7 @@ pub struct Lineage {
 }
 
 /// A buffer of the arguments that is stored and sent separately.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SharedPart {
     pub blob: BlobRef,
     /// Empty, except between the node that runs the task and its runner.
@@ -147,7 +150,7 @@ impl TaskSpec {
         TaskSpec {
             id,
             session,
-            function,
+            function: Arc::new(function),
             codec: Codec::Json,
             payload: Bytes::new(),
             blob: None,
@@ -169,7 +172,7 @@ impl TaskSpec {
             inputs: Vec::new(),
             memory: 0,
             parent: None,
-            shared: Vec::new(),
+            shared: Box::default(),
             limit: None,
             checksummed_result: false,
             lineage: None,
@@ -205,23 +208,24 @@ impl TaskSpec {
     pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
         let inputs = self.inputs.iter().filter_map(|input| input.value.as_ref()?.blob);
         let parts = self.shared.iter().map(|part| part.blob);
-        self.blob.into_iter().chain(parts).chain(inputs).chain(self.bundle_blob())
+        self.own_blob().into_iter().chain(parts).chain(inputs).chain(self.bundle_blob())
     }
 
     /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields
     /// before it runs the task.
     pub fn blobs_mut(&mut self) -> impl Iterator<Item = (BlobRef, &mut Bytes)> {
-        let own = self.blob.map(|blob| (blob, &mut self.payload));
+        let own = self.own_blob().map(|blob| (blob, &mut self.payload));
         let parts = self.shared.iter_mut().map(|part| (part.blob, &mut part.content));
         let values = self.inputs.iter_mut().filter_map(|input| input.value.as_mut());
         let inputs = values.filter_map(|value| Some((value.blob?, &mut value.body)));
-        let bundle = self.bundle.as_deref_mut().map(|part| (part.blob, &mut part.content));
+        let bundle =
+            self.bundle.as_mut().map(Arc::make_mut).map(|part| (part.blob, &mut part.content));
         own.into_iter().chain(parts).chain(inputs).chain(bundle)
     }
 
     /// The fields of [`TaskSpec::blobs_mut`], for reading.
     pub fn contents(&self) -> impl Iterator<Item = (BlobRef, &Bytes)> {
-        let own = self.blob.map(|blob| (blob, &self.payload));
+        let own = self.own_blob().map(|blob| (blob, &self.payload));
         let parts = self.shared.iter().map(|part| (part.blob, &part.content));
         let values = self.inputs.iter().filter_map(|input| input.value.as_ref());
         let inputs = values.filter_map(|value| Some((value.blob?, &value.body)));
@@ -235,6 +239,11 @@ impl TaskSpec {
             (hash @ FunctionHash(0), _) | (hash, FunctionHash(0)) => hash,
             (_, plain) => plain,
         }
+    }
+
+    /// The arguments, if they are too large for the log.
+    pub fn own_blob(&self) -> Option<BlobRef> {
+        self.blob.as_deref().copied()
     }
 
     pub fn bundle_blob(&self) -> Option<BlobRef> {
@@ -252,12 +261,13 @@ impl TaskSpec {
 
     /// True if a task that this one waited for returned a blob.
     pub(crate) fn has_large_inputs(&self) -> bool {
+        crate::work::count(self.inputs.len());
         self.inputs.iter().any(|input| input.value.as_ref().is_some_and(|v| v.blob.is_some()))
     }
 
     /// A copy of the task without its arguments.
     pub(crate) fn without_arguments(&self) -> Self {
-        let (payload, shared, inputs) = (Bytes::new(), Vec::new(), Vec::new());
+        let (payload, shared, inputs) = Default::default();
         TaskSpec { payload, blob: None, shared, inputs, bundle: None, ..self.clone() }
     }
 

@@ -129,7 +129,7 @@ impl BlobExecutor {
         let Some(content) = self.runners.bundle(blob).or_else(|| self.values.peek(blob)) else {
             return false;
         };
-        Arc::make_mut(&mut assignment.spec).bundle = Some(Box::new(SharedPart { blob, content }));
+        Arc::make_mut(&mut assignment.spec).bundle = Some(Arc::new(SharedPart { blob, content }));
         true
     }
 

@@ -111,7 +111,7 @@ impl Client {
         limit: u32,
         timeout: Duration,
     ) -> Result<proto::ListTasksResponse> {
-        self.find_tasks(state, &TaskFilter::default(), limit, timeout).await
+        self.find_tasks(state, &TaskFilter::default(), (limit, false), timeout).await
     }
 
     /// The same, but `only` those that the filter selects.
@@ -119,7 +119,7 @@ impl Client {
         &self,
         state: Option<TaskState>,
         only: &TaskFilter,
-        limit: u32,
+        (mut limit, newest_first): (u32, bool),
         timeout: Duration,
     ) -> Result<proto::ListTasksResponse> {
         if limit == 0 || limit > MAX_LISTED {
@@ -130,7 +130,7 @@ impl Client {
         let began = clock.now();
         // A task that ends between two pages is on both; the later entry counts.
         let mut tasks: BTreeMap<Bytes, (usize, proto::TaskInfo)> = BTreeMap::new();
-        let mut request = proto::ListTasksRequest { state, ..only.request() };
+        let mut request = proto::ListTasksRequest { state, newest_first, ..only.request() };
         loop {
             request.limit = limit - tasks.len() as u32;
             let left = timeout.saturating_sub(clock.now().since(began));
@@ -144,6 +144,11 @@ impl Client {
             if let Some(last) = page.tasks.last() {
                 let live = matches!(last.state(), TaskState::Pending | TaskState::Assigned);
                 (request.after, request.after_finished) = (last.task_id.clone(), !live);
+                request.after_accepted_ms = page.last_accepted_ms;
+                if newest_first && page.last_accepted_ms == 0 {
+                    // An earlier release lists the oldest first.
+                    limit = MAX_LISTED;
+                }
             }
             let is_selected = |task: &proto::TaskInfo| {
                 TaskId::from_bytes(&task.task_id)
@@ -158,7 +163,7 @@ impl Client {
                 let mut tasks: Vec<_> = tasks.into_values().collect();
                 tasks.sort_unstable_by_key(|(place, _)| *place);
                 let tasks = tasks.into_iter().map(|(_, task)| task).collect();
-                return Ok(proto::ListTasksResponse { tasks, total });
+                return Ok(proto::ListTasksResponse { tasks, total, last_accepted_ms: 0 });
             }
         }
     }
@@ -474,9 +479,13 @@ impl Client {
     }
 
     /// All schedules, sorted by name.
-    pub async fn schedules(&self, timeout: Duration) -> Result<Vec<proto::ScheduleInfo>> {
+    pub async fn schedules(
+        &self,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<Vec<proto::ScheduleInfo>> {
         let call = |mut grpc: Grpc| async move {
-            grpc.list_schedules(proto::ListSchedulesRequest {}).await
+            grpc.list_schedules(proto::ListSchedulesRequest { name: name.to_owned() }).await
         };
         let listed = self.ask_or(timeout, "the list of schedules", call, schedule_refused).await;
         listed.map(|listed| listed.schedules)

@@ -2,6 +2,7 @@
 
 use crate::net::succession::LeaderHint;
 use crate::proto::{Role, StatusResponse};
+use hustings_core::election::lease::why_no_leader;
 use hustings_core::ids::NodeId;
 
 /// A node that answered.
@@ -92,10 +93,7 @@ pub(super) fn leads(status: &StatusResponse) -> bool {
 pub(super) fn quorum_of<'a>(found: impl Iterator<Item = &'a StatusResponse>) -> String {
     let best = found.filter(|s| s.voters > 0).max_by_key(|s| (s.term, s.voters_reachable));
     match best {
-        Some(s) => {
-            let need = s.voters / 2 + 1;
-            format!("{} of {} voters reachable, need {need}", s.voters_reachable, s.voters)
-        }
+        Some(s) => why_no_leader(s.voters_reachable as usize, s.voters as usize),
         None => "no voter answers".into(),
     }
 }

@@ -148,6 +148,8 @@ struct Shared {
     closing: Semaphore,
     contact: Mutex<Contact>,
     records: Mutex<watch::Records>,
+    /// True once the program has asked for records.
+    is_history_wanted: Sender<bool>,
     /// Addresses whose history has arrived, or that do not answer.
     histories_read: Sender<BTreeSet<String>>,
     large_functions: LargeFunctions,
@@ -185,6 +187,7 @@ impl Shared {
             closing: Semaphore::new(0),
             contact: Mutex::default(),
             records: Mutex::default(),
+            is_history_wanted: channel(false).0,
             histories_read: channel(BTreeSet::new()).0,
             large_functions: LargeFunctions::default(),
             parts: Arc::default(),

@@ -1,5 +1,8 @@
 //! Follows the history of every member with one Watch stream each and merges the records in order of arrival. So the
 //! records of a killed leader stay available.
+//!
+//! Most clients never read the history. Until one does, it follows only the voters and a few other members, and in a
+//! larger cluster leaves out the loads. So its cost does not grow with the members.
 
 use super::Shared;
 use super::found::own_id;
@@ -9,7 +12,7 @@ use crate::platform::{lock, spawn};
 use crate::proto::{Record, WatchRequest};
 use hustings_core::ids::NodeId;
 use hustings_core::record::Fields;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,6 +20,8 @@ use std::time::Duration;
 pub(crate) const MAX_RECORDS: usize = 100_000;
 /// Maximum number of members to watch at once.
 const MAX_WATCHED: usize = 1_000;
+/// The same until the history is read.
+const FEW: usize = 16;
 /// Time between checks for new members, and the pause before a broken stream is opened again.
 const PERIOD: Duration = Duration::from_millis(250);
 /// An address that is no longer a member is given up after this many periods without an answer.
@@ -34,21 +39,30 @@ pub(super) struct Records {
     end: u64,
     /// The last `seq` of each node in its present incarnation, to skip duplicates.
     seen: BTreeMap<u64, Seen>,
+    /// Members whose loads have come, up to one more than [`FEW`].
+    loaded: BTreeSet<u64>,
 }
 
 #[derive(Default)]
 struct Seen {
     incarnation: u64,
     seq: u64,
+    /// Loads are counted apart, since they may be fetched later.
+    load_seq: u64,
 }
 
 impl Records {
     fn push(&mut self, row: Record) {
         let seen = self.seen.entry(row.node).or_default();
-        if row.seq <= seen.seq {
+        let is_load = row.kind == "loaded";
+        let last = if is_load { &mut seen.load_seq } else { &mut seen.seq };
+        if row.seq <= *last {
             return;
         }
-        seen.seq = row.seq;
+        *last = row.seq;
+        if is_load && self.loaded.len() <= FEW {
+            self.loaded.insert(row.subject);
+        }
         if row.kind == "member_joined" {
             names::learn(NodeId(row.subject), &Fields::of(&row).name);
         }
@@ -72,18 +86,27 @@ impl Records {
     }
 
     /// The last `seq` of a node with this incarnation. The numbers start again with each incarnation.
-    fn last_seq(&mut self, node: NodeId, incarnation: u64) -> u64 {
+    fn last_seq(&mut self, node: NodeId, incarnation: u64, without_loads: bool) -> u64 {
         let seen = self.seen.entry(node.0).or_default();
         if incarnation > seen.incarnation {
-            *seen = Seen { incarnation, seq: 0 };
+            *seen = Seen { incarnation, ..Seen::default() };
         }
-        seen.seq
+        if without_loads { seen.seq } else { seen.load_seq }
     }
 }
 
 /// Waits until each member has sent its history, or does not answer. Without this, a script that looks at once would
 /// miss some nodes.
 pub(super) async fn await_first(shared: &Shared) {
+    if !*shared.is_history_wanted.value() {
+        if leaves_out_loads(shared) {
+            shared.histories_read.modify(|read| {
+                read.clear();
+                true
+            });
+        }
+        shared.is_history_wanted.modify(|is_wanted| !std::mem::replace(is_wanted, true));
+    }
     let mut read = shared.histories_read.receiver();
     let candidates = shared.peers.candidates();
     let all_read = async {
@@ -97,6 +120,10 @@ pub(super) async fn await_first(shared: &Shared) {
     let _ = tokio::time::timeout(FIRST_RECORDS, all_read).await;
 }
 
+fn leaves_out_loads(shared: &Shared) -> bool {
+    !*shared.is_history_wanted.value() && lock(&shared.records).loaded.len() > FEW
+}
+
 fn note_read(shared: &Shared, address: &str) {
     if !shared.histories_read.value().contains(address) {
         shared.histories_read.modify(|read| read.insert(address.to_owned()));
@@ -106,8 +133,10 @@ fn note_read(shared: &Shared, address: &str) {
 /// Watches all members, including new ones, until the client closes.
 pub(super) async fn watch_members(shared: Arc<Shared>) {
     let watched = Arc::new(Mutex::new(Vec::<String>::new()));
+    let mut is_wanted = shared.is_history_wanted.receiver();
     loop {
-        for address in shared.peers.candidates().into_iter().take(MAX_WATCHED) {
+        let most = if *is_wanted.value() { MAX_WATCHED } else { FEW };
+        for address in shared.peers.candidates().into_iter().take(most) {
             let new = {
                 let mut list = lock(&watched);
                 let new = !list.contains(&address) && list.len() < MAX_WATCHED;
@@ -130,6 +159,7 @@ pub(super) async fn watch_members(shared: Arc<Shared>) {
         }
         tokio::select! { biased;
             _ = shared.closing.acquire() => return,
+            _ = is_wanted.wait() => {}
             () = tokio::time::sleep(PERIOD) => {}
         }
     }
@@ -147,7 +177,7 @@ async fn watch_member(shared: &Shared, address: &str) {
                     names::learn(NodeId(member.id), &member.name);
                 }
                 let incarnation = status.me.as_ref().map_or(0, |me| me.incarnation);
-                follow_records(shared, address, own_id(&status), incarnation).await;
+                while follow_records(shared, address, own_id(&status), incarnation).await {}
             }
             Err(_) => silent += 1,
         }
@@ -158,17 +188,28 @@ async fn watch_member(shared: &Shared, address: &str) {
     }
 }
 
-async fn follow_records(shared: &Shared, address: &str, node: NodeId, incarnation: u64) {
-    let Ok(mut grpc) = shared.peers.grpc(address) else { return };
-    let after_seq = lock(&shared.records).last_seq(node, incarnation);
-    let Ok(response) = grpc.watch(WatchRequest { after_seq }).await else { return };
+/// Returns true if the stream must be opened again at once, with or without the loads.
+async fn follow_records(shared: &Shared, address: &str, node: NodeId, incarnation: u64) -> bool {
+    let Ok(mut grpc) = shared.peers.grpc(address) else { return false };
+    let mut is_wanted = shared.is_history_wanted.receiver();
+    let without_loads = leaves_out_loads(shared);
+    let after_seq = lock(&shared.records).last_seq(node, incarnation, without_loads);
+    let Ok(response) = grpc.watch(WatchRequest { after_seq, without_loads }).await else {
+        return false;
+    };
     let mut stream = response.into_inner();
-    while let Ok(Some(message)) = stream.message().await {
+    while without_loads == leaves_out_loads(shared) {
+        let message = tokio::select! { biased;
+            _ = is_wanted.wait() => continue,
+            message = stream.message() => message,
+        };
+        let Ok(Some(message)) = message else { return false };
         let mut records = lock(&shared.records);
         message.records.into_iter().for_each(|row| records.push(row));
         drop(records);
         note_read(shared, address);
     }
+    true
 }
 
 #[cfg(test)]
@@ -195,10 +236,10 @@ mod tests {
     #[test]
     fn a_node_that_was_started_again_begins_to_count_anew() {
         let mut records = Records::default();
-        assert_eq!(records.last_seq(NodeId(1), 1), 0);
+        assert_eq!(records.last_seq(NodeId(1), 1, true), 0);
         records.push(row(1, 5));
-        assert_eq!(records.last_seq(NodeId(1), 1), 5);
-        assert_eq!(records.last_seq(NodeId(1), 2), 0);
+        assert_eq!(records.last_seq(NodeId(1), 1, true), 5);
+        assert_eq!(records.last_seq(NodeId(1), 2, true), 0);
         records.push(row(1, 1));
         assert_eq!(records.after(0, 10).1.len(), 2);
     }

@@ -24,6 +24,8 @@ pub enum Input {
         link: u64,
         event: Event,
     },
+    /// The lease of this leader has lapsed within its term.
+    LeaseLapsed,
     /// This node is no longer the leader. The next leader is given if this node voted for it.
     LeadLost(Option<LeaderHint>),
     /// A client opened its Submit stream.

@@ -5,6 +5,7 @@ use crate::net::succession::LeaderHint;
 use crate::platform::lock;
 use crate::raft::Consensus;
 use crate::raft::view::Acks;
+use hustings_core::election::RaftRole;
 use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use hustings_core::state::command::Member;
@@ -47,21 +48,26 @@ impl LeaderTracker {
     /// Follows Raft on a voter, until it stops.
     pub async fn follow(self: Arc<Self>, driver: DriverHandle) {
         let Some(consensus) = &self.consensus else { return };
-        let (mut changes, mut led) = (consensus.subscribe(), None);
+        // `led`: the term in which this node may dispatch. `kept`: the term of its scheduler, also without a lease.
+        let (mut changes, mut led, mut kept) = (consensus.subscribe(), None, None);
         loop {
             let view = consensus.view();
             driver.handle(Event::VotersChanged { voters: view.voters.keys().copied().collect() });
             let leads = view.ready.then_some(view.term);
             // Clients are refused before the task loop learns of a loss, and accepted only after it knows of a gain.
-            if led != leads && led.is_some() {
+            let is_over = |term: &mut u64| *term != view.term || view.role != RaftRole::Leader;
+            if kept.take_if(is_over).is_some() {
                 self.leads.store(false, Ordering::Release);
                 driver.tell(Input::LeadLost(view.successor()));
+            } else if led != leads && led.is_some() {
+                self.leads.store(false, Ordering::Release);
+                driver.tell(Input::LeaseLapsed);
             }
             if let Some(term) = leads.filter(|_| led != leads) {
                 driver.handle(Event::LeadershipGained { term });
                 self.leads.store(true, Ordering::Release);
             }
-            led = leads;
+            (led, kept) = (leads, leads.or(kept));
             if let Some(node) = view.leader.filter(|_| !view.leader_address.is_empty()) {
                 self.saw_leader(LeaderHint { term: view.term, node, address: view.leader_address });
             }

@@ -10,6 +10,7 @@ mod handle;
 pub mod intake;
 mod journal_writes;
 pub mod leadership;
+pub(crate) mod listing;
 pub(crate) mod own_worker;
 mod requests;
 pub mod sessions;

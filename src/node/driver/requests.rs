@@ -1,7 +1,7 @@
 //! The requests that the task loop answers between two events.
 
 use super::task_loop::TaskLoop;
-use super::views::{self, Figures, LoopStatus, TaskQuery, WorkerView};
+use super::views::{self, Figures, Listed, LoopStatus, WorkerView};
 use hustings_core::engine::Environment;
 use hustings_core::error::Error;
 use hustings_core::feature::Feature;
@@ -40,8 +40,7 @@ pub enum Request {
     LogTime(Sender<u64>),
     /// The members as the leader last sent them.
     Members(Sender<Vec<Member>>),
-    /// The tasks that were accepted last, at most this many.
-    LatestTasks(usize, Sender<pb::ListTasksResponse>),
+
     /// The requests for nodes and what the waiting tasks need; `None` unless this node leads a
     /// cluster that can have requests.
     NodeRequests(Sender<Option<(NodeRequests, Demand)>>),
@@ -60,9 +59,11 @@ pub enum Request {
     },
     /// Proposes the next revision of the requests for nodes. The state shows the result.
     RequestNodes(NodeRequests),
-    Schedules(Sender<Vec<ScheduleRow>>),
+    /// The schedule of this name; all for an empty one.
+    Schedules(String, Sender<Vec<ScheduleRow>>),
     Status(Sender<LoopStatus>),
-    Tasks(TaskQuery, Sender<pb::ListTasksResponse>),
+    /// The rows of these tasks; with the flag, their explanations too.
+    Tasks(Vec<Listed>, bool, Sender<Vec<pb::TaskInfo>>),
     Worker(Sender<WorkerView>),
 }
 
@@ -104,7 +105,7 @@ impl TaskLoop {
             Request::IsGathering(answer) => {
                 reply(answer, scheduler.is_gathering(now, &host.state()));
             }
-            Request::LatestTasks(limit, answer) => reply(answer, views::latest_tasks(self, limit)),
+
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
             Request::Members(answer) => reply(answer, self.told_members.clone()),
@@ -141,9 +142,13 @@ impl TaskLoop {
                     self.engine.propose(Command::ClearCache { name });
                 }
             }
-            Request::Schedules(answer) => reply(answer, scheduler.schedule_rows(&host.state())),
+            Request::Schedules(name, answer) => {
+                reply(answer, scheduler.schedule_rows(&host.state(), &name))
+            }
             Request::Status(answer) => reply(answer, views::status(self)),
-            Request::Tasks(query, answer) => reply(answer, views::tasks(self, query)),
+            Request::Tasks(listed, explains, answer) => {
+                reply(answer, views::tasks(self, &listed, explains))
+            }
             Request::Worker(answer) => reply(answer, views::worker(self)),
         }
     }
@@ -158,7 +163,7 @@ impl TaskLoop {
         let cancelled_before = tasks.iter().copied().filter(is_cancelled).collect();
         drop(state);
         if self.engine.scheduler().leads() {
-            let request = self.cancel_answers.last_key_value().map_or(0, |(last, _)| last + 1);
+            let request = self.driver.number_stream();
             self.cancel_answers.insert(request, answer);
             self.handle(Event::CancelAsked { request, tasks, kill });
         }

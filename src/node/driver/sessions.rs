@@ -28,6 +28,8 @@ const MAX_WAITING: usize = 1_000_000;
 const PER_MESSAGE: usize = 1_024;
 /// Maximum number of outcomes to keep for a client that has not opened its Outcomes stream yet.
 const HELD_BACK: usize = 10_000;
+/// Waiting outcomes of one client that a step looks at.
+const CHECKED_PER_STEP: usize = 4_096;
 /// Target size of one message of outcomes in bytes.
 const MESSAGE_BYTES: usize = 512 << 10;
 
@@ -82,6 +84,8 @@ struct Session {
     joined: Vec<pb::Joined>,
     rejected: Vec<pb::Rejection>,
     finished: VecDeque<Arc<Finished>>,
+    /// The position in `finished` at which [`Session::let_go`] goes on.
+    checked: usize,
     /// The latest progress of each task.
     progress: BTreeMap<TaskId, Progress>,
     /// An async task already waits until the client has read a message.
@@ -155,10 +159,10 @@ impl Sessions {
 
     /// Ends all streams because this node no longer leads. Clients look for the new leader and try `to` first, if it is
     /// given.
-    pub(crate) fn cut_all(&mut self, to: Option<&LeaderHint>) {
-        for session in std::mem::take(self).open.into_values() {
-            end(session.submit, moved(to));
-            end(session.outcomes, moved(to));
+    pub(crate) fn end_all(&mut self, to: Option<&LeaderHint>) {
+        for session in self.open.values_mut() {
+            end(session.submit.take(), moved(to));
+            end(session.outcomes.take(), moved(to));
         }
     }
 
@@ -327,8 +331,7 @@ impl Session {
     }
 
     fn next_outcomes(&mut self) -> pb::OutcomesResponse {
-        let rest = self.unknown.split_off(self.unknown.len().min(PER_MESSAGE));
-        let unknown = std::mem::replace(&mut self.unknown, rest);
+        let unknown = self.unknown.split_off(self.unknown.len().saturating_sub(PER_MESSAGE));
         let (mut outcomes, mut bytes) = (Vec::new(), 0);
         while outcomes.len() < PER_MESSAGE && bytes <= MESSAGE_BYTES {
             let Some(finished) = self.finished.pop_front() else { break };
@@ -345,16 +348,18 @@ impl Session {
         }
     }
 
-    /// Drops outcomes that the replicated state has forgotten, and reports their tasks as unknown.
+    /// Drops outcomes that the replicated state has forgotten, and reports their tasks as unknown. Each step checks a
+    /// bounded number.
     fn let_go(&mut self) {
-        let unknown = &mut self.unknown;
-        self.finished.retain(|finished| {
-            let held = Arc::strong_count(finished) > 1;
-            if !held {
-                unknown.push(finished.task);
+        for _ in 0..self.finished.len().min(CHECKED_PER_STEP) {
+            self.checked %= self.finished.len();
+            match Arc::strong_count(&self.finished[self.checked]) {
+                1 => self
+                    .unknown
+                    .extend(self.finished.swap_remove_front(self.checked).map(|it| it.task)),
+                _ => self.checked += 1,
             }
-            held
-        });
+        }
     }
 
     fn await_room(&mut self, id: SessionId, driver: &DriverHandle) {
@@ -434,7 +439,7 @@ mod tests {
             sessions.flush(&driver);
         }
         assert!(last_word(answers).await.contains("were not read"));
-        sessions.cut_all(None);
+        sessions.end_all(None);
         assert_eq!(last_word(outcomes).await, moved(None).message());
     }
 }

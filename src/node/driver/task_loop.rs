@@ -15,6 +15,7 @@ use crate::log::history::History;
 use crate::net::peer_message_bytes;
 use crate::net::succession::LeaderHint;
 use crate::net::worker_transport::WorkerTransport;
+use crate::platform::background::aside;
 use crate::platform::time_zones::TIME_ZONES;
 use crate::raft::Replica;
 use crate::registry::OwnFunctions;
@@ -202,8 +203,13 @@ impl TaskLoop {
                 }
             }
             self.host.clock.notice_suspend();
-            batch.drain(..).for_each(|input| self.take(input));
-            self.end_step();
+            let has_other_voters = self.engine.voters().len() > 1;
+            let mut step = || {
+                batch.drain(..).for_each(|input| self.take(input));
+                self.end_step();
+            };
+            // Heartbeats and votes go on in another thread meanwhile, also if the runtime has only one.
+            if has_other_voters { aside(step) } else { step() }
         }
     }
 
@@ -229,12 +235,17 @@ impl TaskLoop {
                     self.handle(event);
                 }
             }
+            Input::LeaseLapsed => {
+                self.handle(Event::LeaseLapsed);
+                self.drop_callers();
+                self.sessions.end_all(None);
+            }
             Input::LeadLost(to) => {
                 self.handle(Event::LeadershipLost);
-                self.cancel_answers.clear();
-                self.store_answers.clear();
-                self.journal_writes = JournalWrites::default();
-                self.sessions.cut_all(to.map(|to| self.as_clients_know(to)).as_ref());
+                self.drop_callers();
+                // No answer is due any more.
+                std::mem::take(&mut self.sessions)
+                    .end_all(to.map(|to| self.as_clients_know(to)).as_ref());
             }
             Input::SubmitOpened(session, stream, outbox) => {
                 self.sessions.open_submit(session, stream, outbox);
@@ -270,6 +281,13 @@ impl TaskLoop {
             Input::Value(request) => self.on_value_request(request),
             Input::Request(request) => self.answer(request),
         }
+    }
+
+    /// Those who wait for this leader get an error, and ask the next one.
+    fn drop_callers(&mut self) {
+        self.cancel_answers.clear();
+        self.store_answers.clear();
+        self.journal_writes = JournalWrites::default();
     }
 
     /// Passes an event to the engine, and performs its effects.

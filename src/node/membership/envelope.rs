@@ -118,6 +118,11 @@ impl EnvelopeCheck {
     /// With TLS, refuses a node that uses another node's id: the log or the first use binds each id to a certificate
     /// name.
     pub(crate) fn check_id(&self, node: NodeId) -> Result<(), Status> {
+        // Heartbeats and votes must not wait for the state. Without TLS they never need it.
+        let is_busy = || self.view.consensus.as_ref().is_some_and(|it| it.state().is_busy());
+        if self.identities.may_skip(node, is_busy) {
+            return Ok(());
+        }
         let by_log = self.view.consensus.as_ref().and_then(|consensus| {
             let member = consensus.state().lock().members().get(&node).map(|m| m.name.clone());
             // The voter of a restored backup has no name in its first entries.

@@ -275,9 +275,15 @@ impl PeerIdentities {
         let Caller::Known(them) = caller() else { return Ok(()) };
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match by_log.or(known.get(&node).map(String::as_str)) {
-            Some(name) if name == them.name => Ok(()),
-            Some(name) => Err(impostor(&them.name, name)),
-            None => {
+            Some(name) if name != them.name => {
+                let refusal = impostor(&them.name, name);
+                if known.get(&node) == Some(&them.name) {
+                    known.remove(&node);
+                }
+                Err(refusal)
+            }
+            _ if known.get(&node) == Some(&them.name) => Ok(()),
+            _ => {
                 if known.len() >= MAX_KNOWN {
                     known.pop_first();
                 }
@@ -285,6 +291,12 @@ impl PeerIdentities {
                 Ok(())
             }
         }
+    }
+
+    /// True if the caller has no certificate; or if the log `is_busy`, and the last check gave `node` to this caller.
+    pub(crate) fn may_skip(&self, node: NodeId, is_busy: impl FnOnce() -> bool) -> bool {
+        let Caller::Known(them) = caller() else { return true };
+        is_busy() && crate::platform::lock(&self.0).get(&node) == Some(&them.name)
     }
 }
 

@@ -135,6 +135,8 @@ pub struct Consensus {
     /// The disk hangs or is full, so the score is 0.
     is_unfit: AtomicBool,
     is_hung: AtomicBool,
+    /// The task loop does not answer, so the score is 0.
+    is_stuck: AtomicBool,
     heartbeats: Arc<Heartbeats>,
     times: Times,
     leadership: leadership::Shared,
@@ -244,6 +246,7 @@ impl Consensus {
             inconsistency: Latch::default(),
             is_unfit: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
+            is_stuck: AtomicBool::new(false),
             heartbeats,
             times: Times::default(),
             leadership: leadership::Shared::new(options.me),
@@ -307,7 +310,8 @@ impl Consensus {
     /// Stores this node's smoothed score and load.
     pub fn set_score(&self, score: f64, load: Load) {
         self.elector().set_synthetic(self.me, load.synthetic);
-        let news = self.elector().set_score(if self.is_unfit.load(SeqCst) { 0.0 } else { score });
+        let is_unfit = self.is_unfit.load(SeqCst) || self.is_stuck.load(SeqCst);
+        let news = self.elector().set_score(if is_unfit { 0.0 } else { score });
         if news {
             self.news.notify_one();
         }
@@ -320,6 +324,10 @@ impl Consensus {
         if self.is_hung.swap(is_hung, SeqCst) != is_hung {
             self.elector().forget_failed_handovers();
         }
+    }
+
+    pub(crate) fn set_stuck(&self, is_stuck: bool) {
+        self.is_stuck.store(is_stuck, SeqCst);
     }
 
     /// The best other voter that could take over now.

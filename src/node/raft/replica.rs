@@ -27,6 +27,11 @@ impl Replica {
         }
     }
 
+    /// True if [`Replica::lock`] would wait now.
+    pub(crate) fn is_busy(&self) -> bool {
+        matches!(self.0.try_lock(), Err(TryLockError::WouldBlock))
+    }
+
     /// Waits until `is_so` holds for the state; false if it does not within `patience`.
     pub async fn wait(&self, patience: Duration, is_so: impl Fn(&State) -> bool) -> bool {
         let changed = async {

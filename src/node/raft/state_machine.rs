@@ -15,7 +15,9 @@ use hustings_core::ids::{LogIndex, Term};
 use hustings_core::messages::Change;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Batch;
+use hustings_core::state::command::Command;
 use hustings_core::state::outline::LogOutline;
+use hustings_core::task::Interner;
 use hustings_core::values::ValueChange;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -25,6 +27,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
+
+/// Bytes of entries that are applied before other async tasks get a turn.
+const YIELD_AFTER_BYTES: u64 = 256 << 10;
 
 /// The state that all voters agree on.
 pub type State = ClusterState;
@@ -95,6 +100,7 @@ struct Covered {
 pub struct StateMachine {
     state: Replica,
     covered: Arc<Mutex<Covered>>,
+    interner: Arc<Mutex<Interner>>,
     snapshots: Snapshots,
     progress: Arc<Progress>,
     applied: UnboundedSender<(LogIndex, Vec<Change>)>,
@@ -109,6 +115,7 @@ impl StateMachine {
         let machine = StateMachine {
             state: Replica::default(),
             covered: Arc::default(),
+            interner: Arc::default(),
             snapshots,
             progress: Arc::default(),
             applied,
@@ -162,8 +169,18 @@ impl StateMachine {
                 let state_bytes = self.state.lock().payload_bytes();
                 let keep = |content: &[u8]| self.snapshots.spill.keep(content, state_bytes);
                 encoded.check_level().map_err(unreadable)?;
-                let batch = Batch::decode_into(encoded.bytes, &keep).map_err(unreadable)?;
-                self.state.lock().apply(id.index(), &batch)
+                let mut batch = Batch::decode_into(encoded.bytes, &keep).map_err(unreadable)?;
+                let mut interner = lock(&self.interner);
+                for command in &mut batch.commands {
+                    if let Command::Submit { spec, .. } = command {
+                        interner.intern(spec);
+                    }
+                }
+                let mut state = self.state.lock();
+                match state.may_take_long(&batch) {
+                    true => aside(|| state.apply(id.index(), &batch)),
+                    false => state.apply(id.index(), &batch),
+                }
             }
             EntryPayload::Membership(membership) => {
                 lock(&self.covered).membership = StoredMembership::new(Some(id), membership);
@@ -217,7 +234,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        let mut commands_bytes = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
+            // A voter that catches up has all entries at hand, and would answer no heartbeat until the last.
+            commands_bytes += size_of_entry(&entry);
+            if commands_bytes > YIELD_AFTER_BYTES {
+                commands_bytes = 0;
+                tokio::task::yield_now().await;
+            }
             let index = self.apply_entry(entry)?;
             if let Some(responder) = responder {
                 responder.send(Applied { index });

@@ -7,6 +7,7 @@ use crate::storage::leader_id::NOBODY;
 use crate::storage::raft_types::{TypeConfig, position};
 use hustings_core::MonotonicTime;
 use hustings_core::election::lease::may_dispatch;
+use hustings_core::election::lease::why_no_leader;
 use hustings_core::election::membership::VoterInfo;
 use hustings_core::election::recovery::Standing;
 use hustings_core::election::{RaftRole, RaftView};
@@ -211,10 +212,9 @@ impl Consensus {
         Err(Error::NoQuorum { detail: format!("{}; {problem}", self.quorum_text()) })
     }
 
-    /// For example `2 of 5 voters reachable, need 3`.
+    /// Why nobody leads, for example `2 of 5 voters reachable, need 3`.
     pub(crate) fn quorum_text(&self) -> String {
-        let (voters, reachable) = (self.voters().len(), self.reachable_voters());
-        format!("{reachable} of {voters} voters reachable, need {}", voters / 2 + 1)
+        why_no_leader(self.reachable_voters(), self.voters().len())
     }
 
     /// Number of reachable voters, this node included.

@@ -99,7 +99,7 @@ pub(super) struct Slot {
     /// The GPUs in the environment of the process. They cannot change after its first attempt.
     pub(super) gpus: String,
     /// The bundle of its first attempt. All later ones must have the same.
-    pub(super) bundle: Option<Box<SharedPart>>,
+    pub(super) bundle: Option<Arc<SharedPart>>,
     pub(super) loaded: BTreeSet<FunctionHash>,
     kept: Kept,
 }

@@ -1,6 +1,7 @@
 //! Lists and clears the results of cached calls, on the leader.
 
 use crate::driver::{DriverHandle, Input, Request};
+use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
 use hustings_core::scheduler::LogClock;
@@ -28,7 +29,7 @@ pub fn list(
         stored_ms: clock.on_the_wall(entry.stored_ms),
         used_ms: clock.on_the_wall(entry.used_ms),
     });
-    Ok(pb::ListCacheResponse { entries: entries.collect() })
+    Ok(pb::ListCacheResponse { entries: aside(|| entries.collect()) })
 }
 
 /// Returns the number of removed entries, once that is committed.
@@ -37,15 +38,17 @@ pub(super) async fn clear(
     driver: &DriverHandle,
     name: String,
 ) -> Result<u64, Status> {
-    let (count, began_ms) = {
+    let (cache, began_ms) = {
         let state = state.lock();
-        (state.cache().of(&name, 0).count() as u64, state.clock_ms())
+        (state.cache().clone(), state.clock_ms())
     };
+    let count = aside(|| { cache }.of(&name, 0).count() as u64);
     if count > 0 {
         driver.tell(Input::Request(Request::ClearCache { name: name.clone() }));
         // Running tasks may store further results meanwhile.
-        let is_cleared =
-            |state: &State| state.cache().of(&name, 0).all(|(_, entry)| entry.stored_ms > began_ms);
+        let is_cleared = |state: &State| {
+            aside(|| state.cache().of(&name, 0).all(|(_, entry)| entry.stored_ms > began_ms))
+        };
         if !state.wait(WRITTEN, is_cleared).await {
             return Err(Status::unavailable("no majority has stored the change yet"));
         }

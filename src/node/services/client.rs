@@ -7,8 +7,8 @@ use super::status::{self, StatusService};
 use super::{backup, failed, journal, leading, pausing, schedules, stream_service, unavailable};
 use crate::blobs::Values;
 use crate::driver::leadership::LeaderTracker;
+use crate::driver::listing::{self, Order, TaskQuery};
 use crate::driver::sessions::{OUTBOX, OUTCOMES_OUTBOX};
-use crate::driver::views::TaskQuery;
 use crate::driver::{self, DriverHandle};
 use crate::log::history::History;
 use crate::membership::{relocation, removal};
@@ -30,6 +30,7 @@ use hustings_core::election::handover::HandoverReason;
 use hustings_core::election::recovery::Standing;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Position;
+use hustings_core::record::RecordKind;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -234,14 +235,23 @@ impl ClientService for Client {
         let wanted = wire::task_ids(&request.task_ids)?;
         let filter = request.state();
         let after = (!request.after.is_empty()).then(|| wire::task_id(&request.after));
-        let after = after.transpose()?.map(|task| (task, request.after_finished));
-        self.confirm().await?;
-        let query = TaskQuery { filter, wanted, after, limit, only: TaskFilter::of(&request) };
-        let question = |answer| match request.latest {
-            true => driver::Request::LatestTasks(limit, answer),
-            false => driver::Request::Tasks(query, answer),
+        let order = match after.transpose()? {
+            _ if !wanted.is_empty() => Order::Given(wanted),
+            after if request.newest_first => {
+                Order::Newest(after.map(|task| (request.after_accepted_ms, task)))
+            }
+            after => Order::ById(after.map(|task| (task, request.after_finished))),
         };
-        let listed = self.ask(question).await?;
+        self.confirm().await?;
+        let (state, only) = (leading(&self.consensus)?.state(), TaskFilter::of(&request));
+        let listed = match request.latest {
+            true => listing::latest(&state, &self.driver, limit).await,
+            false => {
+                listing::tasks(&state, &self.driver, &TaskQuery { filter, only, order, limit })
+                    .await
+            }
+        };
+        let listed = listed.map_err(unavailable)?;
         self.answer(from, listed).await
     }
 
@@ -303,7 +313,8 @@ impl ClientService for Client {
         let (outbox, answers) = mpsc::channel(4);
         let history = self.history.clone();
         // A client counts anew with each incarnation, and would get earlier records twice.
-        let mut after = request.into_inner().after_seq.max(history.inherited());
+        let pb::WatchRequest { after_seq, without_loads } = request.into_inner();
+        let mut after = after_seq.max(history.inherited());
         spawn(async move {
             let _permit = permit;
             loop {
@@ -316,8 +327,13 @@ impl ClientService for Client {
                         () = history.grown(after) => continue,
                     }
                 }
-                let records = rows.iter().map(|row| status::record_out(row)).collect();
-                if outbox.send(Ok(pb::WatchResponse { records })).await.is_err() {
+                let wanted = rows
+                    .iter()
+                    .filter(|row| !without_loads || row.record.kind != RecordKind::Loaded);
+                let records: Vec<_> = wanted.map(|row| status::record_out(row)).collect();
+                if !records.is_empty()
+                    && outbox.send(Ok(pb::WatchResponse { records })).await.is_err()
+                {
                     return;
                 }
             }
@@ -462,7 +478,9 @@ impl ClientService for Client {
         }
         let from = forward::origin(request.metadata());
         self.confirm().await?;
-        let rows = self.ask(driver::Request::Schedules).await?;
+        let rows = self
+            .ask(|answer| driver::Request::Schedules(request.into_inner().name, answer))
+            .await?;
         self.answer(from, schedules::rows_out(rows)).await
     }
 

@@ -1,7 +1,7 @@
 //! Reads the two streams of a client and passes the messages to the task loop in order.
 
 use crate::driver::sessions::{OutcomesOutbox, SubmitOutbox};
-use crate::driver::{DriverHandle, Input, intake};
+use crate::driver::{DriverHandle, Input, Request, intake};
 use crate::membership::Lifecycle;
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::{access, wire};
@@ -17,6 +17,8 @@ use tonic::{Status, Streaming};
 
 /// KiB of submissions on their way to the task loop. Beyond it, the node stops reading from clients' streams.
 const INTAKE_KIB: usize = 64 << 10;
+/// After a message with so many ids, the next is read only when the task loop has taken it.
+const MANY_FOLLOWED: usize = 1_024;
 
 /// Counts a client's open stream until it is dropped.
 pub(crate) type StreamPermit = OwnedSemaphorePermit;
@@ -172,6 +174,12 @@ impl ClientStreams {
             }
             for message in messages {
                 self.driver.handle(Event::FromClient { session, message });
+            }
+            // A client that connects again follows all its tasks. One message in a step lets others be served meanwhile.
+            if request.follow.len() >= MANY_FOLLOWED
+                && self.driver.ask(Request::LogTime).await.is_err()
+            {
+                break;
             }
         }
         if let Some(session) = open {

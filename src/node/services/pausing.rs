@@ -1,6 +1,7 @@
 //! Pauses and resumes a function, on the leader.
 
 use crate::driver::{DriverHandle, Request};
+use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
 use hustings_core::config::did_you_mean;
@@ -23,7 +24,14 @@ pub(super) async fn change(
 ) -> Result<(), Status> {
     let pb::PauseFunctionRequest { function_name: name, paused } = request;
     state.wait(RAISED, |state: &State| state.supports(Feature::Pausing)).await;
-    check(&state.lock(), &name, paused).map_err(Status::failed_precondition)?;
+    let (is_known, live) = {
+        let state = state.lock();
+        (state.meaning(&name).is_some(), state.live().clone())
+    };
+    let has_tasks = || live.values().any(|live| live.spec.function.name == name);
+    let is_known = is_known || aside(has_tasks);
+    drop(live);
+    check(&state.lock(), (&name, is_known), paused).map_err(Status::failed_precondition)?;
     driver
         .tell(crate::driver::Input::Request(Request::PauseFunction { name: name.clone(), paused }));
     match state.wait(WRITTEN, |state: &State| state.paused().contains(&name) == paused).await {
@@ -32,7 +40,7 @@ pub(super) async fn change(
     }
 }
 
-fn check(state: &State, name: &str, paused: bool) -> Result<(), String> {
+fn check(state: &State, (name, is_known): (&str, bool), paused: bool) -> Result<(), String> {
     let level = state.level();
     if !Feature::Pausing.exists_at(level) {
         return Err(format!(
@@ -43,8 +51,7 @@ fn check(state: &State, name: &str, paused: bool) -> Result<(), String> {
     if state.paused().contains(name) {
         return Ok(());
     }
-    let has_tasks = || state.live().values().any(|live| live.spec.function.name == name);
-    if state.meaning(name).is_none() && !has_tasks() {
+    if !is_known {
         let hint = did_you_mean(name, state.function_names());
         return Err(format!("the cluster knows no function {name:?}{hint}"));
     }

@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 /// Maximum number of unfinished traced tasks to follow. Further ones have no spans.
 pub(crate) const MAX_OPEN: usize = 65_536;
+/// Waiting tasks of the previous leader that are looked at in one step.
+const INHERITED_PER_EVENT: usize = 2_048;
 /// Maximum length of a function's or an error's name in a span, in characters.
 const MAX_WORDS: usize = 256;
 
@@ -30,6 +32,8 @@ const MAX_WORDS: usize = 256;
 pub(crate) struct Collector {
     queue: Arc<SpanQueue>,
     open: BTreeMap<TaskId, Open>,
+    /// The first waiting task of the previous leader that was not looked at yet.
+    next_inherited: Option<TaskId>,
 }
 
 /// An unfinished traced task.
@@ -58,6 +62,7 @@ impl Observer for Collector {
         match event {
             Event::LeadershipGained { .. } => self.take_over(state),
             Event::LeadershipLost => self.open.clear(),
+            Event::TimerFired if leads => self.inherit_slice(state),
             Event::Applied { changes, .. } if leads => {
                 changes.iter().for_each(|change| self.on_change(log_ms, state, change));
             }
@@ -76,18 +81,36 @@ impl Observer for Collector {
 impl Collector {
     /// A collector that puts its spans into `queue`.
     pub(crate) fn new(queue: Arc<SpanQueue>) -> Self {
-        Collector { queue, open: BTreeMap::new() }
+        Collector { queue, open: BTreeMap::new(), next_inherited: None }
     }
 
     /// Continues the work of the previous leader.
     fn take_over(&mut self, state: &ClusterState) {
         self.open.clear();
-        for live in state.live().values().filter(|live| is_traced(&live.spec)) {
-            if let Some(open) = self.follow(&live.spec, live.story.submitted_ms) {
-                open.waits_ms = live.story.steps.last().map_or(open.waits_ms, |step| step.at_ms);
-                open.attempts =
-                    live.holder.into_iter().chain(live.copy).map(|h| known(live, h)).collect();
-            }
+        state.assigned().for_each(|live| self.inherit(live));
+        self.next_inherited = Some(TaskId(0));
+        self.inherit_slice(state);
+    }
+
+    /// Goes on through the tasks of the previous leader.
+    fn inherit_slice(&mut self, state: &ClusterState) {
+        let Some(first) = self.next_inherited else { return };
+        let mut rest = state.live().range(first..);
+        rest.by_ref()
+            .take(INHERITED_PER_EVENT)
+            .filter(|(_, live)| live.holder.is_none())
+            .for_each(|(_, live)| self.inherit(live));
+        self.next_inherited = rest.next().map(|(task, _)| *task);
+    }
+
+    fn inherit(&mut self, live: &ActiveTask) {
+        if is_traced(&live.spec)
+            && !self.open.contains_key(&live.spec.id)
+            && let Some(open) = self.follow(&live.spec, live.story.submitted_ms)
+        {
+            open.waits_ms = live.story.steps.last().map_or(open.waits_ms, |step| step.at_ms);
+            open.attempts =
+                live.holder.into_iter().chain(live.copy).map(|h| known(live, h)).collect();
         }
     }
 
@@ -116,6 +139,12 @@ impl Collector {
                 }
             }
             Change::Assigned { spec, to, from, token, attempt, cause } if is_traced(spec) => {
+                if self.next_inherited.is_some() && !self.open.contains_key(&spec.id) {
+                    self.follow(
+                        spec,
+                        state.live().get(&spec.id).map_or(log_ms, |live| live.story.submitted_ms),
+                    );
+                }
                 let holder = Holder { node: *to, token: *token, attempt: *attempt };
                 self.on_assigned(log_ms, state, spec.id, holder, (*cause, *from));
             }
@@ -290,7 +319,7 @@ impl Open {
             SpanKind::Run => ("run", "process"),
             SpanKind::Task | SpanKind::Assign => return span,
         };
-        let bytes = self.spec.blob.map_or(self.spec.payload.len() as u64, |blob| blob.size);
+        let bytes = self.spec.own_blob().map_or(self.spec.payload.len() as u64, |blob| blob.size);
         span.attributes.extend([
             ("messaging.operation.name", operation.0.into()),
             ("messaging.operation.type", operation.1.into()),

@@ -254,7 +254,11 @@ impl ClientService for Service {
         let (state, limit) = (self.state(), request.into_inner().limit as usize);
         let row = |id: &Bytes| TaskInfo { task_id: id.clone(), ..TaskInfo::default() };
         let tasks = state.order.iter().take(limit).map(row).collect();
-        Ok(Response::new(ListTasksResponse { tasks, total: state.order.len() as u64 }))
+        Ok(Response::new(ListTasksResponse {
+            tasks,
+            total: state.order.len() as u64,
+            ..Default::default()
+        }))
     }
 
     async fn list_failed(

@@ -85,7 +85,7 @@ fn check(state: &ClusterState, expected: &BTreeMap<TaskId, u64>, about: &str) {
             (spec.function.name.as_str(), needs.labels["zone"].as_str()),
             ("triple", "later")
         );
-        match spec.blob {
+        match spec.own_blob() {
             Some(blob) => assert!(blob.size == 300_008 && state.blobs().needs(blob.id), "{about}"),
             None => {
                 // msgpack: an array of one argument, and no keyword arguments.
@@ -179,7 +179,7 @@ async fn a_task_that_is_submitted_again_joins_the_one_of_before() {
         // A current leader stores hash 0 for functions that nodes registered.
         for command in submissions.iter_mut().filter(|_| by_name) {
             if let Command::Submit { spec, .. } = command {
-                Arc::make_mut(spec).function.hash = FunctionHash(0);
+                Arc::make_mut(&mut Arc::make_mut(spec).function).hash = FunctionHash(0);
             }
         }
         let again = Batch { at_ms: state.clock_ms(), commands: submissions.clone() };

@@ -16,7 +16,7 @@ fn bench(level: u32) -> Bench {
 }
 
 fn bundled(id: u128) -> TaskSpec {
-    let bundle = Some(Box::new(SharedPart { blob: BUNDLE, content: Bytes::new() }));
+    let bundle = Some(Arc::new(SharedPart { blob: BUNDLE, content: Bytes::new() }));
     TaskSpec { bundle, ..spec(id) }
 }
 
@@ -58,7 +58,8 @@ fn a_function_that_nodes_registered_runs_with_their_code() {
 fn a_call_is_the_same_whatever_its_function_says_of_the_client() {
     let with = |hash, plain| {
         let function = FunctionRef { name: "f".into(), hash: FunctionHash(hash) };
-        let spec = TaskSpec { function, plain_function: FunctionHash(plain), ..spec(1) };
+        let spec =
+            TaskSpec { function: function.into(), plain_function: FunctionHash(plain), ..spec(1) };
         fingerprint(&TaskSpec::from_proto(spec.to_proto()).unwrap())
     };
     assert_eq!([with(2, 1), with(3, 1)], [with(1, 0); 2]);

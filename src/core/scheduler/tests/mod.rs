@@ -201,7 +201,7 @@ impl Bench {
 
     fn submit(&mut self, spec: TaskSpec) {
         let function = Function::new("f".into(), FunctionSource::Reference("m:f".into()));
-        let spec = TaskSpec { function: function.to_ref(), ..spec };
+        let spec = TaskSpec { function: function.to_ref().into(), ..spec };
         let functions = vec![Arc::new(function)];
         let tasks = vec![Arc::new(spec)];
         self.tell(Event::FromClient {

@@ -20,12 +20,12 @@ impl Bench {
     /// Submits a task by function name only.
     fn ask(&mut self, id: u128, name: &str) {
         let function = FunctionRef { name: name.into(), hash: FunctionHash(0) };
-        self.send(TaskSpec { function, ..spec(id) }, vec![]);
+        self.send(TaskSpec { function: function.into(), ..spec(id) }, vec![]);
     }
 
     /// Submits a task together with its function.
     fn bring(&mut self, id: u128, function: Function) {
-        let spec = TaskSpec { function: function.to_ref(), ..spec(id) };
+        let spec = TaskSpec { function: function.to_ref().into(), ..spec(id) };
         self.send(spec, vec![Arc::new(function)]);
     }
 
@@ -249,7 +249,7 @@ fn functions_that_no_task_names_are_forgotten_after_a_while_or_where_there_are_m
     let names = (1..=4).map(|id| format!("f{id}"));
     let gone = names.filter(|name| bench.state().meaning(name).is_none()).collect::<Vec<_>>();
     assert_eq!(gone.len(), 2);
-    bench.send(TaskSpec { function: sent(&gone[0], "m:f").to_ref(), ..spec(11) }, vec![]);
+    bench.send(TaskSpec { function: sent(&gone[0], "m:f").to_ref().into(), ..spec(11) }, vec![]);
     assert!(bench.unknown(11).is_some(), "its client is asked to bring it again");
     bench.bring(12, sent(&gone[0], "m:f"));
     assert!(bench.state().live().contains_key(&TaskId(12)));

@@ -134,6 +134,10 @@ fn a_cron_schedule_tells_that_it_waits_for_a_clock_that_was_set_back() {
         let now = bench.cluster.now;
         bench.cluster.node_mut(LEADER).process.set_wall_ms(now, NOON_MS - back_ms);
         bench.pass(1_000);
-        assert_eq!(bench.leader().schedule_rows(bench.state())[0].is_ahead, is_ahead, "{back_ms}");
+        assert_eq!(
+            bench.leader().schedule_rows(bench.state(), "")[0].is_ahead,
+            is_ahead,
+            "{back_ms}"
+        );
     }
 }

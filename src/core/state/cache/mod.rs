@@ -54,10 +54,7 @@ impl ClusterState {
         let equal = equal.take_while(|((other, _), ())| *other == key).map(|((_, id), ())| *id);
         let first = { equal }.find(|id| self.live.get(id).is_some_and(|other| is_as_soon(other)));
         match first {
-            Some(first) => {
-                self.change_inputs(task, |inputs| inputs.push(Input::of(first)));
-                self.awaited_by.entry(first).or_default().insert(task);
-            }
+            Some(first) => self.await_equal(task, first),
             None => self.cache.computing.insert((key, task), ()),
         }
         None
@@ -88,7 +85,7 @@ impl ClusterState {
         let Some(key) = key_of(spec) else { return Vec::new() };
         let is_equal = |live: &&Arc<ActiveTask>| {
             live.spec.inputs.last() == Some(&Input::of(spec.id))
-                && live.waits_for().count() == 1
+                && live.missing_inputs == 1
                 && key_of(&live.spec) == Some(key)
         };
         // With more time or more attempts a call may end otherwise.
@@ -106,8 +103,7 @@ impl ClusterState {
         let mut released = Vec::new();
         // The newest computes next. Otherwise, cancelling all in their order would move the rest each time.
         for (task, shares) in equal.into_iter().rev() {
-            self.change_inputs(task, |inputs| drop(inputs.pop()));
-            self.awaited_by.entry(spec.id).or_default().remove(&task);
+            self.stop_awaiting_equal(task);
             if shares {
                 self.note_cached(task);
                 ending.push_back((task, outcome.clone()));
@@ -118,11 +114,24 @@ impl ClusterState {
         released
     }
 
-    fn change_inputs(&mut self, task: TaskId, change: impl FnOnce(&mut Vec<Input>)) {
+    /// Makes `equal` the last input of `task`, which has all others.
+    fn await_equal(&mut self, task: TaskId, equal: TaskId) {
         let Some(live) = self.live.get_mut(&task) else { return };
-        self.live_bytes -= live.bytes();
-        change(&mut Arc::make_mut(&mut live.spec).inputs);
-        self.live_bytes += live.bytes();
+        let input = Input::of(equal);
+        self.awaited_by.insert((equal, task, live.spec.inputs.len()), ());
+        self.live_bytes += input.size() as u64;
+        Arc::make_mut(&mut live.spec).inputs.push(input);
+        live.missing_inputs = 1;
+        self.index.blocked += 1;
+    }
+
+    fn stop_awaiting_equal(&mut self, task: TaskId) {
+        let Some(live) = self.live.get_mut(&task) else { return };
+        let Some(input) = Arc::make_mut(&mut live.spec).inputs.pop() else { return };
+        self.awaited_by.remove(&(input.task, task, live.spec.inputs.len()));
+        self.live_bytes -= input.size() as u64;
+        live.missing_inputs = 0;
+        self.index.blocked -= 1;
     }
 
     fn note_cached(&mut self, task: TaskId) {

@@ -133,7 +133,7 @@ fn clearing_frees_the_values_of_one_function() {
     let mut log = Log::latest(|_| {});
     for (id, name) in [(1, "models.fit"), (2, "models.refit")] {
         let mut spec = call(id, 7);
-        spec.function.name = name.into();
+        Arc::make_mut(&mut spec.function).name = name.into();
         assert!(!hits(&mut log, spec));
         log.compute_large(id, 1_000 * id as u64);
     }

@@ -31,7 +31,7 @@ use crate::task::{Outcome, TaskSpec, id_bytes, task_id};
 use crate::values::table::ValueTable;
 use done::Need;
 use reservations::Reservations;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ pub struct Retention {
     /// Ids created at or before this time are refused, because one of them was forgotten.
     forgotten_ms: u64,
     /// Submissions that joined another task by its key.
-    aliases: BTreeMap<TaskId, Alias>,
+    aliases: SharedMap<TaskId, Alias>,
     /// The remembered ids of tasks that did not succeed.
     unsuccessful: SharedMap<TaskId, End>,
     /// False below feature level 4, where `unsuccessful` stays empty.
@@ -95,7 +95,7 @@ impl Retention {
         put(Record::Acknowledged, &mut self.acknowledged.iter().map(|task| (*task, 0)))?;
         let ended = |(task, end): (&TaskId, &End)| (*task, end.to_proto() as u64);
         put(Record::Unsuccessful, &mut self.unsuccessful.iter().map(ended))?;
-        for (task, Alias { of, fingerprint }) in &self.aliases {
+        for (task, Alias { of, fingerprint }) in self.aliases.iter() {
             let (task_id, existing) = (id_bytes(task.to_bytes()), id_bytes(of.to_bytes()));
             let joined = pb::JoinedTask { task_id, existing, fingerprint: *fingerprint };
             records.put(Record::Joined(joined))?;
@@ -222,8 +222,8 @@ impl Retention {
             attempt: live.holder.map_or(live.attempt, |holder| holder.attempt),
             reported: live.reported,
             finished_ms: at_ms,
+            joined: live.joined.as_slice().into(),
             story: live.story,
-            joined: live.joined.into(),
             fingerprint: live.fingerprint,
             acknowledged: false,
             undelivered: is_large && awaits_delivery,

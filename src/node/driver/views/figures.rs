@@ -82,7 +82,7 @@ fn leader_metrics(task_loop: &TaskLoop) -> LeaderMetrics {
     let steals = leader.steals();
     let state = task_loop.host.state.lock();
     let running = state.limited_keys().running();
-    let mut schedules = leader.schedule_rows(&state);
+    let mut schedules = leader.schedule_rows(&state, "");
     schedules.truncate(SCHEDULES);
     let mut backlog: Vec<_> = leader.backlog(&state).into_iter().collect();
     backlog.sort_by_key(|(_, tasks)| std::cmp::Reverse(*tasks));

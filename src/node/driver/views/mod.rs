@@ -9,6 +9,6 @@ pub(crate) use figures::LeaderMetrics;
 pub(super) use figures::figures;
 pub(crate) use status::{LoopStatus, WorkerView};
 pub(super) use status::{status, worker};
-pub(crate) use tasks::TaskQuery;
+pub(crate) use tasks::Listed;
 pub use tasks::explanation_out;
-pub(super) use tasks::{latest_tasks, tasks};
+pub(super) use tasks::{key_of, tasks};

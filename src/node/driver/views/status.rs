@@ -64,8 +64,9 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
     } else {
         state.members().values().cloned().collect()
     };
-    let workers = task_loop.engine.scheduler().workers();
-    let members = known.iter().map(|member| match workers.get(&member.id) {
+    let scheduler = task_loop.engine.scheduler();
+    let worker_of = |node| scheduler.workers().get(node).filter(|_| scheduler.leads());
+    let members = known.iter().map(|member| match worker_of(&member.id) {
         Some(worker) => pb::MemberStatus {
             member: Some(wire::member_for_clients(member)),
             alive: worker.open && !worker.lost,
@@ -87,7 +88,6 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             ..Default::default()
         },
     });
-    let scheduler = task_loop.engine.scheduler();
     let idle = task_loop.host.clock.now().since(task_loop.last_busy);
     let missing = scheduler.missing_functions(&state).into_iter();
     let paused = state.paused().iter().map(|name| (name.clone(), scheduler.paused_tasks(name)));
@@ -97,13 +97,13 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             load: Some(wire::load_out(&load)),
             members: members.collect(),
             applied_index: state.applied(),
-            counters: Some(counters(&state, task_loop.engine.scheduler().postponed(&state))),
+            counters: Some(counters(&state, task_loop.engine.scheduler().postponed())),
             steals: task_loop
                 .engine
                 .scheduler()
                 .leads()
                 .then(|| steals(task_loop.engine.scheduler().steals())),
-            limits: state.limited_keys().busiest(MAX_LIMITS).into_iter().map(limit_out).collect(),
+            limits: state.limited_keys().busiest().take(MAX_LIMITS).map(limit_out).collect(),
             limited_keys: state.limited_keys().len() as u64,
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
@@ -163,7 +163,7 @@ fn steals(steals: &PendingSteals) -> pb::Steals {
 
 fn counters(state: &ClusterState, delayed: usize) -> pb::Counters {
     let counts = state.counters();
-    let assigned = state.live().values().filter(|live| live.holder.is_some()).count() as u64;
+    let assigned = state.assigned_ids().len() as u64;
     pb::Counters {
         accepted: counts.accepted,
         succeeded: counts.succeeded,

@@ -1,0 +1,39 @@
+//! Lets decoded tasks share their equal parts. The labels of one task alone take more memory than the rest of it.
+
+use super::{FunctionRef, Limit, SharedPart, TaskSpec};
+use crate::state::needs::Needs;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Parts of one type that are remembered. With one more, all are forgotten.
+const MAX_PARTS: usize = 1_024;
+
+#[derive(Debug, Default)]
+pub struct Interner {
+    functions: BTreeSet<Arc<FunctionRef>>,
+    needs: BTreeSet<Arc<Needs>>,
+    limits: BTreeSet<Arc<Limit>>,
+    bundles: BTreeSet<Arc<SharedPart>>,
+}
+
+impl Interner {
+    /// Replaces parts of a task that was just decoded by equal ones of earlier tasks.
+    pub fn intern(&mut self, spec: &mut Arc<TaskSpec>) {
+        let Some(spec) = Arc::get_mut(spec) else { return };
+        intern(&mut self.functions, Some(&mut spec.function));
+        intern(&mut self.needs, spec.needs.as_mut());
+        intern(&mut self.limits, spec.limit.as_mut());
+        intern(&mut self.bundles, spec.bundle.as_mut());
+    }
+}
+
+fn intern<T: Ord>(known: &mut BTreeSet<Arc<T>>, part: Option<&mut Arc<T>>) {
+    let Some(part) = part else { return };
+    if let Some(equal) = known.get(part) {
+        return *part = equal.clone();
+    }
+    if known.len() == MAX_PARTS {
+        known.clear();
+    }
+    known.insert(part.clone());
+}
