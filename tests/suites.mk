@@ -9,8 +9,9 @@ FROM ?= c6d17e6
 SDIST_PYTHON ?= $(PYTHON)
 FUZZ ?= 1800
 SOAK ?=
+LIMITS ?=
 
-ALL := exhaustive values exits leadership restarts cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
+ALL := exhaustive values exits leadership restarts limits cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
 .PHONY: all $(ALL) advisories versions sdist soak sim-hours sim-values fuzz
 
 all: $(ALL)
@@ -30,6 +31,10 @@ leadership: $(OPTIMISED_BUILD)  ## 200 kills, freezes and partitions of the hold
 
 restarts: $(OPTIMISED_BUILD)  ## all 90 orders of stopping and starting three voters, in memory and on disk
 	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where || exit; done
+
+limits: $(OPTIMISED_BUILD)  ## each limit on a count at 90 %, with a failover and a restart; two hours, 8 GiB; LIMITS=keys
+	$(CARGO) test --profile dev --locked --package hustings-sim a_thousand_simulated_workers
+	$(BIN)/python tests/limits.py $(LIMITS)
 
 cloudpickle: $(OPTIMISED_BUILD)  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples
 	for wanted in cloudpickle==3.0.0 cloudpickle; do folder=$(abspath target)/$${wanted/==/-}; \

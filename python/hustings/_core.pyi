@@ -251,6 +251,8 @@ class NodeLine:
         """From now on ``wait(descriptor)`` runs between frames, until that is readable."""
     def flush(self) -> bool:
         """Send the queued frames. True: frames wait that the descriptor will not signal."""
+    def started(self, fencing_token: int) -> None:
+        """Say that the function of this attempt is called."""
     def beat(self) -> None:
         """Say that the event loop is not blocked."""
     def spend(self, must_die: bool) -> None:
@@ -777,9 +779,9 @@ class Client:
         """The tasks that were accepted last."""
     def failed(
         self, filter: dict[str, Any], limit: int = 1000, whole: bool = False, timeout: float = 10.0
-    ) -> tuple[list[dict[str, Any]], int]:
-        """Failed tasks, the latest first, and how many fit the filter: ``{task_ids, name, key,
-        node, since_ms, until_ms}``, all of them optional.
+    ) -> tuple[list[dict[str, Any]], int, int]:
+        """Failed tasks, the latest first; how many fit the filter; and how many evicted ones may
+        have. The filter is ``{task_ids, name, key, node, since_ms, until_ms}``, all optional.
         """
     def download(self, task_id: bytes, id: bytes, size: int) -> Any:
         """Downloads a large value of a task, as a writable buffer."""
@@ -790,6 +792,7 @@ class Client:
         self, filter: dict[str, Any], timeout: float = 30.0, resume: bool = False
     ) -> list[tuple[str | None, str | None, str]]:
         """Runs failed tasks again. Of each its id, that of the new task, and why there is none."""
+    def requeue(self, task_id: bytes, timeout: float) -> bool: ...
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
     def undrain(self, address: str, timeout: float) -> None: ...
     def survey(

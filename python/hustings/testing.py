@@ -290,6 +290,9 @@ class _Seat:
     def next(self) -> None:
         """There is one attempt only."""
 
+    def started(self, fencing_token: int, /) -> None:
+        """An attempt starts here as soon as it is assigned."""
+
     def decline(self) -> None:
         """There is no other node."""
 

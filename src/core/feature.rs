@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::SharedRunners.level();
+pub const LATEST_LEVEL: u32 = Feature::Requeueing.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -44,6 +44,10 @@ pub enum Feature {
     Workflows,
     /// Calls that share a slot and a runner.
     SharedRunners,
+    /// An operator can end an attempt without cost, and the loss of a worker can spend a retry.
+    Requeueing,
+    /// Failed tasks are evicted from the function that has most.
+    FairEviction,
 }
 
 impl Feature {
@@ -61,6 +65,7 @@ impl Feature {
             Cache | Reservations => 9,
             Workflows => 10,
             SharedRunners => 11,
+            Requeueing | FairEviction => 12,
         }
     }
 

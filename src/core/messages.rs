@@ -108,6 +108,8 @@ pub enum Event {
     },
     /// This node registered a function or declared a schedule.
     RegistryChanged,
+    /// A runner calls the function of this attempt. Sent only for tasks with a rate limit.
+    AttemptStarted(FencingToken),
     /// An attempt ended in a runner of this node.
     AttemptEnded(Ended),
     /// An attempt started or stopped waiting for tasks that it submitted. While it waits, it takes no slot.
@@ -457,6 +459,8 @@ pub enum RequeueReason {
     NotLoaded,
     /// The node was shut down in order while the attempt ran.
     Stopped,
+    /// An operator has ended the attempt.
+    Requeued,
     /// The task sleeps, or waits for a signal.
     Suspended,
 }
@@ -490,6 +494,8 @@ pub struct NodeStatus {
     pub running: Vec<TaskId>,
     /// Running tasks that wait for tasks they submitted. They take no slot.
     pub paused: Vec<TaskId>,
+    /// Tasks with a rate limit that the runners have, and whose function has not been called yet.
+    pub starting: Vec<TaskId>,
     pub draining: bool,
     /// Time from the leader to the node and back, measured by the leader. 0: unknown.
     pub round_trip: Duration,
@@ -498,6 +504,14 @@ pub struct NodeStatus {
     pub values: ValueStatus,
     /// In seconds since 1970; 0: the node has no certificate.
     pub certificate_expires_s: u64,
+}
+
+impl NodeStatus {
+    /// The running tasks that are not [`NodeStatus::starting`].
+    pub(crate) fn started(&self) -> impl Iterator<Item = TaskId> {
+        let starting: BTreeSet<_> = self.starting.iter().collect();
+        self.running.iter().copied().filter(move |task| !starting.contains(task))
+    }
 }
 
 /// Progress of an attempt, as its user code reports it.

@@ -61,7 +61,7 @@ impl Scenario {
         config.steal.cooldown = Duration::ZERO;
         config.limits.crash_budget = 1_000;
         let intervals = Intervals { status: Duration::from_millis(20), ..Intervals::default() };
-        let options = EngineOptions { intervals, ..EngineOptions::new(Arc::new(config)) };
+        let options = EngineOptions { intervals, slice: 3, ..EngineOptions::new(Arc::new(config)) };
         let mut scenario = Scenario {
             rng: SeededRng::seeded(seed),
             cluster: TestCluster::new(MonotonicTime(1_000_000), options),
@@ -180,6 +180,11 @@ impl Scenario {
             55..75 => self.commit(),
             75..88 => self.finish_one(node),
             88..97 => self.cluster.step(node, Event::TimerFired),
+            99 if faults.leader_changes && self.rng.below(4) == 0 => {
+                self.cluster.step(LEADER, Event::LeaseLapsed);
+                self.commit();
+                self.cluster.step(LEADER, Event::LeadershipGained { term: self.leader().term() });
+            }
             97 if faults.leader_changes && self.rng.below(4) == 0 => self.elect(),
             98 if faults.deaths && node != LEADER && self.rng.below(3) == 0 => self.replace(node),
             _ => {}

@@ -495,12 +495,12 @@ impl Client {
         limit: u32,
         whole: bool,
         timeout: f64,
-    ) -> PyResult<(Vec<Bound<'py, PyDict>>, u64)> {
+    ) -> PyResult<(Vec<Bound<'py, PyDict>>, u64, u64)> {
         let (filter, timeout) = (failed_filter(filter)?, parse_seconds(py, "timeout", timeout)?);
         let ask = |home: Arc<Home>| async move {
             home.client.failed(filter, (limit, whole), timeout).await
         };
-        let (tasks, total) = self.ask(py, ask)?;
+        let listed = self.ask(py, ask)?;
         let row = |failed: &FailedTask| {
             let row = failed_dict(py, failed)?;
             let task = failed.task.clone().unwrap_or_default();
@@ -510,7 +510,7 @@ impl Client {
             row.set_item("blobs", blobs)?;
             Ok(row)
         };
-        Ok((tasks.iter().map(row).collect::<PyResult<_>>()?, total))
+        Ok((listed.tasks.iter().map(row).collect::<PyResult<_>>()?, listed.total, listed.evicted))
     }
 
     /// Downloads a large value of a task, as a writable buffer.
@@ -638,6 +638,12 @@ impl Client {
     fn pause(&self, py: Python<'_>, function: String, paused: bool, timeout: f64) -> PyResult<()> {
         let timeout = parse_seconds(py, "timeout", timeout)?;
         self.ask(py, |home| async move { home.client.pause(&function, paused, timeout).await })
+    }
+
+    fn requeue(&self, py: Python<'_>, task_id: [u8; 16], timeout: f64) -> PyResult<bool> {
+        let (task, timeout) =
+            (TaskId(u128::from_be_bytes(task_id)), parse_seconds(py, "timeout", timeout)?);
+        self.ask(py, |home| async move { home.client.requeue(task, timeout).await })
     }
 
     #[pyo3(signature = (address, timeout=5.0))]

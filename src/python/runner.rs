@@ -142,6 +142,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 }
                 Frame::Ready { .. }
                 | Frame::Beat
+                | Frame::Started { .. }
                 | Frame::Paused { .. }
                 | Frame::Spent { .. }
                 | Frame::Want { .. }
@@ -291,6 +292,9 @@ impl<'py> Attempt<'py> {
         }
         if let Some(priority) = spec.django_priority {
             info.set_item(intern!(py, "django_priority"), priority)?;
+        }
+        if spec.has_rate() {
+            info.set_item(intern!(py, "has_rate"), true)?;
         }
         if spec.retries > 0 {
             info.set_item(intern!(py, "has_retries"), true)?;

@@ -42,6 +42,12 @@ impl NodeLine {
         self.0.flush(py).map(|()| self.0.has_frames())
     }
 
+    /// Reports that the function of the attempt with this fencing token is called.
+    fn started(&self, py: Python<'_>, fencing_token: u64) -> PyResult<()> {
+        self.0.end_copy();
+        self.0.send(py, &Frame::Started { token: fencing_token })
+    }
+
     fn beat(&self, py: Python<'_>) -> PyResult<()> {
         self.0.end_copy();
         self.0.send(py, &Frame::Beat)

@@ -267,6 +267,11 @@ impl ThreadSeat {
         }
     }
 
+    /// Reports that the function of the attempt with this fencing token is called.
+    fn started(&self, fencing_token: u64) {
+        self.seat.started(fencing_token);
+    }
+
     /// Reports that the thread ends.
     fn leave(&self) {
         self.seat.leave();

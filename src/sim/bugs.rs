@@ -103,6 +103,9 @@ pub enum Bug {
     UnreadExpires,
     /// The log does not have the time at which a node will stop.
     TimeLeftIgnored,
+    /// A retry goes to the node on which it has failed.
+    RetriedOnSameNode,
+
     /// A child is known by its id alone, so it runs again once its outcome has expired.
     ChildNotJournaled,
     /// A sleep ends after half of its time.
@@ -197,6 +200,7 @@ pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
     ("unread_expires", Bug::UnreadExpires),
     ("resume_forgotten", Bug::ResumeForgotten),
     ("time_left_ignored", Bug::TimeLeftIgnored),
+    ("retried_on_same_node", Bug::RetriedOnSameNode),
     ("child_not_journaled", Bug::ChildNotJournaled),
     ("sleep_shortened", Bug::SleepShortened),
     ("early_signal_lost", Bug::EarlySignalLost),
@@ -262,6 +266,10 @@ pub(super) fn distort(
             let released = Box::new(Released { dropped: vec![task], ..Released::default() });
             let delivered = Command::Value(ValueCommand::Delivered(vec![task]));
             vec![complete, delivered, Command::ReleaseOutcomes { session, released }]
+        }
+        (Bug::RetriedOnSameNode, Command::Assign { task, to, cause, replaces }) => {
+            let failed = state.live().get(&task).and_then(|live| live.failed_on().next_back());
+            vec![Command::Assign { task, to: failed.map_or(to, |step| step.node), cause, replaces }]
         }
         (Bug::TimeLeftIgnored, Command::Admit(member)) => {
             vec![Command::Admit(Member { ends_ms: 0, ..member })]

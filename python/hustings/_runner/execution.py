@@ -397,6 +397,8 @@ def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:
 
 
 def _run(fn: Any, args: Any, kwargs: Any, attempt: dict[str, Any], outlet: Any, token: int) -> Any:
+    if "has_rate" in attempt:
+        _core.NodeLine().started(token)
     value = fn(*args, **kwargs)
     if type(value) in NUMBERS:
         return value

@@ -53,6 +53,7 @@ class Seat(Protocol):
     def told(self, variable: str, /) -> str | None: ...
     def is_cancelled(self, fencing_token: int, /) -> bool: ...
     def progress(self, token: int, done: float, total: float, note: str, /) -> None: ...
+    def started(self, fencing_token: int, /) -> None: ...
     def leave(self) -> None: ...
 
 
@@ -165,6 +166,8 @@ def _answer(
     if traceparent := attempt.get("traceparent"):
         run = tracing.within(traceparent, run)
     context = variables.for_attempt(Scope("concurrency" in attempt))
+    if "has_rate" in attempt:
+        seat.started(attempt["fencing_token"])
     return context.run(execution.conclude, attempt, codec, run)
 
 

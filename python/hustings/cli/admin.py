@@ -29,7 +29,14 @@ from ..future import wait
 from ..history.events import KINDS, EventLog
 from ..history.members import Member, Snapshot
 from ..history.ordering import natural_order
-from ..history.tasks import FailedGroup, FailedTask, build_filter, parse_when, show_time
+from ..history.tasks import (
+    FailedGroup,
+    FailedTask,
+    build_filter,
+    describe_evicted,
+    parse_when,
+    show_time,
+)
 from ..options import task_id_bytes
 from . import recovery, table, terminal
 from .certificates import show_date
@@ -242,6 +249,8 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
         limit=arguments.limit,
         timeout=arguments.timeout,
     )
+    if found.evicted:
+        _warn(describe_evicted(found.evicted))
     if found.total > len(found):
         _warn(f"only the latest {len(found)} of {found.total} are listed; --limit N lists more")
     if arguments.json:
@@ -318,7 +327,9 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
     """Runs failed tasks again and says as what; 1 if one of them cannot be."""
     asked = _failed_filter(arguments)
     which = build_filter(arguments.task_ids, **asked)
-    told = cluster._retry(which, arguments.timeout, arguments.resume)
+    told, evicted = cluster._retry(which, arguments.timeout, arguments.resume)
+    if evicted:
+        _warn(describe_evicted(evicted))
     if arguments.json:
         print(json.dumps([{"task_id": old, "new": new, "refused": why} for old, new, why in told]))
     else:
@@ -347,6 +358,18 @@ def _signal_value(text: str) -> Any:
         raise ConfigError(
             f"signal: the value {reprlib.repr(text)} is not JSON; text needs its quotes: '\"yes\"'"
         ) from None
+
+
+def requeue(cluster: Cluster, arguments: Namespace) -> int:
+    """Starts running tasks again; 1 if one of them has no attempt."""
+    done = {task: cluster.requeue(task, arguments.timeout) for task in arguments.task_ids}
+    if arguments.json:
+        print(json.dumps(done))
+    else:
+        for task, is_requeued in done.items():
+            told = "starts again" if is_requeued else f"does not run: {cluster.why(task)}"
+            print(f"{task}  {escape(told)}")
+    return 0 if all(done.values()) else 1
 
 
 def cancel(cluster: Cluster, arguments: Namespace) -> int:
@@ -547,6 +570,11 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(
             _wrap("missing", f"{name}: {count} waiting, and no node with slots has this function")
         )
+    for one in status["avoided_nodes"]:
+        how = "cannot load" if one["cannot_load"] else "keeps failing"
+        print(_wrap("avoided", f"{one['node']} {how} {one['function']}: {one['error']}"))
+    for name, count in status["evicted_failures"].items():
+        print(_wrap("evicted", f"{name or 'other functions'}: {describe_evicted(count)}"))
     for name, count in status["paused_functions"].items():
         print(_wrap("paused", f"{name}: {count} waiting"))
     for name, runs in status["paused_workflows"].items():

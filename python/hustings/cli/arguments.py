@@ -501,6 +501,7 @@ def add_operator(new_command: NewCommand, connect: Connect) -> None:
         (_add_tasks, "tasks", "the tasks the cluster holds"),
         (_add_failed, "failed", "failed tasks, by function and error; with an ID all about one"),
         (_add_retry, "retry", "run failed tasks again, as new ones"),
+        (_add_requeue, "requeue", "end the attempts of running tasks, and start them again"),
         (_add_cancel, "cancel", "cancel tasks"),
         (_add_result, "result", "print the result of a task"),
         (_add_output, "output", "print what a finished task printed and logged"),
@@ -585,6 +586,11 @@ def _add_retry(parser: argparse.ArgumentParser) -> str:
     _add_failed_filter(parser, "all")
     parser.add_argument("--resume", action="store_true", help="continue at the step that failed")
     return "retry"
+
+
+def _add_requeue(parser: argparse.ArgumentParser) -> str:
+    parser.add_argument("task_ids", nargs="+", metavar="ID", help=ID_HELP)
+    return "requeue"
 
 
 def _add_cancel(parser: argparse.ArgumentParser) -> str:

@@ -35,6 +35,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         "output": [f"output {_ID[-6:]}"],
         "failed": ["failed --since 12h", f"failed {_ID}"],
         "retry": ["retry --name app.square --since 1h", f"retry {_ID} --resume"],
+        "requeue": [f"requeue {_ID}"],
         "cancel": [f"cancel {_ID} --kill", "cancel --name app.square"],
         "pause": ["pause app.square"],
         "resume": ["resume app.square"],

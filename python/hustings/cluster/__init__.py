@@ -68,7 +68,7 @@ from ..errors import (
 from ..errors import NoClusterError as NoClusterError
 from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
-from ..history.tasks import FailedTasks, When, build_failed, build_filter
+from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
 from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
 from ..options import check_labels, check_resources, task_id_bytes
 from . import connections
@@ -662,7 +662,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     @property
     def events(self) -> EventLog:
-        """The history of all nodes so far. Unfetched events of dead nodes are missing."""
+        """The history of all nodes so far. Unfetched events of dead nodes are missing. In a cluster
+        of more than 16 members, those of workers and the loads are fetched from the first call on.
+        """
         return self._events.read(self._deployment.local_nodes(), is_open=self._open)
 
     def members(self) -> list[Member]:
@@ -1002,9 +1004,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
         ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
         asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until)
-        rows, total = self._client.failed(asked, limit, True, _seconds(timeout))
+        rows, total, evicted = self._client.failed(asked, limit, True, _seconds(timeout))
         found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
-        found.total = total
+        found.total, found.evicted = total, evicted
         return found
 
     def retry(
@@ -1026,21 +1028,38 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ConfigError: Neither tasks nor a filter was given.
             HustingsError: One of ``tasks`` cannot be run again; the others are.
         """
-        told = self._retry(
+        told, evicted = self._retry(
             build_filter(map(self._id_bytes, tasks), name, key, node, since, until), timeout, resume
         )
         refused = [f"{task}: {why}" for task, _, why in told if why]
         if refused and tasks:
             raise HustingsError("; ".join(refused[:10]))
+        if refused:
+            text = f"retry(): {len(refused)} tasks cannot be run again, such as {refused[0]}"
+            warnings.warn(text, HustingsWarning, stacklevel=2)
+        if evicted:
+            warnings.warn(f"retry(): {describe_evicted(evicted)}", HustingsWarning, stacklevel=2)
         new_ids = dict.fromkeys(new for _, new, _ in told if new)
         return [self._client.future(task_id_bytes(new)) for new in new_ids]
 
     def _retry(
         self, asked: Mapping[str, Any], timeout: Duration, resume: bool = False
-    ) -> list[tuple[str | None, str | None, str]]:
+    ) -> tuple[list[tuple[str | None, str | None, str]], int]:
+        """Return what became of each task, and how many were evicted before."""
         if not asked:
             raise ConfigError("retry: give tasks, name=, key=, node= or since=")
-        return self._client.retry(dict(asked), _seconds(timeout), resume)
+        evicted = self._client.failed(dict(asked), 1, False, _seconds(timeout))[2]
+        return self._client.retry(dict(asked), _seconds(timeout), resume), evicted
+
+    def requeue(self, task: AnyTask, timeout: Duration = 10.0) -> bool:
+        """Ends the running attempt of a task, also in a frozen runner, and starts the task again,
+        on another node if there is one. That costs neither a retry nor crash budget. False if the
+        task has no attempt: it waits, or has finished.
+
+        Raises:
+            TaskNotFoundError: The cluster does not know the task.
+        """
+        return self._client.requeue(self._id_bytes(task), _seconds(timeout))
 
     # --- names of nodes
 

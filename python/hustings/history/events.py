@@ -59,6 +59,8 @@ KINDS = (
     "second_history",
     "member_joined",
     "member_silent",
+    "node_avoided",
+    "node_recovered",
     "member_lost",
     "member_moved",
     "stolen",

@@ -56,7 +56,8 @@ class TaskEvent:
     kind: str
     """``"accepted"``, ``"assigned"``, ``"stolen"``, ``"copied"`` (beside an attempt that takes too
     long), ``"failed"``, ``"timed_out"``, ``"crashed"``,
-    ``"handed_back"``, ``"node_lost"``, ``"replaced"``, ``"cached"`` (it got the outcome of an
+    ``"handed_back"``, ``"requeued"``,
+    ``"node_lost"``, ``"replaced"``, ``"cached"`` (it got the outcome of an
     equal call), ``"suspended"``, ``"paused"``, ``"matched_by_position"``, ``"signals_dropped"``;
     last of all ``"succeeded"``, ``"failed"``, ``"cancelled"``, ``"expired"``
     or ``"quarantined"``."""
@@ -168,11 +169,22 @@ class FailedGroup:
     """The latest first."""
 
 
+def describe_evicted(count: int) -> str:
+    """Return the warning that failed tasks are missing from a list or a retry."""
+    return (
+        f"{count} failed tasks were evicted, and can be neither listed nor run again; to keep "
+        "more, raise limits.failures and limits.failure_bytes"
+    )
+
+
 class FailedTasks(Listing[FailedTask]):
     """Failed tasks, the latest first."""
 
     total: int
     """How many there are in all; more than are listed where ``limit`` was reached."""
+    evicted: int = 0
+    """How many more may have fitted, and were evicted by ``limits.failures`` or
+    ``limits.failure_bytes``."""
 
     def groups(self) -> list[FailedGroup]:
         """By function and error, the largest group first. Numbers and ids in an error's text do not

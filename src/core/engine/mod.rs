@@ -37,6 +37,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Starts within this time share one status.
+const STARTS_TOLD_WITHIN: Duration = Duration::from_millis(5);
+
 /// The facts that an engine reads from its node.
 pub trait Environment {
     /// The replicated state; empty on non-voters. The engine calls no other method while it holds the result.
@@ -95,7 +98,7 @@ pub struct EngineOptions {
     pub takes_code: bool,
     /// How many attempts may wait in the queues of the runners.
     pub stage: usize,
-    /// Most tasks that one step scans, wakes, expires or places. Simulations lower it, so that few tasks take many steps.
+    /// Most tasks that one step scans, wakes, expires or places. Simulations lower it to get many slices.
     pub slice: usize,
     pub time_zones: TimeZones,
 }
@@ -119,6 +122,8 @@ pub struct Engine {
     /// The last load measurement and its score.
     measured: (Load, f64),
     next_status: MonotonicTime,
+    /// When the leader must hear of starts that a rate limit counts.
+    starts_due: Option<MonotonicTime>,
     /// True once a leader has connected.
     has_followed: bool,
     /// True once this start of the node was in the log. Its admission was written after the start, so from then on the
@@ -154,6 +159,7 @@ impl Engine {
             voters: BTreeSet::new(),
             measured: (Load::default(), 0.0),
             next_status: MonotonicTime(0),
+            starts_due: None,
             has_followed: false,
             was_admitted: false,
             me: (me.id, me.incarnation),
@@ -248,6 +254,10 @@ impl Engine {
                 worker.on_message(now, term, message, out);
             }
             Event::RegistryChanged => self.send_registry(env),
+            Event::AttemptStarted(token) => {
+                worker.on_started(token);
+                self.starts_due.get_or_insert(now.after(STARTS_TOLD_WITHIN));
+            }
             Event::AttemptEnded(ended) => {
                 if worker.on_ended(ended, out) {
                     self.next_status = now;
@@ -309,7 +319,12 @@ impl Engine {
             true => Some(now.after(self.intervals.lease_recheck)),
             false => self.scheduler.next_deadline().map(|due| due.max(now)),
         };
-        let timers = [scheduler, self.announcements.next_deadline(), self.worker.next_deadline()];
+        let timers = [
+            scheduler,
+            self.announcements.next_deadline(),
+            self.worker.next_deadline(),
+            self.starts_due,
+        ];
         timers.into_iter().flatten().fold(self.next_status, MonotonicTime::min)
     }
 
@@ -335,6 +350,7 @@ impl Engine {
             queued: self.worker.queued() as u32,
             running: self.worker.running(),
             paused: self.worker.paused(),
+            starting: self.worker.starting(),
             draining: self.worker.is_draining(),
             ..env.status()
         }
@@ -429,6 +445,9 @@ impl Engine {
             false => (self.worker_lease / 4).min(self.intervals.status),
         };
         self.next_status = self.next_status.min(now.after(period));
+        if self.starts_due.take_if(|due| *due <= now).is_some() {
+            self.next_status = now;
+        }
         // The same for busy and idle nodes: one that is both in turns must not send at each change.
         if now.after(period.min(self.intervals.status) / 3) < self.next_status {
             return;

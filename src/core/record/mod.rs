@@ -57,6 +57,11 @@ pub enum RecordKind {
     MemberLost,
     /// `subject`, called `name`, is silent for `value` seconds. It gets no work, and its long attempts are waited for.
     MemberSilent,
+    /// The function `name` fails on `subject` and succeeds elsewhere, so that node gets only probes of it. `detail` has
+    /// the error.
+    NodeAvoided,
+    /// The function `name` succeeds on `subject` again.
+    NodeRecovered,
     /// `subject` has a new position: `detail`.
     MemberMoved,
     /// `subject` stole `task` from node `name`.
@@ -110,6 +115,8 @@ impl RecordKind {
             RecordKind::MemberJoined => "member_joined",
             RecordKind::MemberLost => "member_lost",
             RecordKind::MemberSilent => "member_silent",
+            RecordKind::NodeAvoided => "node_avoided",
+            RecordKind::NodeRecovered => "node_recovered",
             RecordKind::MemberMoved => "member_moved",
             RecordKind::Stolen => "stolen",
             RecordKind::Copied => "copied",

@@ -16,6 +16,9 @@ use crate::values::ValueChange;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Longest wait of a requeued task for the end of its last attempt. A process on a hung mount may not die.
+const KILL_WAIT: Duration = Duration::from_secs(5);
+
 impl Scheduler {
     pub(super) fn on_change(
         &mut self,
@@ -24,6 +27,7 @@ impl Scheduler {
         change: Change,
         out: &mut Outbox,
     ) {
+        self.follow_starts(now, state, &change);
         match change {
             Change::Submitted { spec } => self.on_accepted(now, state, &spec, out),
             Change::Joined { session, task, asked, existing, bytes, difference } => {
@@ -70,6 +74,9 @@ impl Scheduler {
             }
             Change::Narrowed { spec, from, token, attempt, reason } => {
                 self.on_narrowed(now, state, &spec, from, token, reason);
+                if reason == RequeueReason::Requeued {
+                    out.tell_worker(from, ToWorker::Abandon(vec![(spec.id, token)]));
+                }
                 out.effects
                     .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
@@ -113,12 +120,31 @@ impl Scheduler {
         }
     }
 
+    /// Keeps track of the attempts whose starts a rate limit waits for.
+    fn follow_starts(&mut self, now: MonotonicTime, state: &ClusterState, change: &Change) {
+        match change {
+            Change::Assigned { spec, to, from, .. } if spec.limit.is_some() => {
+                from.iter().for_each(|from| self.pending.note_returned(spec.id, *from));
+                self.pending.note_unstarted(state, spec, *to);
+            }
+            Change::Requeued { spec, from, .. } | Change::Narrowed { spec, from, .. } => {
+                self.pending.note_begun(now, spec.id, *from);
+            }
+            Change::Finished { finished, from, loser, .. } => {
+                for node in from.iter().copied().chain(loser.map(|loser| loser.node)) {
+                    self.pending.note_begun(now, finished.task, node);
+                }
+            }
+            _ => {}
+        }
+    }
+
     fn on_removed(&mut self, node: NodeId, out: &mut Outbox) {
         // Take back assignments that entered the log after the node was given up and before it was removed.
         if let Some(mut worker) = self.workers.remove(&node) {
             self.steals.forget_revocations(&mut worker);
             self.idle_workers.forget(node);
-            self.load_failures.forget_node(node);
+            self.failing_nodes.forget_node(node);
             for (task, token) in worker.holds.tokens() {
                 self.take_from_stranger(task, token, out);
             }
@@ -252,6 +278,7 @@ impl Scheduler {
         let (is_open, live) = (worker.open, state.live().get(&task).map(|live| &**live));
         if let Some(live) = live.filter(|live| live.token() == token) {
             self.watch_attempt(now, live);
+            self.watch_avoiding(now, live);
         }
         // If the session is not open, the node's inventory will lack the task, and it is sent then.
         if is_open {
@@ -337,6 +364,9 @@ impl Scheduler {
         self.deadlines.track(now, &self.log_clock, live);
         if reason == RequeueReason::Suspended {
             self.enqueue_when_ready(now, live, Turn::Last);
+        } else if reason == RequeueReason::Requeued {
+            self.replacements.wait(spec.id, (spec.id, from), now.after(KILL_WAIT));
+            self.pending.wait_for_replaced(spec.id, from);
         } else if delay.is_zero() {
             self.enqueue(live, Turn::Last);
         } else {
@@ -375,6 +405,7 @@ fn requeue_record(
         RequeueReason::Stopped => (RecordKind::Reassigned, "its node stopped"),
         RequeueReason::NodeLost => (RecordKind::Reassigned, "its node was lost"),
         RequeueReason::NotLoaded => (RecordKind::Reassigned, "its function could not be loaded"),
+        RequeueReason::Requeued => (RecordKind::Reassigned, "it was requeued"),
         RequeueReason::Suspended => return None,
     };
     Some(Record::new(kind).subject(from).task(spec.id, attempt).detail(detail))

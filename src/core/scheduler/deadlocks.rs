@@ -10,6 +10,8 @@ use crate::state::active::ActiveTask;
 use crate::state::needs::Taken;
 use std::collections::{BTreeMap, BTreeSet};
 
+const MANY_CHILDREN: usize = 1_024;
+
 /// Tasks that wait only for each other.
 pub(super) struct Deadlock {
     pub tasks: BTreeSet<TaskId>,
@@ -94,7 +96,19 @@ impl<'a> WaitGraph<'a> {
                 let live: &'a ActiveTask = self.state.live().get(&task)?;
                 found.tasks.insert(task);
                 if live.holder.is_some() {
-                    let children = self.state.unfinished_children(&self.paused.get(&task)?.spec);
+                    let spec = &self.paused.get(&task)?.spec;
+                    // Usually a child runs. Finding it among the assigned tasks spares listing all that wait.
+                    let is_child = |other: &ActiveTask| {
+                        other.spec.parent.as_ref().is_some_and(|parent| parent.task == task)
+                    };
+                    if self.state.children_of(spec.journal()).nth(MANY_CHILDREN).is_some()
+                        && self.state.assigned().any(|other| {
+                            is_child(other) && !self.paused.contains_key(&other.spec.id)
+                        })
+                    {
+                        return None;
+                    }
+                    let children = self.state.unfinished_children(spec);
                     found.is_certain &= !children.is_empty();
                     children
                 } else if live.is_blocked() {

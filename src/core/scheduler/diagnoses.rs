@@ -4,7 +4,7 @@
 
 use super::Scheduler;
 use super::deadlocks::WaitGraph;
-use super::explanation::explain;
+use super::explanation::explain_counting;
 use super::suspension::paused_sentence;
 use crate::MonotonicTime;
 use crate::ids::{SessionId, TaskId};
@@ -86,7 +86,7 @@ impl Scheduler {
         let limited = self.pending.limited().firsts().take(MAX_EXAMINED);
         let queued: Vec<TaskId> = self.pending.unplaced().take(MAX_EXAMINED).collect();
         for &task in &queued {
-            let why = explain(self, state, now, task);
+            let why = explain_counting(self, state, now, task, 0);
             if matches!(why.kind, "infeasible" | "no_node" | "out_of_reach" | "paused") {
                 problems.insert(task, (DiagnosisKind::Stalled, why.sentence));
             }

@@ -1,6 +1,7 @@
 //! Explains to people why a task is in its current state, as a sentence and as data, with its history.
 
 use super::Scheduler;
+use super::holdings::TaskCost;
 use super::limited::Lot;
 use super::pending_tasks::Place;
 use super::survey::{Survey, lacking, unknown};
@@ -8,6 +9,7 @@ use super::suspension::suspension;
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::Progress;
+use crate::registry::Code;
 use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
 use crate::state::command::Outcome;
@@ -66,7 +68,18 @@ pub fn explain(
     now: MonotonicTime,
     task: TaskId,
 ) -> Explanation {
-    let ask = Question { leader, state, now };
+    explain_counting(leader, state, now, task, MAX_COUNTED)
+}
+
+/// Like [`explain`], but counts at most `counted` tasks ahead of this one.
+pub(super) fn explain_counting(
+    leader: &Scheduler,
+    state: &ClusterState,
+    now: MonotonicTime,
+    task: TaskId,
+    counted: usize,
+) -> Explanation {
+    let ask = Question { leader, state, now, counted };
     if let Some(live) = state.live().get(&task) {
         let mut answer =
             suspension(state, live, leader.log_ms(now)).unwrap_or_else(|| match live.holder {
@@ -80,6 +93,10 @@ pub fn explain(
             let steps = if count == 1 { "step is" } else { "steps are" };
             answer.sentence += &format!("; {count} {steps} done, the last was {}", last.name);
             answer.facts.push(("steps", Fact::Number(count as f64)));
+        }
+        answer.sentence += &ask.about_sick_nodes(&live.spec.function.name, |_| true);
+        if matches!(answer.kind, "full" | "assigned" | "no_node") {
+            answer.sentence += &ask.about_failures(live);
         }
         answer.sentence += &about_sharing(&live.spec, answer.kind);
         if let Some(cancelled) = live.spec.lineage().cancelled {
@@ -116,6 +133,7 @@ struct Question<'a> {
     leader: &'a Scheduler,
     state: &'a ClusterState,
     now: MonotonicTime,
+    counted: usize,
 }
 
 impl Question<'_> {
@@ -222,7 +240,12 @@ impl Question<'_> {
             }
             Some(Place::Replacing(node)) => {
                 let sentence = format!(
-                    "it waits until the call that it replaced has ended on {}",
+                    "it waits until {} has ended on {}",
+                    if live.attempt == 0 {
+                        "the call that it replaced"
+                    } else {
+                        "its last attempt"
+                    },
                     self.name(*node)
                 );
                 Explanation { kind: "queued", sentence, ..Explanation::default() }
@@ -233,7 +256,7 @@ impl Question<'_> {
             }
             Some(Place::Limited(lot)) => self.limited(live, *lot),
             Some(Place::Queued(spot)) => {
-                self.queued(live, self.leader.pending.queue().ahead(*spot, MAX_COUNTED))
+                self.queued(live, self.leader.pending.queue().ahead(*spot, self.counted))
             }
             None | Some(Place::Paused) if self.leader.scan.is_running() => Explanation {
                 kind: "queued",
@@ -253,22 +276,25 @@ impl Question<'_> {
     /// The task has a limit. It waits for a place there, or for a node.
     fn limited(&self, live: &ActiveTask, lot: Lot) -> Explanation {
         let (limited, log_ms) = (self.leader.pending.limited(), self.leader.log_ms(self.now));
-        let ahead = limited.ahead(lot, MAX_COUNTED);
+        let ahead = limited.ahead(lot, self.counted);
         let limit = live.spec.limit.as_ref();
         let known = limit.and_then(|limit| self.state.limited_keys().get(&limit.key));
         let Some(known) = known else { return self.queued(live, ahead) };
         let key = &known.limit.key;
         let coming = limited.coming(key);
         let (running, most) = (known.live + coming, known.limit.concurrent);
-        let why = match known.gate(log_ms, coming) {
+        let why = match limited.gate(known, (self.now, &self.leader.log_clock), coming) {
             Gate::Open => return self.queued(live, ahead),
+            Gate::Full if most == 0 || running < most => {
+                format!("{}, and as many have a node but have not started", known.limit)
+            }
             Gate::Full => format!("{running} of {most} run"),
             Gate::Until(at_ms) => {
                 let left = seconds(at_ms.saturating_sub(log_ms));
                 format!("{}, the next in {left:.1} s", known.limit)
             }
         };
-        let more = if ahead == MAX_COUNTED { "or more " } else { "" };
+        let more = if ahead == self.counted { "or more " } else { "" };
         let mut sentence =
             format!("it waits for its limit {key}: {why}, {ahead} {more}ahead of it");
         let parent = live.spec.parent.as_ref().map(|parent| parent.task);
@@ -292,7 +318,7 @@ impl Question<'_> {
 
     /// The task waits for a node, with `ahead` others before it.
     fn queued(&self, live: &ActiveTask, ahead: usize) -> Explanation {
-        let nodes = Survey::new(self.leader, self.now, &live.spec);
+        let nodes = Survey::new(self.leader, self.now, live);
         let (queue, limited) = (self.leader.pending.queue(), self.leader.pending.limited());
         let waiting: usize = self.leader.waiting().iter().sum();
         let oldest = queue
@@ -310,13 +336,14 @@ impl Question<'_> {
             ("unmet", nodes.unmet as f64),
             ("without_function", nodes.without as f64),
             ("not_loaded", nodes.failing as f64),
+            ("avoided", nodes.avoided as f64),
             ("silent", nodes.silent as f64),
             ("draining", nodes.draining as f64),
             ("out_of_reach", nodes.out_of_reach as f64),
             ("full", nodes.full as f64),
             ("free", nodes.free as f64),
         ];
-        let more = if ahead == MAX_COUNTED { "or more " } else { "" };
+        let more = if ahead == self.counted { "or more " } else { "" };
         let line = format!("queue {waiting}, oldest {oldest:.1} s, {ahead} {more}ahead of it");
         let (kind, sentence) = match (&live.spec.needs, nodes.full, nodes.free) {
             _ if nodes.members > 0 && nodes.without == nodes.members => {
@@ -345,13 +372,42 @@ impl Question<'_> {
         Explanation { kind, sentence, facts, ..Explanation::default() }
     }
 
+    /// What to add to an explanation about the sick nodes that concern its task.
+    fn about_sick_nodes(&self, function: &str, is_concerned: impl Fn(NodeId) -> bool) -> String {
+        let sick =
+            self.leader.failing_nodes.bans().filter(|(of, node, ban)| {
+                ban.is_sick && of.name == function && is_concerned(*node)
+            });
+        sick.take(MAX_FAILURES)
+            .map(|(_, node, ban)| {
+                format!(
+                    "; {} is avoided, since the function fails only there: {}",
+                    self.name(node),
+                    ban.error
+                )
+            })
+            .collect()
+    }
+
+    /// What to add for a retry that waits for other nodes.
+    fn about_failures(&self, live: &ActiveTask) -> String {
+        let charge = TaskCost::of(&live.spec, Default::default(), Code::of(&live.spec).into());
+        let avoided = self.leader.avoided(self.now, (&live.spec, Some(live)), &charge);
+        let last = live.failed_on().rfind(|step| avoided.contains(&step.node));
+        last.map_or_else(String::new, |step| {
+            format!("; it has failed on {}, so it waits for another node", self.name(step.node))
+        })
+    }
+
     /// Messages of the nodes that could not load the function.
     fn failures(&self, live: &ActiveTask) -> String {
-        let failing = self.leader.load_failures.of(&live.spec.function).into_iter().flatten();
-        let told =
-            failing.filter(|(_, mark)| mark.holds()).take(MAX_FAILURES).map(|(node, mark)| {
+        let failing = self.leader.failing_nodes.bans_of(&live.spec.function);
+        let told = failing
+            .filter(|(_, mark)| !mark.is_sick && !mark.is_lifted)
+            .take(MAX_FAILURES)
+            .map(|(node, mark)| {
                 let left = mark.until.since(self.now).as_secs_f64();
-                format!("{}: {}, tried again in {left:.1} s", self.name(*node), mark.words)
+                format!("{}: {}, tried again in {left:.1} s", self.name(node), mark.error)
             });
         told.collect::<Vec<_>>().join("; ")
     }
@@ -397,6 +453,8 @@ impl Question<'_> {
             ],
             ..Explanation::default()
         };
+        let was_there = |node| done.story.steps.iter().any(|step| step.node == node);
+        answer.sentence += &self.about_sick_nodes(&done.function, was_there);
         self.tell(&done.story, &mut answer);
         answer.history.push(Told {
             at_ms: self.leader.log_clock.on_the_wall(done.finished_ms),

@@ -3,7 +3,7 @@
 use super::durations::{Durations, Kind, remaining_us};
 use super::sorted_vec_map::SortedVecMap;
 use crate::MonotonicTime;
-use crate::ids::{FencingToken, TaskId};
+use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::registry::Code;
 use crate::state::command::TaskSpec;
 use crate::state::needs::{Needs, Taken};
@@ -29,12 +29,21 @@ pub struct TaskCost {
     pub(crate) timeout_class: u8,
     /// Set if it takes only a part of a slot.
     pub(crate) share: Option<Share>,
+    /// The node that a queued retry has failed on last. Other tasks must not wait behind it while that node is free.
+    pub(crate) avoids: Option<NodeId>,
 }
 
 impl TaskCost {
     pub(super) fn of(spec: &TaskSpec, kind: Kind, code: Arc<Code>) -> Self {
         let timeout_class = (u64::BITS - spec.timeout_ms.leading_zeros()) as u8;
-        TaskCost { kind, needs: spec.needs.clone(), code, timeout_class, share: spec.share() }
+        TaskCost {
+            kind,
+            needs: spec.needs.clone(),
+            code,
+            timeout_class,
+            share: spec.share(),
+            avoids: None,
+        }
     }
 
     /// How many such tasks share a slot.

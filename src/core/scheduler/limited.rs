@@ -7,15 +7,14 @@
 
 use super::holdings::TaskCost;
 use super::log_clock::LogClock;
-use super::queue::Turn;
-use super::queue::{
-    Key, Like, PRIORITIES, Queue, Spot, Waiting, like, oldest_of, priority_of, rank_of,
-};
+use super::queue::{Key, Like, PRIORITIES, Queue, Spot, Turn, Waiting, like, oldest_of};
+use super::starts::Starts;
 use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
 use crate::state::limits::{Gate, LimitedKey};
+use crate::task::rank::{priority_of, rank_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -49,6 +48,7 @@ pub struct Limited {
     /// not queued yet whose place it shows as free.
     started: BTreeMap<TaskId, Arc<str>>,
     started_by_key: BTreeMap<Arc<str>, u32>,
+    pub(super) starts: Starts,
     depths: [usize; PRIORITIES],
     arrivals: u64,
     last_id: u32,
@@ -232,6 +232,7 @@ impl Limited {
 
     /// Updates the heads of all keys whose places have changed.
     pub(super) fn follow(&mut self, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
+        self.starts.expire(now);
         while let Some(&(due, lane)) = self.due.first().filter(|(due, _)| *due <= now) {
             self.due.remove(&(due, lane));
             self.touched.insert(lane);
@@ -241,15 +242,30 @@ impl Limited {
         }
     }
 
+    /// Whether the log and the real starts allow another attempt, besides the `coming` ones.
+    pub(super) fn gate(
+        &self,
+        known: &LimitedKey,
+        (now, clock): (MonotonicTime, &LogClock),
+        coming: u32,
+    ) -> Gate {
+        match (known.gate(clock.log_ms(now), coming), self.starts.next(&known.limit, coming)) {
+            (_, None) => Gate::Full,
+            (Gate::Open, Some(at)) if at > now => Gate::Until(clock.log_ms(at) + 1),
+            (gate, Some(_)) => gate,
+        }
+    }
+
     fn settle(&mut self, id: u32, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
-        let Some(lane) = self.lanes.get_mut(&id) else { return };
+        let Some(lane) = self.lanes.get(&id) else { return };
         let known = state.limited_keys().get(&lane.key);
         let taken = lane.coming + self.started_by_key.get(&lane.key).copied().unwrap_or(0);
         let gate = match known {
             Some(known) if (1..=taken).contains(&known.limit.concurrent) => Gate::Full,
-            Some(known) => known.gate(clock.log_ms(now), lane.coming),
+            Some(known) => self.gate(known, (now, clock), lane.coming),
             None => Gate::Open,
         };
+        let Some(lane) = self.lanes.get_mut(&id) else { return };
         let due = match gate {
             Gate::Until(at_ms) => Some(clock.moment(now, at_ms)),
             Gate::Open | Gate::Full => None,
@@ -294,10 +310,15 @@ impl Limited {
     }
 
     /// True if a second attempt of a running task takes no place from another task of its key.
-    pub(super) fn may_copy(&self, state: &ClusterState, key: &str, log_ms: u64) -> bool {
+    pub(super) fn may_copy(
+        &self,
+        state: &ClusterState,
+        key: &str,
+        time: (MonotonicTime, &LogClock),
+    ) -> bool {
         let known = state.limited_keys().get(key);
         !self.by_key.contains_key(key)
-            && known.is_none_or(|known| known.gate(log_ms, 0) == Gate::Open)
+            && known.is_none_or(|known| self.gate(known, time, 0) == Gate::Open)
     }
 
     /// Assignments of the key that are proposed but not committed.

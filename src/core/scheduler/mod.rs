@@ -3,6 +3,7 @@
 //!
 //! [`Scheduler`] consists of parts that own their state. Its own methods handle the events that concern several parts.
 
+mod avoidance;
 pub mod calendar;
 mod cancellation;
 mod changes;
@@ -12,6 +13,7 @@ pub mod demand;
 mod diagnoses;
 pub(crate) mod durations;
 pub mod explanation;
+pub mod failing_nodes;
 mod followers;
 mod functions;
 pub(crate) mod holdings;
@@ -19,7 +21,6 @@ mod idle_workers;
 mod intake;
 mod leases;
 pub(crate) mod limited;
-pub(crate) mod load_failures;
 mod load_records;
 mod log_clock;
 pub mod pending_steals;
@@ -40,6 +41,7 @@ mod sessions;
 mod shared_machine;
 mod sorted_vec_map;
 mod speculation;
+mod starts;
 pub(crate) mod stealing;
 mod survey;
 pub mod suspension;
@@ -65,14 +67,14 @@ use crate::values::uploads::{Denial, Purpose};
 use crate::values::{Lease, Stamp, ValueCommand};
 use calendar::TimeZones;
 use cancellation::Cancellations;
-use deadlines::TimeLimits;
+use deadlines::{Deadlines, TimeLimits};
 use diagnoses::Diagnoses;
 use durations::{Durations, Kind};
+use failing_nodes::FailingNodes;
 use followers::Followers;
 use functions::ClientFunctions;
 use idle_workers::IdleWorkers;
 use leases::Leases;
-use load_failures::LoadFailures;
 use load_records::LoadRecords;
 use pending_steals::PendingSteals;
 use pending_tasks::PendingTasks;
@@ -124,7 +126,7 @@ pub struct Scheduler {
     leases: Leases,
     pools: Pools,
     idle_workers: IdleWorkers,
-    load_failures: LoadFailures,
+    failing_nodes: FailingNodes,
     load_records: LoadRecords,
 
     // The tasks.
@@ -138,6 +140,8 @@ pub struct Scheduler {
     replacements: Replacements,
     deadlines: TimeLimits,
     last_starts: LastStarts,
+    /// Assigned tasks that may wait on a busy node because they avoid others.
+    avoiding: Deadlines,
     schedules: Schedules,
 
     // The clients.
@@ -186,7 +190,7 @@ impl Scheduler {
             leases: Leases::default(),
             pools: Pools::default(),
             idle_workers: IdleWorkers::default(),
-            load_failures: LoadFailures::default(),
+            failing_nodes: FailingNodes::default(),
             load_records: LoadRecords::new(load_records, MonotonicTime(0)),
             pending: PendingTasks::default(),
             scan: Scan::default(),
@@ -197,6 +201,7 @@ impl Scheduler {
             replacements: Replacements::default(),
             deadlines: TimeLimits::new(slice),
             last_starts: LastStarts::default(),
+            avoiding: Deadlines::default(),
             schedules: Schedules::default(),
             followers: Followers::default(),
             diagnoses: Diagnoses::default(),
@@ -373,9 +378,10 @@ impl Scheduler {
         }
         self.cancellations.check(now, state, &mut self.workers, &mut self.to_workers, out);
         if !self.replacements.is_empty() {
-            self.enqueue_successors(state, out);
+            self.enqueue_successors(now, state, out);
         }
         self.place_waiting(now, state, out);
+        self.check_avoiding(now, state);
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
         self.diagnose(now, state, out);
@@ -393,9 +399,10 @@ impl Scheduler {
             // Copies wait for queued tasks, whose time is among the others.
             self.copies.next().filter(|_| self.proposals.may_assign()),
             self.idle_workers.next(),
-            self.load_failures.next(),
+            self.failing_nodes.next(),
             self.cancellations.next(),
             self.last_starts.next(),
+            self.avoiding.next(),
         ];
         Some(timers.iter().flatten().fold(self.load_records.next(), |first, at| first.min(*at)))
     }
@@ -445,6 +452,7 @@ impl Scheduler {
             let (task, Some(main)) = (&live.spec.id, live.holder) else { continue };
             self.deadlines.track(now, &self.log_clock, live);
             self.pending.note_started(&live.spec);
+            self.watch_avoiding(now, live);
             self.last_starts.watch((now, &self.log_clock), &self.workers, &live.spec, main.node);
             for holder in live.holder.into_iter().chain(live.copy) {
                 let charge = self.cost_of(&live.spec);
@@ -505,7 +513,7 @@ impl Scheduler {
                 self.enqueue(live, Turn::Last);
             }
         }
-        if self.load_failures.try_again(now) {
+        if self.failing_nodes.try_again(now) {
             self.pending.unpark(false);
         }
         self.proposals.check(now, out);

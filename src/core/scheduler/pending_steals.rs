@@ -148,7 +148,7 @@ impl Scheduler {
             state,
             durations: &self.durations,
             reach: &self.reach,
-            load_failures: &self.load_failures,
+            failing_nodes: &self.failing_nodes,
             policy: &self.config.steal,
             cost_us: self.steals.cost_us as u64,
         }

@@ -4,10 +4,10 @@ use super::LogClock;
 use super::durations::{Durations, Kind};
 use super::holdings::TaskCost;
 use super::limited::{Limited, Lot};
-use super::queue::Turn;
-use super::queue::{Parked, Queue, Spot};
+use super::queue::{Parked, Queue, Spot, Turn};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
+use crate::messages::NodeStatus;
 use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
@@ -120,7 +120,9 @@ impl PendingTasks {
             }
             None => {
                 let length = durations.length(charge.kind);
-                Place::Queued(self.queue.push(task, rank, live.ready_ms, charge, length))
+                let since_ms =
+                    if charge.avoids.is_some() { live.story.submitted_ms } else { live.ready_ms };
+                Place::Queued(self.queue.push(task, rank, since_ms, charge, length))
             }
         };
         self.places.insert(task, place);
@@ -153,6 +155,35 @@ impl PendingTasks {
     pub(super) fn note_started(&mut self, spec: &TaskSpec) {
         if let Some(limit) = &spec.limit {
             self.limited.note_started(spec.id, &limit.key);
+        }
+    }
+
+    /// An attempt is on `node`, and its function has not been called.
+    pub(super) fn note_unstarted(&mut self, state: &ClusterState, spec: &TaskSpec, node: NodeId) {
+        let known = spec.limit.as_ref().and_then(|limit| state.limited_keys().get(&limit.key));
+        if let Some(known) = known.filter(|known| known.limit.per_second > 0) {
+            self.limited.starts.expect(spec.id, node, &known.limit);
+            self.limited.touch(&known.limit.key);
+        }
+    }
+
+    /// The function of an attempt may have been called by now, or never will be.
+    pub(super) fn note_begun(&mut self, now: MonotonicTime, task: TaskId, node: NodeId) {
+        if let Some(key) = self.limited.starts.end_wait(Some(now), task, node) {
+            self.limited.touch(&key);
+        }
+    }
+
+    /// The node has given the attempt back.
+    pub(super) fn note_returned(&mut self, task: TaskId, node: NodeId) {
+        if let Some(key) = self.limited.starts.end_wait(None, task, node) {
+            self.limited.touch(&key);
+        }
+    }
+
+    pub(super) fn note_status(&mut self, now: MonotonicTime, node: NodeId, status: &NodeStatus) {
+        if self.limited.starts.waits_for(node) {
+            status.started().for_each(|task| self.note_begun(now, task, node));
         }
     }
 

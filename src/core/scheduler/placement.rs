@@ -7,7 +7,7 @@
 
 use super::durations::Durations;
 use super::holdings::TaskCost;
-use super::load_failures::{Failing, Mark};
+
 use super::pools::{Pool, Pools, draw};
 use crate::config::Placement;
 use crate::ids::NodeId;
@@ -31,8 +31,7 @@ pub(crate) struct Candidates<'a> {
     charge: &'a TaskCost,
     /// Nodes that meet the needs of the task.
     pools: Vec<&'a Pool>,
-    /// Nodes that could not load the function.
-    failing: Option<&'a Failing>,
+    avoided: &'a [NodeId],
     /// Nodes that stop before this time are excluded, in milliseconds since 1970.
     until_ms: u64,
     node_queue: u64,
@@ -151,7 +150,7 @@ impl<'a> Candidates<'a> {
             durations,
             charge,
             pools,
-            failing: None,
+            avoided: &[],
             until_ms: 0,
             node_queue,
             is_spread,
@@ -159,9 +158,9 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    /// Excludes nodes that could not load the function.
-    pub(crate) fn but(self, failing: Option<&'a Failing>) -> Self {
-        Candidates { failing, ..self }
+    /// Excludes these nodes.
+    pub(crate) fn but(self, avoided: &'a [NodeId]) -> Self {
+        Candidates { avoided, ..self }
     }
 
     /// Excludes nodes that stop before this time.
@@ -171,13 +170,16 @@ impl<'a> Candidates<'a> {
 
     /// The first `looks` nodes of a pool that have enough time left.
     fn first_of(&self, pool: &'a Pool, looks: usize) -> impl Iterator<Item = &'a WorkerState> {
-        let all = pool.by_want().filter_map(|node| self.workers.get(&node));
+        let all = pool
+            .by_want()
+            .filter(|node| !self.avoided.contains(node))
+            .filter_map(|node| self.workers.get(&node));
         all.filter(|worker| worker.member.lasts_until(self.until_ms)).take(looks)
     }
 
     /// True if some nodes of the pools may not fit.
     fn is_picky(&self) -> bool {
-        self.charge.needs.is_some() || self.failing.is_some()
+        self.charge.needs.is_some() || !self.avoided.is_empty()
     }
 
     /// True if no node could run the task even when idle.
@@ -246,13 +248,13 @@ impl<'a> Candidates<'a> {
         worker.wait_us(self.durations).saturating_add(own)
     }
 
-    /// True if the node has the required resources and time, and is not known to fail to load the function.
+    /// True if the node has the required resources and time, and is not avoided.
     fn fits(&self, worker: &WorkerState) -> bool {
         let needs = self.charge.needs.as_ref();
-        let failing = self.failing.and_then(|failing| failing.get(&worker.member.id));
+
         needs.is_none_or(|needs| needs.fits(&worker.member, worker.holds.taken()))
             && worker.member.lasts_until(self.until_ms)
-            && !failing.is_some_and(Mark::holds)
+            && !self.avoided.contains(&worker.member.id)
     }
 
     fn has_room(&self, worker: &WorkerState) -> bool {

@@ -5,8 +5,7 @@ use super::deadlines::first_limit_ms;
 use super::holdings::TaskCost;
 use super::pending_tasks::{Head, NEVER, Place};
 use super::placement::{Candidates, policy};
-use super::queue::Parked;
-use super::queue::Turn;
+use super::queue::{Parked, Turn};
 use super::values::local_bytes;
 use crate::MonotonicTime;
 use crate::config::Placement;
@@ -42,7 +41,7 @@ impl Scheduler {
         let task = live.spec.id;
         match live.replaced.as_deref().filter(|_| live.attempt == 0) {
             Some(replaced) => {
-                self.replacements.wait(task, *replaced);
+                self.replacements.wait(task, *replaced, NEVER);
                 self.pending.wait_for_replaced(task, replaced.1);
             }
             None => self.enqueue_now(live, turn),
@@ -50,8 +49,13 @@ impl Scheduler {
     }
 
     /// Queues the tasks whose predecessors have ended.
-    pub(super) fn enqueue_successors(&mut self, state: &ClusterState, out: &mut Outbox) {
-        for task in self.replacements.check(&self.workers, out) {
+    pub(super) fn enqueue_successors(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        out: &mut Outbox,
+    ) {
+        for task in self.replacements.check(now, &self.workers, out) {
             if let (Some(Place::Replacing(_)), Some(live)) =
                 (self.pending.place(task), state.live().get(&task))
             {
@@ -64,7 +68,25 @@ impl Scheduler {
     fn enqueue_now(&mut self, live: &ActiveTask, turn: Turn) {
         if !self.scan.holds_back(live) && !self.pending.hold(&live.spec.function.name, live.spec.id)
         {
-            let charge = self.cost_of(&live.spec);
+            let mut charge = self.cost_of(&live.spec);
+            let has_other = |_: &_| {
+                self.workers.values().any(|worker| {
+                    worker.could_run(&charge)
+                        && live.failed_on().all(|step| step.node != worker.member.id)
+                })
+            };
+            // A retry keeps its place. At the end of a long queue, it could not show that its node is sick.
+            charge.avoids = live
+                .failed_on()
+                .next_back()
+                .map(|step| step.node)
+                .filter(|_| live.story.skipped == 0)
+                .filter(has_other);
+            let turn = if charge.avoids.is_some() && live.attempt > 0 {
+                Turn::Accepted(live.number)
+            } else {
+                turn
+            };
             self.pending.push(live, turn, charge, &self.durations);
         }
     }
@@ -153,13 +175,16 @@ impl Scheduler {
         let is_next = self.pending.is_hopeless() && !self.scan.is_running();
         let must_queue = spec.limit.is_some()
             || spec.dedup_key.as_ref().is_some_and(|key| key.on_duplicate == OnDuplicate::Replace)
+            || spec.given_id.as_ref().is_some_and(|given| given.renews.is_some())
             || self.values.holds_back(spec)
             || self.pending.paused(&spec.function.name).is_some();
         if !self.proposals.may_assign() || !is_next || must_queue {
             return None;
         }
         let charge = self.cost_of(spec);
-        let node = self.choose(now, state, &charge, spec, false).ok()?;
+        let avoided = self.avoided(now, (spec, None), &charge);
+        let node = self.choose(now, state, (&charge, &avoided), spec, false).ok()?;
+        self.failing_nodes.on_chosen(now, &spec.function, node);
         self.pending.propose_new(spec.id, node);
         self.reserve(node, spec.id, charge);
         Some(node)
@@ -200,13 +225,12 @@ impl Scheduler {
                 skipped += 1;
                 continue;
             }
-            let function = &live.spec.function;
             let able = self.pools.who_runs(&charge.code);
-            let failing = self.load_failures.of(function).map(|_| function.clone());
+            let avoided = self.avoided(now, (&live.spec, Some(live)), &charge);
             let like = (
                 charge.needs.clone(),
                 able,
-                failing,
+                avoided.clone(),
                 is_limited,
                 charge.timeout_class,
                 charge.share,
@@ -215,8 +239,9 @@ impl Scheduler {
                 self.pending.park(head, Parked::NoPlace);
                 continue;
             }
-            match self.choose(now, state, &charge, &live.spec, is_limited) {
+            match self.choose(now, state, (&charge, &avoided), &live.spec, is_limited) {
                 Ok(to) => {
+                    self.failing_nodes.on_chosen(now, &live.spec.function, to);
                     self.pending.propose_head(head, to);
                     self.durations.note_proposed(now, task);
                     self.reserve(to, task, charge);
@@ -240,7 +265,7 @@ impl Scheduler {
                         self.pending.follow_limits(now, &self.log_clock, state);
                     }
                     // After `NoOffer` the other lines are still tried, so that each is marked as well.
-                    if why == Parked::NoPlace {
+                    if why == Parked::NoPlace && charge.avoids.is_none() {
                         failed.insert(like);
                     }
                 }
@@ -274,7 +299,7 @@ impl Scheduler {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        charge: &TaskCost,
+        (charge, avoided): (&TaskCost, &[NodeId]),
         spec: &TaskSpec,
         is_limited: bool,
     ) -> Result<NodeId, Parked> {
@@ -290,8 +315,18 @@ impl Scheduler {
             cap,
             self.pending.queue().len(),
         )
-        .but(self.load_failures.of(&spec.function))
+        .but(avoided)
         .lasting_until(self.needed_until(now, spec));
+        // The policy might never choose the node whose probe is due.
+        for (node, _) in self
+            .failing_nodes
+            .bans_of(&spec.function)
+            .filter(|(node, ban)| ban.is_sick && ban.is_lifted && !avoided.contains(node))
+        {
+            if candidates.idle().any(|worker| worker.member.id == node) {
+                return Ok(node);
+            }
+        }
         if let Some(share) = charge.share.filter(|_| !state.is_paused_workflow(spec)) {
             let why = if candidates.is_empty() { Parked::NoOffer } else { Parked::NoPlace };
             return candidates.for_share(share, self.pending.has_passed()).ok_or(why);

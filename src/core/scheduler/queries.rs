@@ -1,5 +1,6 @@
 //! What drivers, operators and autoscalers read of the scheduler.
 
+use super::failing_nodes::Ban;
 use super::holdings::TaskCost;
 use super::limited::Limited;
 use super::pending_steals::PendingSteals;
@@ -10,7 +11,7 @@ use super::{LogClock, Scheduler};
 use crate::MonotonicTime;
 use crate::config::Limits;
 use crate::feature::FIRST_LEVEL;
-use crate::ids::Term;
+use crate::ids::{NodeId, Term};
 use crate::state::ClusterState;
 use std::collections::BTreeMap;
 
@@ -86,6 +87,12 @@ impl Scheduler {
     /// True while more is stored than the fallen limits allow.
     pub fn is_overfull(&self) -> bool {
         self.limits.is_overfull()
+    }
+
+    /// The nodes that are banned from a function, by its name.
+    pub fn banned_nodes(&self) -> BTreeMap<(&str, NodeId), &Ban> {
+        let bans = self.failing_nodes.bans().filter(|(.., ban)| ban.is_sick || !ban.is_lifted);
+        bans.map(|(function, node, ban)| ((function.name.as_str(), node), ban)).collect()
     }
 
     /// Number of tasks that wait because this function is paused.

@@ -10,9 +10,10 @@
 
 use super::durations::Kind;
 use super::holdings::TaskCost;
-use crate::ids::{FunctionHash, TaskId};
+use crate::ids::{FunctionHash, NodeId, TaskId};
 use crate::shared_map::SharedMap;
 use crate::state::needs::Needs;
+use crate::task::rank::{MAX_DEPTH, TURN_BITS, priority_of, rank_of, urgency};
 use crate::task::shares::Share;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,13 +22,6 @@ use std::sync::Arc;
 const TURN: u64 = 8;
 /// The longest head start, as a power of two in microseconds: twelve days.
 const MAX_LENGTH: u32 = 40;
-
-/// Depths that are distinguished.
-const MAX_DEPTH: u64 = 4_095;
-/// The bits of a rank below priority and depth.
-const TURN_BITS: u32 = 48;
-/// The bits of a rank below the priority.
-const DEPTH_BITS: u32 = 60;
 
 pub(crate) const PRIORITIES: usize = 10;
 
@@ -38,8 +32,8 @@ pub(crate) struct Spot {
     key: Key,
 }
 
-/// The lowest goes first: the rank, then the [`Turn::number`]. The rank has 9 minus the priority in the high bits,
-/// then [`MAX_DEPTH`] minus the depth, then the turn, which is 0 for tasks without a limit.
+/// The lowest goes first: the [rank](crate::task::rank), whose turn is 0 for tasks without a limit, then the
+/// [`Turn::number`].
 pub(super) type Key = (u64, u64);
 
 /// The place of a task among those of its rank.
@@ -62,21 +56,6 @@ impl Turn {
     }
 }
 
-pub(crate) fn rank_of(priority: u8, depth: u32) -> u64 {
-    let height = MAX_DEPTH - u64::from(depth).min(MAX_DEPTH);
-    (u64::from(9 - priority.min(9)) << DEPTH_BITS) | (height << TURN_BITS)
-}
-
-/// 9 minus the priority.
-fn urgency(rank: u64) -> u8 {
-    (rank >> DEPTH_BITS) as u8
-}
-
-/// The priority, from 0 to 9.
-pub(crate) fn priority_of(rank: u64) -> usize {
-    9 - usize::from(urgency(rank)).min(9)
-}
-
 impl Spot {
     /// Priority and depth. The lowest goes first.
     pub(super) fn class(self) -> u64 {
@@ -94,7 +73,7 @@ pub(crate) enum Parked {
 }
 
 /// The key of a line: its tasks can run on the same nodes.
-pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>);
+pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Option<NodeId>);
 
 /// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
 /// not determine it.
@@ -104,7 +83,7 @@ pub(super) fn like(charge: &TaskCost) -> Like {
     let code = &charge.code;
     let name = (charge.kind == Kind::default()).then(|| code.name.clone());
     let knowing = (code.hash != FunctionHash(0), code.pickled, name);
-    (charge.kind, charge.needs.clone(), knowing, charge.timeout_class, charge.share)
+    (charge.kind, charge.needs.clone(), knowing, charge.timeout_class, charge.share, charge.avoids)
 }
 
 #[derive(Debug)]
@@ -304,7 +283,7 @@ impl Queue {
 
     /// Sets the new expected length of all tasks of a kind.
     pub(crate) fn set_length(&mut self, kind: Kind, length: u32) {
-        let first = (kind, None, Knowing::default(), 0, None);
+        let first = (kind, None, Knowing::default(), 0, None, None);
         let of_kind = self.by_charge.range(first..).take_while(|((k, ..), _)| *k == kind);
         let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
         for line in lines {

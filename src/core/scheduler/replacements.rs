@@ -1,9 +1,11 @@
 //! Lets a task that has replaced another one wait until that one's attempt has ended, while its node answers.
 //!
 //! The leader asks the node for the replaced task. After the answer, which proves that the node has seen its
-//! assignment, the first status that lacks the task shows its end.
+//! assignment, the first status that lacks the task shows its end. A task that an operator has requeued waits for its
+//! own last attempt in the same way.
 
 use super::workers::Workers;
+use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::{ToLeader, ToWorker};
 use crate::outbox::Outbox;
@@ -16,6 +18,7 @@ pub(super) struct Replacements(BTreeMap<(TaskId, NodeId), Wait>);
 struct Wait {
     successor: TaskId,
     stage: Stage,
+    until: MonotonicTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +35,15 @@ impl Replacements {
     }
 
     /// An earlier successor was replaced itself, so only the last one waits.
-    pub(super) fn wait(&mut self, successor: TaskId, replaced: (TaskId, NodeId)) {
-        self.0.entry(replaced).or_insert(Wait { successor, stage: Stage::Unasked }).successor =
-            successor;
+    pub(super) fn wait(
+        &mut self,
+        successor: TaskId,
+        replaced: (TaskId, NodeId),
+        until: MonotonicTime,
+    ) {
+        let wait =
+            self.0.entry(replaced).or_insert(Wait { successor, stage: Stage::Unasked, until });
+        wait.successor = successor;
     }
 
     pub(super) fn on_message(&mut self, from: NodeId, message: &ToLeader) {
@@ -55,10 +64,17 @@ impl Replacements {
     }
 
     /// Asks the nodes, and returns the successors that may start.
-    pub(super) fn check(&mut self, workers: &Workers, out: &mut Outbox) -> Vec<TaskId> {
+    pub(super) fn check(
+        &mut self,
+        now: MonotonicTime,
+        workers: &Workers,
+        out: &mut Outbox,
+    ) -> Vec<TaskId> {
         let mut free = Vec::new();
         self.0.retain(|&(task, node), wait| {
-            let worker = workers.get(&node).filter(|worker| !worker.lost && !worker.is_silent);
+            let worker = workers
+                .get(&node)
+                .filter(|worker| !worker.lost && !worker.is_silent && now < wait.until);
             if wait.stage == Stage::Unasked && worker.is_some_and(|worker| worker.open) {
                 out.tell_worker(node, ToWorker::Revoke(vec![task]));
                 out.tell_worker(node, ToWorker::Kill(vec![task]));

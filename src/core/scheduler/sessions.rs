@@ -122,7 +122,7 @@ impl Scheduler {
         out: &mut Outbox,
     ) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        self.load_failures.forget_node(node);
+        self.failing_nodes.forget_node(node);
         let is_new = |name: &&String| state.meaning(name) != Some(FunctionHash(0));
         let names: Vec<String> = registry.functions().keys().filter(is_new).cloned().collect();
         self.schedules.on_registry(state, &registry);
@@ -150,6 +150,13 @@ impl Scheduler {
         (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
         self.reach.on_session_changed();
+        // An earlier leader may have assigned these.
+        let started: BTreeSet<TaskId> = worker.status.started().collect();
+        for (task, _) in worker.holds.iter().filter(|(task, _)| !started.contains(task)) {
+            if let Some(live) = state.live().get(&task) {
+                self.pending.note_unstarted(state, &live.spec, node);
+            }
+        }
         let there: BTreeSet<(TaskId, FencingToken)> = held.iter().copied().collect();
         // Attempts that the node gave back are on their way to another node. If they were sent again, they would run on
         // both.
@@ -213,6 +220,7 @@ impl Scheduler {
         if worker.status.values.room != status.values.room {
             self.limits.outdate();
         }
+        self.pending.note_status(now, node, &status);
         worker.status = status;
         if waiting_changed {
             let limit = self.limits.get().blobs_bytes;
@@ -243,7 +251,11 @@ impl Scheduler {
             if repeated {
                 self.to_workers.settle(node, task);
             } else {
-                self.learn(now, node, &ended);
+                // A node that keeps failing would look fast, and its function short.
+                if self.judge_node(now, state, node, &ended, out) <= 1 {
+                    self.learn(now, node, &ended);
+                }
+                self.pending.note_begun(now, task, node);
                 self.note_end(now, state, node, (task, token));
                 let Ended { mut report, output, .. } = ended;
                 if let Report::Failure(failure) = &mut report
@@ -287,21 +299,21 @@ impl Scheduler {
         let live = state.live().get(&task).filter(|live| live.attempt_of(token).is_some());
         if let Some(live) = live {
             let (charge, function) = (self.cost_of(&live.spec), &live.spec.function);
-            self.load_failures.note(now, function, node, &failure);
+            self.failing_nodes.on_not_loaded(now, function, node, &failure);
             let now_ms = self.log_ms(now);
             let tried_ms = now_ms.saturating_sub(live.story.first_tried_ms().unwrap_or(now_ms));
             let tried = Duration::from_millis(tried_ms);
             let may = |worker: &WorkerState| {
                 // If failures are slow, the first node is allowed again before the last one has failed.
-                let failed = self.load_failures.last(function, worker.member.id);
+                let failed = self.failing_nodes.last(function, worker.member.id);
                 worker.could_run(&charge)
-                    && !self.load_failures.passes_over(function, worker.member.id)
+                    && !self.failing_nodes.cannot_load(function, worker.member.id)
                     && failed.is_none_or(|failed| now.since(failed) > tried)
             };
             if function.hash == FunctionHash(0) || self.workers.values().any(may) {
                 return Command::Release { task, replaces: token, cause: ReleaseCause::NotLoaded };
             }
-            self.load_failures.forget(function);
+            self.failing_nodes.forget(function);
         }
         let (report, output) = (Report::Failure(failure), Bytes::new());
         Command::Complete { task, token, node, report, output }

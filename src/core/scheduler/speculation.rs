@@ -154,7 +154,7 @@ impl Scheduler {
             return Verdict::Full;
         }
         if let Some(limit) = &live.spec.limit
-            && !self.pending.limited().may_copy(state, &limit.key, self.log_clock.log_ms(now))
+            && !self.pending.limited().may_copy(state, &limit.key, (now, &self.log_clock))
         {
             return Verdict::Later(now.after(LOOK_AGAIN));
         }
@@ -188,8 +188,15 @@ impl Scheduler {
         (holder, began): (&WorkerState, MonotonicTime),
     ) -> Option<NodeId> {
         let cap = self.config.limits.node_queue;
+        let mut avoided = self.avoided(now, (&live.spec, Some(live)), charge);
+        avoided.extend(
+            self.failing_nodes
+                .bans_of(&live.spec.function)
+                .filter(|(_, ban)| ban.is_sick)
+                .map(|(node, _)| node),
+        );
         let from = Candidates::new(&self.workers, &self.pools, &self.durations, charge, cap, 0)
-            .but(self.load_failures.of(&live.spec.function))
+            .but(&avoided)
             .lasting_until(self.needed_until(now, &live.spec));
         let expected_us = self.durations.expected_us(charge.kind);
         let age_us = now.since(began).as_micros() as u64;

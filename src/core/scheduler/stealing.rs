@@ -2,8 +2,8 @@
 //! that they have not started, and then assigns them through the log.
 
 use super::durations::Durations;
+use super::failing_nodes::FailingNodes;
 use super::holdings::Held;
-use super::load_failures::LoadFailures;
 use super::pools::Pools;
 use super::reach::Reach;
 use super::time_left::needed_until;
@@ -99,7 +99,7 @@ pub(crate) struct StealContext<'a> {
     pub state: &'a ClusterState,
     pub durations: &'a Durations,
     pub reach: &'a Reach,
-    pub(crate) load_failures: &'a LoadFailures,
+    pub(crate) failing_nodes: &'a FailingNodes,
     pub(crate) policy: &'a StealPolicy,
     /// Expected time from the request to the assignment of a steal, in microseconds.
     pub(crate) cost_us: u64,
@@ -254,7 +254,9 @@ impl StealContext<'_> {
             Some(live) => {
                 let able = thief.runs(&held.charge.code)
                     && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
-                    && !self.load_failures.passes_over(&live.spec.function, thief.member.id);
+                    && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
+                    && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)
+                    && live.failed_on().all(|step| step.node != thief.member.id);
                 (!met || !able).then_some(StealRefusal::NeedsUnmet)
             }
         }

@@ -95,7 +95,7 @@ impl Field {
             state: &self.state,
             durations: &self.durations,
             reach: &reach,
-            load_failures: &LoadFailures::default(),
+            failing_nodes: &FailingNodes::default(),
             policy: &self.config.steal,
             cost_us: 5_000,
         };

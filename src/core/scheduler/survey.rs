@@ -8,6 +8,7 @@ use crate::config::{OutOfReach, did_you_mean};
 use crate::ids::FunctionHash;
 use crate::registry::{Code, Registry};
 use crate::scheduler::workers::WorkerState;
+use crate::state::active::ActiveTask;
 use crate::state::command::{Codec, FunctionRef, Member, TaskSpec};
 use crate::state::needs::{Needs, THOUSANDTHS, offered};
 use std::collections::BTreeMap;
@@ -27,6 +28,8 @@ pub(super) struct Survey {
     pub(super) unmet: usize,
     /// Nodes that failed to load the function.
     pub(super) failing: usize,
+    /// Nodes that are sick, or on which the task has failed.
+    pub(super) avoided: usize,
     pub(super) silent: usize,
     pub(super) draining: usize,
     /// Nodes that will stop before the task's timeout is over.
@@ -37,11 +40,13 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(leader: &Scheduler, now: MonotonicTime, spec: &TaskSpec) -> Self {
+    pub(super) fn new(leader: &Scheduler, now: MonotonicTime, live: &ActiveTask) -> Self {
+        let spec = &*live.spec;
         let kind = leader.durations.known_kind(spec);
         let code = Arc::new(Code::of(spec));
         let charge = TaskCost::of(spec, kind, code);
         let mut seen = Survey::default();
+        let avoided = leader.avoided(now, (spec, Some(live)), &charge);
         let cap = leader.config.limits.node_queue;
         let policy = policy(leader.config.placement, leader.pools.has_unreached());
         let workers = &leader.workers;
@@ -54,7 +59,7 @@ impl Survey {
             leader.pending.queue().len(),
         );
         let fails = |worker: &WorkerState| {
-            leader.load_failures.passes_over(&spec.function, worker.member.id)
+            leader.failing_nodes.cannot_load(&spec.function, worker.member.id)
         };
         for worker in workers.values().filter(|worker| worker.member.slots > 0) {
             let case = if !worker.runs(&charge.code) {
@@ -71,6 +76,8 @@ impl Survey {
                 &mut seen.out_of_reach
             } else if fails(worker) {
                 &mut seen.failing
+            } else if avoided.contains(&worker.member.id) {
+                &mut seen.avoided
             } else if charge.share.map_or_else(
                 || policy.takes(&from, worker),
                 |share| from.for_share(share, true) == Some(worker.member.id),

@@ -1,7 +1,9 @@
 //! Decides by id and deduplication key whether a submission becomes a new task, joins an existing one or is refused.
 
 use super::ClusterState;
-use super::active::{ActiveTask, fingerprint, fingerprint_as, former_fingerprint, spec_bytes};
+use super::active::{
+    ActiveTask, FailedOn, fingerprint, fingerprint_as, former_fingerprint, spec_bytes,
+};
 use super::command::{DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
 use super::history::{Step, StepKind};
 use super::journal::Replay;
@@ -77,7 +79,12 @@ impl ClusterState {
         if let Some(refusal) = lost.or_else(|| self.lacks_key(spec)) {
             return self.refuse(spec, refusal, to, out);
         }
-        if let Some(failed) = before.or(spec.given_id.as_ref().and_then(|given| given.renews)) {
+        let failed = before.or(spec.given_id.as_ref().and_then(|given| given.renews));
+        let failed_node = failed
+            .and_then(|failed| self.failures.get(failed))
+            .map(|it| it.done.finished.node)
+            .filter(|node| self.members.contains_key(node));
+        if let Some(failed) = failed {
             self.failures.note_retry(failed, task);
         }
         if next_round.is_some()
@@ -95,6 +102,11 @@ impl ClusterState {
         self.take_over_journal(spec);
         self.accept(token, next_round.as_ref().unwrap_or(spec), (fingerprint, to), out);
         self.note_replaced(task, replaced.filter(|_| next_round.is_none()));
+        if let Some(node) = failed_node
+            && let Some(live) = self.live.get_mut(&task)
+        {
+            live.other_failure = Some(FailedOn { node, at_ms: 0 });
+        }
         if self.is_orphan(spec) {
             self.finish(task, Outcome::Cancelled, out);
         }

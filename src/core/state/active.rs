@@ -1,6 +1,6 @@
 //! Unfinished tasks, and counters of finished ones.
 
-use super::history::TaskHistory;
+use super::history::{Step, StepKind, TaskHistory};
 use super::messages::{Keep, ids_from_proto, ids_to_proto, keep_arguments};
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::proto as pb;
@@ -51,6 +51,17 @@ pub struct Activity {
     pub is_suspended: bool,
     /// The task that it has replaced, and the node on which that one may still run.
     pub replaced: Option<Box<(TaskId, NodeId)>>,
+    /// A failure that the history does not show: of the step that waits for its retry, or of the task that this one
+    /// runs again.
+    pub(crate) other_failure: Option<FailedOn>,
+}
+
+/// Where a task has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FailedOn {
+    pub node: NodeId,
+    /// By the clock of the log. 0 if a later success says nothing about the node, since the cause may be fixed.
+    pub(crate) at_ms: u64,
 }
 
 static NO_ACTIVITY: Activity = Activity {
@@ -67,6 +78,7 @@ static NO_ACTIVITY: Activity = Activity {
     polls: 0,
     is_suspended: false,
     replaced: None,
+    other_failure: None,
 };
 
 /// `None` stands for [`NO_ACTIVITY`].
@@ -188,6 +200,8 @@ impl ActiveTask {
                 .map(|it| id_bytes(it.0.to_bytes()))
                 .unwrap_or_default(),
             replaced_node: self.replaced.as_ref().map_or(0, |it| it.1.0),
+            failed_node: self.other_failure.map_or(0, |it| it.node.0),
+            failed_ms: self.other_failure.map_or(0, |it| it.at_ms),
         }
     }
 
@@ -210,6 +224,8 @@ impl ActiveTask {
             is_suspended: task.is_suspended,
             replaced: TaskId::from_bytes(&task.replaced_task)
                 .map(|id| Box::new((id, NodeId(task.replaced_node)))),
+            other_failure: (task.failed_node != 0)
+                .then_some(FailedOn { node: NodeId(task.failed_node), at_ms: task.failed_ms }),
         };
         Ok(ActiveTask {
             story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
@@ -263,6 +279,29 @@ impl ActiveTask {
     /// Numbers of failed attempts (timeouts included) and of deaths of runners or nodes.
     pub(crate) fn mishaps(&self) -> (u32, u32) {
         (self.failures, self.crashes)
+    }
+
+    /// The attempts that have failed, or that an operator has ended. A task that only asks to run again has none.
+    pub fn failed_on(&self) -> impl DoubleEndedIterator<Item = FailedOn> {
+        let failed = self.story.steps.iter().filter(|step| self.is_failure(step));
+        failed.map(|&Step { node, at_ms, .. }| FailedOn { node, at_ms }).chain(self.other_failure)
+    }
+
+    fn is_failure(&self, step: &Step) -> bool {
+        match step.kind {
+            StepKind::Failed => self.failures > self.polls,
+            kind => matches!(kind, StepKind::TimedOut | StepKind::Crashed | StepKind::Requeued),
+        }
+    }
+
+    /// Since when the attempt after the last failure could have started, at the latest.
+    pub(crate) fn retry_due_ms(&self) -> u64 {
+        let is_last = |step: &Step| {
+            self.is_failure(step)
+                || (step.kind == StepKind::Suspended && self.other_failure.is_some())
+        };
+        let next = self.story.steps.iter().rposition(is_last).map_or(0, |at| at + 1);
+        self.story.steps.get(next).map_or(self.ready_ms, |step| step.at_ms)
     }
 
     /// Latest first start, by the clock of the log.

@@ -38,7 +38,7 @@ pub struct ClusterState {
     pub(super) live: SharedMap<TaskId, Arc<ActiveTask>>,
     pub(super) live_bytes: u64,
     pub(super) index: TaskIndex,
-    /// An unfinished task, a task that waits for it, and the position among the inputs of that one. Derived from `live`.
+    /// An unfinished task, a task that waits for it, and the position among that one's inputs. Derived from `live`.
     pub(super) awaited_by: SharedMap<(TaskId, TaskId, usize), ()>,
     /// The unfinished task that holds each key.
     pub(super) keys: SharedMap<Arc<str>, TaskId>,
@@ -260,10 +260,14 @@ impl ClusterState {
         &self.counters
     }
 
-    /// True if `batch` may change very many entries: the end of one task reaches all that wait for it or descend from it.
+    /// True if `batch` may change many tasks: the end of one reaches all that wait for it or descend from it.
+    /// A new member wakes all paused workflows.
     pub fn may_take_long(&self, batch: &Batch) -> bool {
         self.awaited_by.len() + self.children.len() > MANY_LINKS
-            || batch.commands.iter().any(|command| matches!(command, Command::ClearCache { .. }))
+            || batch
+                .commands
+                .iter()
+                .any(|command| matches!(command, Command::ClearCache { .. } | Command::Admit(_)))
     }
 
     /// Applies one committed entry and returns the changes in order.
@@ -283,7 +287,9 @@ impl ClusterState {
             let (now_ms, live_bytes) = (self.clock_ms, self.live_bytes());
             self.retention.expire(now_ms, rules, &mut self.blobs);
             self.cache.trim(rules, &mut self.blobs);
-            for spec in self.failures.expire(now_ms, rules, live_bytes, &mut self.blobs) {
+            let is_fair = self.supports(Feature::FairEviction);
+            for spec in self.failures.expire(now_ms, (rules, is_fair), live_bytes, &mut self.blobs)
+            {
                 self.forget_journal(&spec);
             }
         }

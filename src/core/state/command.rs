@@ -244,6 +244,8 @@ pub enum ReleaseCause {
     },
     /// The node could not load the function. Costs no budget.
     NotLoaded,
+    /// An operator ends the attempt, which may be running. Costs no budget.
+    Requeued,
 }
 
 /// Which time limit of a task has passed.

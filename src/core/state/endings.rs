@@ -1,7 +1,7 @@
 //! How attempts end, and what follows for their task: another attempt or the final outcome.
 
-use super::active::{ActiveTask, Holder};
-use super::command::{ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSpec};
+use super::active::{ActiveTask, FailedOn, Holder};
+use super::command::{Command, ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSpec};
 use super::failures::FailedTask;
 use super::history::{Step, StepKind};
 use super::{ClusterState, output};
@@ -35,6 +35,11 @@ impl ClusterState {
         let reason = match cause {
             ReleaseCause::HandedBack => RequeueReason::HandedBack,
             ReleaseCause::NotLoaded => RequeueReason::NotLoaded,
+            ReleaseCause::Requeued => {
+                // It has run, so its `queue_timeout` is over.
+                self.live.get_mut(&task).into_iter().for_each(|live| live.reported = replaces);
+                RequeueReason::Requeued
+            }
             ReleaseCause::NodeLost { started } => {
                 self.counters.reassigned += u64::from(live.copy.is_none());
                 let calls = live.spec.share().map_or(1, |_| live.spec.group_size());
@@ -44,6 +49,7 @@ impl ClusterState {
                     self.reduce_group(task, calls);
                 } else if started {
                     self.note_death(task, replaces, "the node was lost");
+                    self.spend_retry_on_loss(task, replaces);
                 }
                 RequeueReason::NodeLost
             }
@@ -105,6 +111,8 @@ impl ClusterState {
                 self.finish(task, Outcome::Value(payload.clone()), out);
             }
             Report::Failure(failure) if failure.retry == Retry::Suspended => {
+                live.other_failure =
+                    failure.is_of_step().then_some(FailedOn { node, at_ms: self.clock_ms });
                 self.requeue(task, token, RequeueReason::Suspended, Retry::default(), out);
             }
             Report::Failure(failure) | Report::NotLoaded(failure) => {
@@ -193,6 +201,18 @@ impl ClusterState {
         self.leave_threads(task);
     }
 
+    /// A lost machine is rarely the task's fault, so the loss that would quarantine it costs a retry while it has one.
+    /// Not so for a voter: a task that does kill its machines must not take the majority.
+    fn spend_retry_on_loss(&mut self, task: TaskId, token: FencingToken) {
+        let Some(rules) = self.rules.filter(|_| self.supports(Feature::Requeueing)) else { return };
+        let Some(live) = self.live.get_mut(&task) else { return };
+        let is_worker = self.members.get(&whose(live, token).0).is_some_and(|member| !member.voter);
+        if is_worker && live.crashes >= rules.crash_budget && live.failures < live.spec.retries {
+            live.crashes -= 1;
+            live.failures += 1;
+        }
+    }
+
     /// Another call may have caused the death, so it costs no crash budget. In the end the task runs alone.
     fn reduce_group(&mut self, task: TaskId, calls: u32) {
         if let Some(live) = self.live.get_mut(&task) {
@@ -220,8 +240,12 @@ impl ClusterState {
         if live.crashes < budget {
             return self.requeue(task, token, reason, Retry::default(), out);
         }
+        let more = match live.deaths.len() > live.crashes as usize {
+            true => ", and further losses of workers have cost retries",
+            false => "",
+        };
         let text = format!(
-            "quarantined: its runner or node died {} times, its crash budget (limits.crash_budget): {}",
+            "quarantined: its runner or node died {} times, its crash budget (limits.crash_budget){more}: {}",
             live.crashes,
             live.deaths.join("; ")
         );
@@ -269,6 +293,7 @@ impl ClusterState {
             RequeueReason::HandedBack
             | RequeueReason::NodeLost
             | RequeueReason::NotLoaded
+            | RequeueReason::Requeued
             | RequeueReason::Stopped => 0,
         };
         live.ready_ms = now_ms.saturating_add(delay_ms);
@@ -293,6 +318,7 @@ impl ClusterState {
             RequeueReason::Crashed => StepKind::Crashed,
             RequeueReason::HandedBack | RequeueReason::Stopped => StepKind::HandedBack,
             RequeueReason::NodeLost => StepKind::NodeLost,
+            RequeueReason::Requeued => StepKind::Requeued,
             RequeueReason::NotLoaded => StepKind::NotLoaded,
             RequeueReason::Suspended if is_paused() => StepKind::Paused,
             RequeueReason::Suspended => StepKind::Suspended,
@@ -389,6 +415,16 @@ impl ClusterState {
 }
 
 impl ActiveTask {
+    /// The commands that end its attempts without cost, so that it starts again.
+    pub fn requeue(&self) -> impl Iterator<Item = Command> + use<> {
+        let (task, cause) = (self.spec.id, ReleaseCause::Requeued);
+        self.copy.into_iter().chain(self.holder).map(move |holder| Command::Release {
+            task,
+            replaces: holder.token,
+            cause,
+        })
+    }
+
     /// The task has got as far as a wait, so it begins a new crash budget: it may live for months.
     fn suspend(&mut self) {
         (self.is_suspended, self.crashes, self.deaths) = (true, 0, Vec::new());

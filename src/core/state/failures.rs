@@ -1,10 +1,11 @@
 //! Keeps failed tasks for days, so that people can find the cause and run them again.
 //!
-//! Number, bytes and age are bounded; the oldest tasks go first. Arguments, and the functions that clients sent for
+//! Number, bytes and age are bounded; see `evictions.rs`. Arguments, and the functions that clients sent for
 //! them, have their own bound. They also make room for unfinished tasks: they use at most half of the space that those
 //! leave free. A task without its arguments is still listed, but cannot be run again from here.
 
 use super::command::Rules;
+use super::evictions::{Evicted, Evictions};
 use super::retention::Done;
 use super::snapshot::Records;
 use crate::ids::{FunctionHash, TaskId};
@@ -55,6 +56,7 @@ pub struct Failures {
     functions: BTreeMap<FunctionHash, Use>,
     /// For each key of a limit: how many failed tasks have it, and what the newest task said.
     limits: BTreeMap<Arc<str>, (u64, Arc<Limit>)>,
+    pub(super) evictions: Evictions,
 }
 
 impl FailedTask {
@@ -148,6 +150,7 @@ impl Failures {
             self.limits.entry(limit.key.clone()).or_insert_with(|| (0, limit.clone())).0 += 1;
         }
         self.by_age.insert(place);
+        self.evictions.insert(&task.done.function, place, task.done.finished.size() as u64);
         self.tasks.insert(place.1, Arc::new(task));
     }
 
@@ -192,6 +195,11 @@ impl Failures {
         let failed = self.tasks.remove(&task)?;
         self.by_age.remove(&(failed.at_ms(), task));
         self.bytes -= failed.bytes();
+        self.evictions.remove(
+            &failed.done.function,
+            (failed.at_ms(), task),
+            failed.done.finished.size() as u64,
+        );
         if let Some(limit) = &failed.spec.limit
             && let Some((count, _)) = self.limits.get_mut(&limit.key)
         {
@@ -208,10 +216,11 @@ impl Failures {
     pub(super) fn expire(
         &mut self,
         now_ms: u64,
-        rules: &Rules,
+        (rules, is_fair): (&Rules, bool),
         live_bytes: u64,
         blobs: &mut ValueTable,
     ) -> Vec<Arc<TaskSpec>> {
+        self.evictions.expire(now_ms.saturating_sub(rules.failure_ttl_ms));
         let mut forgotten = Vec::new();
         for _ in 0..FORGET_PER_ENTRY {
             if self.exceeds(rules, live_bytes)
@@ -226,7 +235,16 @@ impl Failures {
             if !old && !crowded && self.bytes <= rules.failure_bytes {
                 break;
             }
-            forgotten.extend(self.forget(oldest, blobs));
+            let task = if is_fair && !old {
+                self.evictions.next(crowded).unwrap_or(oldest)
+            } else {
+                oldest
+            };
+            if let Some(failed) = self.tasks.get(&task).filter(|it| !old && it.retried_as.is_none())
+            {
+                self.evictions.count(&failed.done.function, failed.at_ms());
+            }
+            forgotten.extend(self.forget(task, blobs));
         }
         forgotten
     }
@@ -286,6 +304,11 @@ impl Failures {
 
     pub fn get(&self, task: TaskId) -> Option<&FailedTask> {
         self.tasks.get(&task).map(|failed| &**failed)
+    }
+
+    /// By the names of functions; the empty one stands for any.
+    pub fn evicted(&self) -> &BTreeMap<String, Evicted> {
+        &self.evictions.evicted
     }
 
     /// All failed tasks, latest first.
@@ -359,6 +382,39 @@ mod tests {
         log.now_ms += 1;
         log.say(Command::Cancel { task: TaskId(99) });
         assert_eq!(latest(&log), [0; 0]);
+    }
+
+    #[test]
+    fn a_flood_of_one_function_evicts_no_failure_of_another_and_is_counted_for_its_time() {
+        let fair = crate::feature::Feature::FairEviction.level();
+        for (level, by_bytes) in [(fair, false), (fair, true), (fair - 1, false)] {
+            let mut log = log(|rules| {
+                if by_bytes {
+                    (rules.failures, rules.failure_bytes) = (100, 3_000)
+                }
+            });
+            for id in [A, B] {
+                log.say(Command::Admit(Member { id, level, ..Member::default() }));
+            }
+            log.say(Command::Raise { level });
+            let mut rare = task(1, 1);
+            Arc::make_mut(&mut rare.function).name = "rare".into();
+            end(&mut log, rare, failure());
+            (2..=30).for_each(|id| end(&mut log, task(id, 1), failure()));
+            let failures = log.state.failures();
+            assert_eq!(failures.get(TaskId(1)).is_some(), level == fair);
+            let evicted: u64 = failures.evicted().values().map(|evicted| evicted.tasks).sum();
+            assert!(evicted > 10 && evicted + failures.len() as u64 == 30, "{evicted}");
+            let mut snapshot = Vec::new();
+            log.state.encode(&mut snapshot).unwrap();
+            assert_eq!(
+                crate::state::ClusterState::decode(&mut &snapshot[..]).unwrap().failures(),
+                failures
+            );
+            log.now_ms += 1_000_001;
+            log.say(Command::Cancel { task: TaskId(99) });
+            assert!(log.state.failures().evicted().is_empty());
+        }
     }
 
     #[test]

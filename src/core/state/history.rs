@@ -60,6 +60,8 @@ pub enum StepKind {
     MatchedByPosition,
     /// A workflow ended with signals that it had not waited for.
     SignalsDropped,
+    /// An operator has ended the attempt.
+    Requeued,
 }
 
 impl StepKind {
@@ -79,6 +81,7 @@ impl StepKind {
             StepKind::Cached => pb::TaskStepKind::Cached,
             StepKind::SignalsDropped => pb::TaskStepKind::SignalsDropped,
             StepKind::Paused => pb::TaskStepKind::Paused,
+            StepKind::Requeued => pb::TaskStepKind::Requeued,
             StepKind::MatchedByPosition => pb::TaskStepKind::MatchedByPosition,
         }
     }
@@ -99,6 +102,7 @@ impl StepKind {
             pb::TaskStepKind::Cached => StepKind::Cached,
             pb::TaskStepKind::SignalsDropped => StepKind::SignalsDropped,
             pb::TaskStepKind::Paused => StepKind::Paused,
+            pb::TaskStepKind::Requeued => StepKind::Requeued,
             pb::TaskStepKind::MatchedByPosition => StepKind::MatchedByPosition,
             pb::TaskStepKind::Unspecified => {
                 return Err("a step of a task's history is of a later version".into());
@@ -123,6 +127,7 @@ impl StepKind {
             StepKind::Cached => "cached",
             StepKind::SignalsDropped => "signals_dropped",
             StepKind::Paused => "paused",
+            StepKind::Requeued => "requeued",
             StepKind::MatchedByPosition => "matched_by_position",
         }
     }

@@ -4,8 +4,8 @@
 use super::ClusterState;
 use super::active::ActiveTask;
 use crate::ids::TaskId;
-use crate::scheduler::queue::{priority_of, rank_of};
 use crate::shared_map::SharedMap;
+use crate::task::rank::{priority_of, rank_of};
 
 /// Sorts tasks in the order in which they should start: by priority, depth and acceptance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

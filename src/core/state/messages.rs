@@ -52,6 +52,7 @@ impl Batch {
             Command::Lease(_) => Feature::Leadership.level(),
             Command::ReleaseOutcomes { .. } => Feature::Reservations.level(),
             Command::ClearCache { .. } => Feature::Cache.level(),
+            Command::Release { cause: ReleaseCause::Requeued, .. } => Feature::Requeueing.level(),
             Command::Raise { level } => *level,
             Command::Adopt(rules) if rules.cache_bytes > 0 => Feature::Cache.level(),
             Command::Adopt(rules) if rules.journal_bytes > 0 => Feature::Journal.level(),
@@ -395,6 +396,7 @@ impl ReleaseCause {
             ReleaseCause::NodeLost { started: false } => pb::ReleaseCause::NodeLost,
             ReleaseCause::NodeLost { started: true } => pb::ReleaseCause::NodeLostStarted,
             ReleaseCause::NotLoaded => pb::ReleaseCause::NotLoaded,
+            ReleaseCause::Requeued => pb::ReleaseCause::Requeued,
         }
     }
 
@@ -404,6 +406,7 @@ impl ReleaseCause {
             pb::ReleaseCause::NodeLost => ReleaseCause::NodeLost { started: false },
             pb::ReleaseCause::NodeLostStarted => ReleaseCause::NodeLost { started: true },
             pb::ReleaseCause::NotLoaded => ReleaseCause::NotLoaded,
+            pb::ReleaseCause::Requeued => ReleaseCause::Requeued,
             pb::ReleaseCause::Unspecified => return unknown("release.cause"),
         })
     }

@@ -6,6 +6,7 @@ pub mod cache;
 pub(crate) mod cluster_state;
 pub mod command;
 mod endings;
+pub mod evictions;
 pub mod failures;
 mod family;
 pub mod history;

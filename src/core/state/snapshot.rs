@@ -15,8 +15,7 @@ use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
-use crate::task::Interner;
-use crate::task::{function_hash, function_hash_to_proto, id_bytes, task_id};
+use crate::task::{Interner, function_hash, function_hash_to_proto, id_bytes, task_id};
 use bytes::Bytes;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -149,6 +148,7 @@ impl ClusterState {
             last_token: self.last_token.0,
             notes: self.notes.to_proto(),
             outline: self.outline.to_proto(),
+            evicted_failures: self.failures.evictions.to_proto(),
         }
     }
 
@@ -177,6 +177,7 @@ impl ClusterState {
         };
         state.retention.set_forgotten_ms(head.forgotten_ms);
         state.retention.remembers_ends = state.has_journals();
+        state.failures.evictions.take(head.evicted_failures);
         state.blobs.raise_floor(head.value_floor);
         Ok(state)
     }

@@ -10,6 +10,7 @@ mod interner;
 mod options;
 mod outcome;
 mod payload;
+pub(crate) mod rank;
 mod retries;
 pub mod shares;
 mod spec;

@@ -20,6 +20,11 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// True if a workflow is suspended until the retry of a step. This is the error of that step.
+    pub(crate) fn is_of_step(&self) -> bool {
+        self.retry == Retry::Suspended && !self.type_name.is_empty()
+    }
+
     /// An error of the cluster that no retry can help with. `class` is one of `hustings.errors`.
     pub fn final_error(class: &str, message: String) -> Self {
         let (type_name, traceback) = (format!("hustings.errors.{class}"), String::new());

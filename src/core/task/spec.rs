@@ -271,6 +271,11 @@ impl TaskSpec {
         TaskSpec { payload, blob: None, shared, inputs, bundle: None, ..self.clone() }
     }
 
+    /// True if its limit bounds the starts in a second.
+    pub fn has_rate(&self) -> bool {
+        self.limit.as_ref().is_some_and(|limit| limit.per_second > 0)
+    }
+
     /// Number of ancestors: the tasks that submitted one another down to this one.
     pub fn depth(&self) -> u32 {
         self.parent.as_ref().map_or(0, |parent| parent.depth)

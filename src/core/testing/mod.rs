@@ -257,7 +257,12 @@ impl TestCluster {
             Effect::Run(assignment) => {
                 let (now, attempt) = (self.now, (assignment.spec.id, assignment.token));
                 self.node_mut(id).attempts.insert(attempt, now);
-                Notice::Started { node: id, assignment }
+                let has_rate = assignment.spec.has_rate();
+                self.notices.push_back(Notice::Started { node: id, assignment });
+                if has_rate {
+                    self.handle(id, Event::AttemptStarted(attempt.1));
+                }
+                return;
             }
             Effect::KillRunner { task, token } => Notice::Killed { node: id, task, token },
             // Runners here have no queue, so they begin staged attempts too.

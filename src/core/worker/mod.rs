@@ -49,6 +49,8 @@ pub struct Worker {
     sharing: BTreeSet<(u64, FencingToken, TaskId)>,
     taken: Taken,
     ended: BTreeMap<(TaskId, FencingToken), Ended>,
+    /// See [`NodeStatus::starting`](crate::messages::NodeStatus::starting).
+    starting: BTreeMap<FencingToken, TaskId>,
     ask_at: Option<MonotonicTime>,
     /// No attempt here has a greater token.
     greatest_token: FencingToken,
@@ -103,6 +105,7 @@ impl Worker {
             staged: VecDeque::new(),
             stage,
             ended: BTreeMap::new(),
+            starting: BTreeMap::new(),
             ask_at: None,
             greatest_token: FencingToken(0),
             ask_wait: MIN_ASK_WAIT,
@@ -182,6 +185,7 @@ impl Worker {
         if has_begun {
             return out.tell_leader(ToLeader::Kept(vec![attempt.0]));
         }
+        self.starting.remove(&attempt.1);
         self.unstage(attempt);
         out.tell_leader(ToLeader::Released(vec![attempt.0]));
     }
@@ -327,6 +331,7 @@ impl Worker {
     /// Returns true if the attempt was killed, so that it is not reported.
     pub(crate) fn on_ended(&mut self, ended: Ended, out: &mut Outbox) -> bool {
         let attempt = (ended.task, ended.token);
+        self.starting.remove(&ended.token);
         let killed = match self.running.remove(&attempt) {
             Some(running) => {
                 self.give_back(attempt, &running);
@@ -395,7 +400,7 @@ impl Worker {
             let Some(assignment) = self.queue.pop(|_| true) else { return };
             let (task, token) = (assignment.spec.id, assignment.token);
             self.staged.push_back(Staged { task, token, killed: false });
-            out.push(Effect::Run(assignment));
+            self.run(assignment, out);
         }
     }
 
@@ -422,8 +427,23 @@ impl Worker {
                 self.taken.take(needs);
             }
             self.running.insert(attempt, running);
-            out.push(Effect::Run(assignment));
+            self.run(assignment, out);
         }
+    }
+
+    fn run(&mut self, assignment: Assignment, out: &mut Outbox) {
+        if assignment.spec.has_rate() {
+            self.starting.insert(assignment.token, assignment.spec.id);
+        }
+        out.push(Effect::Run(assignment));
+    }
+
+    pub(crate) fn on_started(&mut self, token: FencingToken) {
+        self.starting.remove(&token);
+    }
+
+    pub(crate) fn starting(&self) -> Vec<TaskId> {
+        self.starting.values().copied().collect()
     }
 
     /// Removes the next attempt that can start from the queue.

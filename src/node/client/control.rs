@@ -188,7 +188,7 @@ impl Client {
         filter: proto::FailedFilter,
         (limit, whole): (u32, bool),
         timeout: Duration,
-    ) -> Result<(Vec<proto::FailedTask>, u64)> {
+    ) -> Result<proto::ListFailedResponse> {
         if limit == 0 || limit > MAX_LISTED {
             return Err(Error::config("limit", format!("{limit} is outside 1 to {MAX_LISTED}")));
         }
@@ -207,8 +207,9 @@ impl Client {
             let page = page.await?;
             tasks.extend(page.tasks);
             if !page.more || tasks.len() as u32 >= limit {
-                return Ok((tasks, page.total));
+                return Ok(proto::ListFailedResponse { tasks, ..page });
             }
+            request.before_ms = tasks.last().map_or(0, |last| last.finished_ms);
             let last = tasks.last().and_then(|last| last.task.as_ref());
             request.before = last.map(|task| task.task_id.clone()).unwrap_or_default();
         }
@@ -379,6 +380,29 @@ impl Client {
             async move { grpc.pause_function(request).await }
         };
         self.ask(timeout, "function", call).await.map(drop)
+    }
+
+    /// Ends the attempt of a task, which starts again without cost. Returns false if it has none.
+    pub async fn requeue(&self, task: TaskId, timeout: Duration) -> Result<bool> {
+        let task_id = wire::id_bytes(lock(&self.shared.state).session.known_as(task));
+        let find = |mut grpc: Grpc| {
+            let request =
+                proto::ListTasksRequest { task_ids: vec![task_id.clone()], ..Default::default() };
+            async move { grpc.list_tasks(request).await }
+        };
+        let Some(found) = self.ask(timeout, "requeue", find).await?.tasks.pop() else {
+            return match self.sending(task) {
+                Some(_) => Ok(false),
+                None => Err(Error::TaskNotFound { task: task.to_string() }),
+            };
+        };
+        let call = |mut grpc: Grpc| {
+            let request =
+                proto::RequeueRequest { task_id: task_id.clone(), attempt: found.attempt };
+            async move { grpc.requeue(request).await }
+        };
+        Ok(found.state() == TaskState::Assigned
+            && self.ask(timeout, "requeue", call).await?.requeued)
     }
 
     /// Makes the node at `address` replace its runners. Returns how many it had.

@@ -220,6 +220,18 @@ fn waiting(functions: &[WaitingTasks]) -> Value {
     functions.iter().map(|one| (one.function_name.clone(), json!(one.tasks))).collect()
 }
 
+fn avoided_nodes(status: &StatusResponse) -> Value {
+    let all = status.avoided_nodes.iter().map(|one| {
+        json!({
+            "node": one.node_name,
+            "function": one.function_name,
+            "cannot_load": one.cannot_load,
+            "error": one.error,
+        })
+    });
+    all.collect()
+}
+
 fn paused_workflows(status: &StatusResponse) -> Value {
     let paused = status.paused_workflows.iter().map(|one| {
         let example = hustings_core::ids::TaskId::from_bytes(&one.task_id).map(|id| id.to_string());
@@ -263,6 +275,8 @@ pub fn status(status: &StatusResponse) -> Value {
         "missing_functions": waiting(&status.missing_functions),
         "paused_functions": waiting(&status.paused_functions),
         "paused_workflows": paused_workflows(status),
+        "avoided_nodes": avoided_nodes(status),
+        "evicted_failures": waiting(&status.evicted_failures),
         "idle_s": status.idle_ms as f64 / 1_000.0,
         "store": status.store.map(store),
         "seated": status.is_seated,

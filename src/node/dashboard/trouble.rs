@@ -110,7 +110,8 @@ async fn failed(
     filter: FailedFilter,
     (texts, timeout): (Texts, Duration),
 ) -> Result<Value> {
-    let (tasks, total) = client.failed(filter, (LOOKED_AT, false), timeout).await?;
+    let hustings_core::proto::ListFailedResponse { tasks, total, .. } =
+        client.failed(filter, (LOOKED_AT, false), timeout).await?;
     let now_ms = Clock::wall_us() / 1_000;
     let recent = |task: &FailedTask| task.finished_ms.saturating_add(MINUTE_MS) >= now_ms;
     let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
@@ -243,7 +244,9 @@ async fn one(client: &Client, task: TaskId, (texts, timeout): (Texts, Duration))
     let failed = match why.kind.as_str() {
         // Nobody could answer.
         "no_quorum" => None,
-        _ => client.failed(filter, (1, texts == Texts::All), timeout).await?.0.into_iter().next(),
+        _ => {
+            client.failed(filter, (1, texts == Texts::All), timeout).await?.tasks.into_iter().next()
+        }
     };
     told["task_id"] = json!(task.to_string());
     told["failed"] = failed.map_or(Value::Null, |task| whole(&task, texts));
@@ -296,14 +299,17 @@ pub(crate) fn hide(why: &mut ExplainResponse, texts: Texts) {
 /// The detail of a record, without what exceptions said, and without keys.
 pub(crate) fn detail(row: &Record, texts: Texts) -> String {
     match (texts, row.kind.as_str()) {
-        (Texts::Classes, "task_failed") => Fields::of(row).name,
+        (Texts::Classes, "task_failed" | "node_avoided") => Fields::of(row).name,
         (Texts::Classes, "limit_changed") => String::new(),
         _ => row.detail.clone(),
     }
 }
 
-/// Removes the keys of limits from a status, unless all texts are told.
+/// Removes the keys of limits and the errors from a status, unless all texts are told.
 pub(crate) fn hide_keys(status: &mut StatusResponse, texts: Texts) {
+    if matches!(texts, Texts::Classes) {
+        status.avoided_nodes.iter_mut().for_each(|one| one.error.clear());
+    }
     let limits = status.limits.iter_mut().filter_map(|known| known.limit.as_mut());
     for (number, limit) in (1..).zip(limits).filter(|_| texts != Texts::All) {
         limit.key = format!("limit {number}");

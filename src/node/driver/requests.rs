@@ -46,6 +46,11 @@ pub enum Request {
     NodeRequests(Sender<Option<(NodeRequests, Demand)>>),
     /// The function of an unfinished task, and the number of calls in its journal.
     RecordedCalls(TaskId, Sender<Option<(String, usize)>>),
+    /// Proposes to end this attempt without cost, if it is the last. The state shows the result.
+    Requeue {
+        task: TaskId,
+        attempt: u32,
+    },
     /// The tasks that run on this node.
     Running(Sender<Vec<TaskId>>),
     /// Proposes to pause or resume a function. The state shows the result.
@@ -125,6 +130,17 @@ impl TaskLoop {
                     (live.spec.function.name.clone(), calls.unwrap_or(0))
                 });
                 reply(answer, found);
+            }
+            Request::Requeue { task, attempt } => {
+                let live = host
+                    .state()
+                    .live()
+                    .get(&task)
+                    .filter(|live| scheduler.leads() && live.attempt == attempt)
+                    .cloned();
+                live.into_iter()
+                    .flat_map(|live| live.requeue())
+                    .for_each(|command| self.engine.propose(command));
             }
             Request::Running(answer) => reply(answer, self.engine.worker().running()),
             Request::RequestNodes(next) => {

@@ -239,6 +239,12 @@ fn leader_metrics(text: &mut Exposition, leader_metrics: Option<&LeaderMetrics>)
             text.sample(&[("state", state)], count as f64);
         }
     }
+    let help =
+        "1 for each member that is avoided because it fails a function; told by the leader only.";
+    text.family("node_avoided", Kind::Gauge, help);
+    for one in leader_metrics.iter().flat_map(|seen| &seen.avoided) {
+        text.sample(&[("member", &one.node_name), ("task", &one.function_name)], 1.0);
+    }
     let help = "Tasks that wait for other tasks; told by the leader only.";
     text.family("tasks_blocked", Kind::Gauge, help);
     if let Some(seen) = leader_metrics {

@@ -190,7 +190,7 @@ fn again(reason: RequeueReason) -> Option<usize> {
         RequeueReason::Failed => 1,
         RequeueReason::TimedOut => 2,
         RequeueReason::Crashed => 3,
-        RequeueReason::HandedBack | RequeueReason::Stopped => 4,
+        RequeueReason::HandedBack | RequeueReason::Requeued | RequeueReason::Stopped => 4,
         RequeueReason::NodeLost => 5,
         RequeueReason::NotLoaded => 8,
     })

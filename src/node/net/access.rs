@@ -95,6 +95,7 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/ListCache", SCRIPT),
     row("hustings.v1.ClientService/ClearCache", SCRIPT),
     row("hustings.v1.ClientService/Retry", SCRIPT),
+    row("hustings.v1.ClientService/Requeue", SCRIPT),
     row("hustings.v1.ClientService/Explain", SCRIPT),
     row("hustings.v1.ClientService/Watch", SCRIPT_HERE),
     row("hustings.v1.ClientService/Drain", OPERATOR_HERE),

@@ -9,6 +9,7 @@
 //!   runner ── Want ──▶ node             for each large value of the run
 //!   node ── Place, or Pieces ──▶ runner the answer: where the value is in shared memory, or its content
 //!   runner ── Loading ──▶ node          before and after it loads a function, if the run has a timeout
+//!   runner ── Started ──▶ node          when it calls the function, if the run has a rate limit
 //!   runner ── Done ──▶ node             exactly one for each Run
 //!   runner ── Placed ──▶ node           instead of Done: the value is in shared memory
 //!   node ── Fetched ──▶ runner          the answer; if the node could not read it there, Pieces follow
@@ -29,7 +30,7 @@ use hustings_core::task::{Assignment, Retry};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 15;
+pub const PROTOCOL: u16 = 16;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub(crate) const CACHED_FUNCTIONS: usize = 1024;
@@ -62,6 +63,7 @@ const BEAT: u8 = 19;
 const PAUSED: u8 = 20;
 const INTERRUPT: u8 = 21;
 const SPENT: u8 = 22;
+const STARTED: u8 = 23;
 
 /// The size of a runner's function cache, counted by both ends.
 #[derive(Debug, Default)]
@@ -122,6 +124,10 @@ pub enum Frame<'a> {
         seq: u64,
         /// The function is loaded; the time of the run starts now.
         is_over: bool,
+    },
+    /// The runner calls the function of the attempt with this fencing token.
+    Started {
+        token: u64,
     },
     /// A run ended.
     Done {
@@ -376,6 +382,10 @@ pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), 
             w.head(MARKED, [*seq, u64::from(marks.0)]);
         }
         Frame::Beat => w.u8(BEAT),
+        Frame::Started { token } => {
+            w.u8(STARTED);
+            w.u64(*token)
+        }
         Frame::Paused { seq, paused } => w.head(PAUSED, [*seq, u64::from(*paused)]),
         Frame::Interrupt { seq, may_not_wait } => {
             w.head(INTERRUPT, [*seq, u64::from(*may_not_wait)])
@@ -471,6 +481,7 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
             Frame::Marked { seq, marks: Marks(marks) }
         }
         BEAT => Frame::Beat,
+        STARTED => Frame::Started { token: r.u64("token")? },
         PAUSED => Frame::Paused { seq: r.u64("seq")?, paused: r.flag("pause")? },
         INTERRUPT => Frame::Interrupt { seq: r.u64("seq")?, may_not_wait: r.flag("reason")? },
         SPENT => Frame::Spent { must_die: r.flag("urgency")? },

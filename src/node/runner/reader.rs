@@ -11,7 +11,8 @@ use super::values::Handover;
 use super::{Act, Inner};
 use crate::platform::runners::Pipes;
 use bytes::Bytes;
-use hustings_core::messages::{Ended, Progress};
+use hustings_core::ids::FencingToken;
+use hustings_core::messages::{Ended, Event, Progress};
 use hustings_core::state::command::{Failure, Payload, Report};
 use hustings_core::task::Marks;
 use std::sync::Arc;
@@ -24,6 +25,10 @@ const HELD_MS: u16 = 1;
 const BATCH_MS: u16 = 4;
 
 impl Inner {
+    pub(super) fn note_started(&self, token: u64) {
+        drop(self.options.pauses.send(Event::AttemptStarted(FencingToken(token))));
+    }
+
     /// Reads from a runner until its stream ends or breaks. Returns the output since its last result.
     pub(super) fn read(
         self: &Arc<Self>,
@@ -145,6 +150,10 @@ impl Inner {
                     self.update(|roster, now, acts| {
                         roster.on_loading(now, (id, seq), is_over, acts)
                     });
+                    None
+                }
+                Ok(Frame::Started { token }) => {
+                    self.note_started(token);
                     None
                 }
                 Ok(Frame::Beat) => {

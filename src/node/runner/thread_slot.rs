@@ -175,6 +175,11 @@ impl ThreadSlot {
         }
     }
 
+    /// Reports that the function of the attempt with this fencing token is called.
+    pub fn started(&self, token: u64) {
+        self.inner.upgrade().iter().for_each(|inner| inner.note_started(token));
+    }
+
     /// Reports the attempt's progress.
     pub fn progress(&self, progress: Progress) {
         if let Some(inner) = self.inner.upgrade() {

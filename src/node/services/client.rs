@@ -220,6 +220,21 @@ impl ClientService for Client {
         Ok(Response::new(self.status.confirmed().await?))
     }
 
+    async fn requeue(
+        &self,
+        request: Request<pb::RequeueRequest>,
+    ) -> Result<Response<pb::RequeueResponse>, Status> {
+        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+            let call = |mut leader: Leader, request| async move { leader.requeue(request).await };
+            return self.forwarder.ask(way, request.into_inner(), call).await;
+        }
+        let (from, state) =
+            (forward::origin(request.metadata()), leading(&self.consensus)?.state());
+        self.confirm().await?;
+        let response = super::requeue::requeue(&state, &self.driver, request.into_inner()).await?;
+        self.answer(from, response).await
+    }
+
     async fn list_tasks(
         &self,
         request: Request<pb::ListTasksRequest>,

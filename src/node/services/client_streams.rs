@@ -175,7 +175,7 @@ impl ClientStreams {
             for message in messages {
                 self.driver.handle(Event::FromClient { session, message });
             }
-            // A client that connects again follows all its tasks. One message in a step lets others be served meanwhile.
+            // A client that connects again follows all its tasks. One message in a step lets others be served.
             if request.follow.len() >= MANY_FOLLOWED
                 && self.driver.ask(Request::LogTime).await.is_err()
             {

@@ -13,7 +13,7 @@ use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient};
 use hustings_core::proto::Message;
 use hustings_core::scheduler::LogClock;
-use hustings_core::state::failures::FailedTask;
+use hustings_core::state::failures::{FailedTask, Failures};
 use hustings_core::state::retries::{Plan, RetryRequest};
 use hustings_core::task::{Outcome, TaskSpec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +41,17 @@ impl Filter {
     fn new(told: Option<pb::FailedFilter>) -> Result<Self, Status> {
         let told = told.unwrap_or_default();
         Ok(Filter { ids: wire::task_ids(&told.task_ids)?.into_iter().collect(), told })
+    }
+
+    /// Number of evicted tasks that may have fitted. Tasks that are named get an answer of their own.
+    fn evicted(&self, clock: LogClock, failures: &Failures) -> u64 {
+        let pb::FailedFilter { function_name: wanted, since_ms, .. } = &self.told;
+        let fitting = failures.evicted().iter().filter(|(name, evicted)| {
+            self.ids.is_empty()
+                && (name.is_empty() || wanted.is_empty() || is_named(name, wanted))
+                && clock.on_the_wall(evicted.last_failed_ms) >= *since_ms
+        });
+        fitting.map(|(_, evicted)| evicted.tasks).sum()
     }
 
     fn fits(&self, clock: LogClock, failed: &FailedTask) -> bool {
@@ -77,10 +88,15 @@ pub(crate) async fn list(
     let (whole, room) = (request.whole, limits.message_bytes as usize / 2);
     let (_, clock) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
     let state = state.lock();
-    let mut listed = pb::ListFailedResponse::default();
+    let mut listed = pb::ListFailedResponse {
+        evicted: filter.evicted(clock, state.failures()),
+        ..Default::default()
+    };
+    let lost = before.filter(|task| state.failures().get(*task).is_none());
     let (mut bytes, mut begun) = (0, before.is_none());
     for failed in state.failures().latest() {
-        let here = begun;
+        let place = (clock.on_the_wall(failed.done.finished_ms), failed.spec.id);
+        let here = begun || lost.is_some_and(|task| place < (request.before_ms, task));
         begun |= before == Some(failed.spec.id);
         if !filter.fits(clock, failed) {
             continue;

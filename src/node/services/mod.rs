@@ -14,6 +14,7 @@ pub mod journal;
 mod pausing;
 pub(crate) mod peer;
 pub(crate) mod relay;
+mod requeue;
 pub(crate) mod runner_socket;
 pub mod schedules;
 pub mod server;

@@ -233,7 +233,7 @@ impl Collector {
             RequeueReason::Crashed => Some("crashed"),
             RequeueReason::NodeLost => Some("node_lost"),
             RequeueReason::NotLoaded => Some("not_loaded"),
-            RequeueReason::Stopped => Some("stopped"),
+            RequeueReason::Stopped | RequeueReason::Requeued => Some("stopped"),
             RequeueReason::Suspended => Some("suspended"),
             // The attempt never began.
             RequeueReason::HandedBack => None,

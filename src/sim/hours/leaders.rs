@@ -188,6 +188,14 @@ impl HoursSim {
         for problem in self.journals.read(&entry) {
             self.find(Broken::AgainstJournal, problem);
         }
+        let takes_all = |leader: &_| {
+            let banned = self.cluster.node(*leader).engine.scheduler().banned_nodes();
+            self.cluster.state().members().contains_key(leader)
+                && banned.keys().all(|(_, node)| node != leader)
+        };
+        for problem in self.retries.read(&entry, self.cluster.leader().filter(takes_all)) {
+            self.find(Broken::AgainstRule, problem);
+        }
         for problem in self.limits.read(&entry).into_iter().chain(self.time_left.read(&entry)) {
             self.find(Broken::OverLimit, problem);
         }

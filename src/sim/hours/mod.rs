@@ -17,6 +17,7 @@ mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod retries;
 mod services;
 mod strict_workflows;
 mod sweeps;
@@ -72,7 +73,7 @@ pub struct HoursSpec {
 pub enum Broken {
     CreatedTwice,
     Forgotten,
-    /// A run that `catch_up` or `overlap` forbids.
+    /// A run that `catch_up` or `overlap` forbids, or a retry on the node that has just failed it.
     AgainstRule,
     /// A task started before its inputs had succeeded, or ended otherwise than they did.
     BeforeInputs,
@@ -171,6 +172,7 @@ pub(super) struct HoursSim {
     inputs: Inputs,
     limits: Limits,
     time_left: TimeLeft,
+    retries: retries::Retries,
     journals: Journals,
     sweeps: Sweeps,
     services: services::Services,
@@ -204,7 +206,7 @@ impl HoursSim {
         // Idle nodes ask for work now and then, not every two seconds.
         config.steal.cooldown = WORKER_LEASE;
         let intervals = Intervals { heartbeat: HOUR, ..Intervals::all(WORKER_LEASE / 3) };
-        let options = EngineOptions { intervals, ..EngineOptions::new(Arc::new(config)) };
+        let options = EngineOptions { intervals, slice: 4, ..EngineOptions::new(Arc::new(config)) };
         let voters = if spec.seed.is_multiple_of(2) { 3 } else { 5 };
         let mut sim = HoursSim {
             bug: spec.bug,
@@ -223,6 +225,7 @@ impl HoursSim {
             inputs: Inputs::default(),
             limits: Limits::default(),
             time_left: TimeLeft::default(),
+            retries: Default::default(),
             journals: Journals::default(),
             sweeps: Sweeps::default(),
             services: Default::default(),

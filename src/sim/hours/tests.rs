@@ -45,6 +45,7 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::UnreadExpires, Broken::Lost),
         (Bug::ResumeForgotten, Broken::Lost),
         (Bug::TimeLeftIgnored, Broken::OverLimit),
+        (Bug::RetriedOnSameNode, Broken::AgainstRule),
         (Bug::ChildNotJournaled, Broken::AgainstJournal),
         (Bug::SleepShortened, Broken::AgainstJournal),
         (Bug::EarlySignalLost, Broken::Lost),

@@ -298,6 +298,17 @@ impl HoursSim {
     }
 
     pub(super) fn cancel(&mut self, task: TaskId) {
+        if let Some(leader) = self.leader().filter(|_| self.once_in(4)) {
+            // An operator requeues it first.
+            let commands = self.cluster.state().live().get(&task).map(|live| live.requeue());
+            commands
+                .into_iter()
+                .flatten()
+                .for_each(|command| self.tell(leader, Duration::ZERO, Input::Write(command)));
+            return self
+                .agenda
+                .add(self.cluster.now.after(Duration::from_secs(20)), Action::Cancel { task });
+        }
         let kill = self.once_in(2);
         self.ask(Event::CancelAsked { request: self.cluster.now.0, tasks: vec![task], kill });
     }

@@ -272,6 +272,13 @@ impl ClientService for Service {
         Ok(Response::new(RetryResponse::default()))
     }
 
+    async fn requeue(
+        &self,
+        _: Request<RequeueRequest>,
+    ) -> Result<Response<RequeueResponse>, Status> {
+        Ok(Response::new(RequeueResponse::default()))
+    }
+
     async fn explain(
         &self,
         _: Request<ExplainRequest>,

@@ -81,6 +81,8 @@ class Call:
             if timeout := self.info["timeout_s"]:
                 self.started_at, self._end = time.time(), self._host.watch.running_time() + timeout
                 self._timer = self._host.loop.call_later(timeout, self._check_timeout)
+            if "has_rate" in self.info:
+                _core.NodeLine().started(self.info["fencing_token"])
             value = fn(*args, **kwargs)
             self._value = await value if isinstance(value, CoroutineType) else value
         except BaseException as error:  # SystemExit too ends only this call

@@ -124,7 +124,8 @@ class _Ending:
                 plan.has_compensated &= not is_cleanup  # a cleanup cannot begin anew
                 run.ask(plan)
         if run.is_stopped and run.error is None:
-            return False, info["codec"], b"", "", "", "", (), execution.SUSPENDED
+            kind, text = next(iter(run.step_errors.values()), ("", ""))
+            return False, info["codec"], b"", kind, text, "", (), execution.SUSPENDED
         if run.error is not None:
             trace = run.error.__traceback__ or (error and error.__traceback__)
             error = run.error.with_traceback(trace or None)

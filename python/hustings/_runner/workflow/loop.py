@@ -290,6 +290,10 @@ class Loop:
             elif is_cancel_due and state != "running" and not pending.place.is_protected:
                 self._unstarted[key] = None
             elif pending.step is not None:
+                # A move would interrupt other steps and coroutines.
+                is_alone = not (self._attempts or records)
+                if pending.step.needs_other_node() and is_alone and self._hooks.are_idle():
+                    self._run.move()
                 records.append(pending.step.begin())
                 begun.append((pending.step, pending.context))
             elif pending.opening is not None and state is None:

@@ -67,6 +67,10 @@ class Run:
         """Waits that took a signal while nobody waited for them, and whether they were given up."""
         self.steps: set[Any] = set()
         """The steps that are running."""
+        self.step_errors: dict[bytes, tuple[str, str]] = {}
+        """Class and text of the errors that steps had on this node, until their retries end."""
+        self.working_steps: set[str] = set()
+        """The names of the steps that have succeeded on this node."""
         self.thread = threading.get_ident()
         self._lock = threading.RLock()
         self._has_raised_cancel = False
@@ -290,6 +294,11 @@ class Run:
     def is_timed_out(self) -> bool:
         """Return True if the ``timeout`` of the workflow has passed since it was woken."""
         return self.running.is_interrupted() and not self.running.is_cancelled()
+
+    def move(self) -> NoReturn:
+        """Suspend the workflow for no time. The leader prefers another node, for a step's error."""
+        self.ask(Change(suspends=True))
+        self.stop()
 
     def differ(self, difference: str) -> NoReturn:
         """Pause or fail, because the replay is not what the journal has."""

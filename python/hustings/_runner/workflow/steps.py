@@ -126,6 +126,18 @@ class Step:
         elif kind := run.stale_sources.find(self._fn):
             place.call = place.call._replace(stale=kind)
 
+    def needs_other_node(self) -> bool:
+        """Return True if its last attempt comes, and its function has only failed on this node.
+        Earlier attempts stay, since a move costs a replay."""
+        run, call = self.run, self.place.call
+        return (
+            self.place.key in run.step_errors
+            and call.failures == self._policy.retries
+            and call.name not in run.working_steps
+            and self._awaitable is None
+            and not run.is_inline
+        )
+
     def begin(self) -> Record:
         """Return the entry that must be stored before the next attempt."""
         if self._awaitable is not None:
@@ -147,6 +159,8 @@ class Step:
                 run.wait(place, [place.key])
             elif state != "running" and run.cancels(place):
                 run.ask(Change([place.record("cancelled")]))
+            elif self.needs_other_node() and not run.steps:
+                run.move()
             else:
                 run.ask(Change([self.begin()]))
                 value, error = self._attempt()
@@ -265,6 +279,9 @@ class Step:
                 run.check()
             if not isinstance(error, (asyncio.CancelledError, SystemExit)):
                 run.stop(error)
+        run.step_errors.pop(self.place.key, None)
+        if error is None:
+            run.working_steps.add(self.place.call.name)
         return self._returned(value) if error is None else self._failed(error)
 
     def _returned(self, value: Any) -> Record:
@@ -297,6 +314,9 @@ class Step:
         if ms is None:
             return place.record("raised", outcomes.encode_error(error))
         words = traceback.format_exception_only(error)[0].strip()
+        if not isinstance(error, Retry):
+            text = words.partition(": ")[2].encode(errors="replace").decode()
+            self.run.step_errors[place.key] = type(error).__name__, text
         # `why()` shows this name; see `core/scheduler/suspension.rs`.
         name = f"retry {call.failures} of {self._policy.retries} of step {call.name} ({words:.120})"
         _log.info("in %.1f s comes %s", ms / 1000, name)

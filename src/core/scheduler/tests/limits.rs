@@ -70,13 +70,14 @@ fn a_rate_goes_on_under_the_next_leader_however_wrong_its_clock() {
             bench.submit(limited(id, "api", 0, 1));
         }
         assert_eq!(held(&bench), [1]);
+        bench.run(LEADER, 1);
         assert!(
             bench.why(2).1.contains("api: 1 a second, the next in 1.0 s"),
             "{:?}",
             bench.why(2)
         );
         bench.pass(500);
-        bench.elect(wall_ms);
+        bench.elect_with(wall_ms, |bench| bench.run(LEADER, 1));
         bench.pass(450);
         assert_eq!(held(&bench), [1]);
         assert!(
@@ -85,6 +86,7 @@ fn a_rate_goes_on_under_the_next_leader_however_wrong_its_clock() {
         );
         bench.pass(60);
         assert_eq!(held(&bench), [1, 2]);
+        bench.run(LEADER, 2);
         bench.pass(1_020);
         assert_eq!(held(&bench), [1, 2, 3]);
     }

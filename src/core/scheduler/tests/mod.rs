@@ -1,6 +1,7 @@
 //! Tests of the scheduler with a log that commits at once and nodes played by the test.
 
 mod attempts;
+mod backlog;
 mod bundles;
 mod cancellations;
 mod copies;
@@ -10,9 +11,12 @@ mod limits;
 mod needs;
 mod pauses;
 mod registries;
+mod requeueing;
 mod room;
 mod sharing;
+mod sick_nodes;
 mod silence;
+mod starts;
 mod steals;
 mod stories;
 mod time_left;
@@ -76,6 +80,16 @@ impl Bench {
         bench
     }
 
+    /// Nodes that know the latest feature level.
+    fn latest(options: EngineOptions, nodes: u64, like: &Member) -> Self {
+        let mut bench = Bench::with_options(options, 0);
+        (1..=nodes).for_each(|id| {
+            bench
+                .join_as(NodeId(id), Member { level: crate::feature::LATEST_LEVEL, ..like.clone() })
+        });
+        bench
+    }
+
     fn leader(&self) -> &Scheduler {
         self.cluster.node(LEADER).engine.scheduler()
     }
@@ -91,12 +105,18 @@ impl Bench {
 
     /// Starts a new term, in which the leader's wall clock shows `wall_ms`. All nodes connect.
     fn elect(&mut self, wall_ms: u64) {
+        self.elect_with(wall_ms, |_| {});
+    }
+
+    /// Like [`Bench::elect`]; `statuses` plays what the nodes send before their inventories.
+    fn elect_with(&mut self, wall_ms: u64, statuses: impl FnOnce(&mut Self)) {
         let now = self.cluster.now;
         self.cluster.node_mut(LEADER).process.set_wall_ms(now, wall_ms);
         self.cluster.elect(LEADER);
         // A leader opens a stream to its own node too.
         self.tell(Event::LeaderConnected { term: self.leader().term() });
         self.tell(Event::LeaderDisconnected);
+        statuses(self);
         let members: Vec<NodeId> = self.state().members().keys().copied().collect();
         for node in members {
             let (held, incarnation) = (self.held(node), self.state().members()[&node].incarnation);
@@ -260,6 +280,10 @@ impl Bench {
     fn said(&self, effect: &Effect) -> bool {
         self.effects.contains(effect)
     }
+}
+
+fn options() -> EngineOptions {
+    EngineOptions::new(Arc::default())
 }
 
 fn spec(id: u128) -> TaskSpec {

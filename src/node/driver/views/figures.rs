@@ -47,6 +47,7 @@ pub(crate) struct LeaderMetrics {
     pub refused: Vec<(&'static str, u64)>,
     /// Number of tasks that wait for others.
     pub blocked: usize,
+    pub(crate) avoided: Vec<hustings_core::proto::AvoidedNode>,
     pub store: StoreStatus,
     /// Waiting tasks by function and labels: the [`BACKLOGS`] largest groups, and the rest under an empty name.
     pub(crate) backlog: Vec<((String, String), usize)>,
@@ -102,6 +103,7 @@ fn leader_metrics(task_loop: &TaskLoop) -> LeaderMetrics {
         granted: steals.granted(),
         refused: steals.refused().collect(),
         blocked: state.blocked(),
+        avoided: super::status::avoided_nodes(leader),
         store: store_status(leader, &state),
         schedules,
     }

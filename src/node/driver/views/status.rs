@@ -16,6 +16,8 @@ use std::time::Duration;
 const MAX_LIMITS: usize = 20;
 /// Missing functions in one status.
 const MAX_FUNCTIONS: usize = 100;
+/// Pairs of function and avoided node in one status.
+const MAX_AVOIDED: usize = 1_000;
 /// How long a non-voter considers a silent leader as alive.
 const LEAD_BELIEVED: Duration = Duration::from_millis(2_500);
 
@@ -108,6 +110,13 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
             paused_workflows: paused_workflows(&state),
+            avoided_nodes: avoided_nodes(scheduler),
+            evicted_failures: state
+                .failures()
+                .evicted()
+                .iter()
+                .map(|(name, it)| waiting_out((name.clone(), it.tasks as usize)))
+                .collect(),
             idle_ms: if task_loop.engine.worker().is_idle() { idle.as_millis() as u64 } else { 0 },
             store: state.rules().map(|_| store_status(scheduler, &state)),
             recovery: state.recoveries().last().map(|recovery| recovery.to_proto()),
@@ -125,6 +134,18 @@ pub(crate) fn store_status(scheduler: &Scheduler, state: &ClusterState) -> pb::S
     let limit = if is_overfull { scheduler.limits().blobs_bytes } else { logged };
     let (values, bytes, lost) = (table.len() as u64, table.bytes(), table.lost());
     pb::StoreStatus { values, bytes, limit, lost, is_overfull }
+}
+
+pub(crate) fn avoided_nodes(scheduler: &Scheduler) -> Vec<pb::AvoidedNode> {
+    let all = scheduler.banned_nodes().into_iter().filter_map(|((function, node), ban)| {
+        Some(pb::AvoidedNode {
+            node_name: scheduler.workers().get(&node)?.member.name.clone(),
+            function_name: function.to_owned(),
+            cannot_load: !ban.is_sick,
+            error: ban.error.clone(),
+        })
+    });
+    all.take(MAX_AVOIDED).collect()
 }
 
 fn paused_workflows(state: &ClusterState) -> Vec<pb::PausedWorkflows> {

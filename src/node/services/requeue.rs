@@ -1,0 +1,46 @@
+//! Ends an attempt on request, so that its task starts again without cost. On the leader.
+
+use super::schedules::await_feature;
+use crate::driver::{DriverHandle, Input, Request};
+use crate::net::wire;
+use crate::proto as pb;
+use crate::raft::{Replica, State};
+use hustings_core::feature::Feature;
+use hustings_core::state::history::StepKind;
+use std::time::Duration;
+use tonic::Status;
+
+/// Longest wait until the change is committed.
+const WRITTEN: Duration = Duration::from_secs(5);
+
+/// Returns once the end of the attempt is committed.
+pub(super) async fn requeue(
+    state: &Replica,
+    driver: &DriverHandle,
+    request: pb::RequeueRequest,
+) -> Result<pb::RequeueResponse, Status> {
+    let (task, attempt) = (wire::task_id(&request.task_id)?, request.attempt);
+    if !await_feature(state, Feature::Requeueing).await {
+        let (needed, level) = (Feature::Requeueing.level(), state.lock().level());
+        let text = format!(
+            "it needs feature level {needed}, the cluster is at {level}; upgrade all nodes"
+        );
+        return Err(Status::failed_precondition(text));
+    }
+    let is_over = |state: &State| {
+        state.live().get(&task).is_none_or(|live| live.attempt != attempt || live.holder.is_none())
+    };
+    driver.tell(Input::Request(Request::Requeue { task, attempt }));
+    if !state.wait(WRITTEN, is_over).await {
+        return Err(Status::unavailable("no majority has stored the change yet"));
+    }
+    let state = state.lock();
+    let story = state
+        .live()
+        .get(&task)
+        .map(|live| &live.story)
+        .or(state.done(task).map(|done| &done.story));
+    let mut since =
+        story.into_iter().flat_map(|story| &story.steps).skip_while(|step| step.attempt < attempt);
+    Ok(pb::RequeueResponse { requeued: since.any(|step| step.kind == StepKind::Requeued) })
+}

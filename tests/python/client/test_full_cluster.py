@@ -1,0 +1,112 @@
+"""Lists, failures and rates of a cluster that has more work than room."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+import uuid
+from pathlib import Path
+
+import pytest
+
+import hustings as hs
+from harness import eventually, run_command
+
+PAGE = 10_000
+
+
+@pytest.mark.parametrize("count", [20, pytest.param(PAGE + 20, marks=pytest.mark.slow)])
+def test_the_newest_tasks_are_listed_whatever_their_ids_and_states(count):
+    with hs.Cluster.local(1, on_exit="cancel") as cluster:
+        later = cluster.options(delay="1h")
+        futures = [later.submit(abs, i) for i in range(count)]
+        cluster.submit(time.sleep, 0.01).result(60)
+        newest = cluster.options(task_id=uuid.UUID(int=1)).submit(abs, 1)
+        newest.result(60)
+        line = ["tasks", "--json", "--name", "abs", "--connect", cluster.leader.address]
+        told = run_command(*line, "--limit", str(count - 9))
+    expected = [str(future.task_id) for future in [newest, *reversed(futures[10:])]]
+    assert [task["task_id"] for task in json.loads(told.stdout)] == expected
+    assert "only the newest" in told.stderr
+
+
+def test_evicted_failures_are_those_of_the_largest_group_and_are_reported():
+    config = hs.Config.ci(limits=hs.Limits(failures=10))
+    with hs.Cluster.local(1, config=config) as cluster:
+        cluster.submit(len, 0).exception(60)
+        hs.wait([cluster.submit(abs, "text") for _ in range(29)], 60)
+        rare, common = cluster.failed(name="len"), cluster.failed(name="abs")
+        assert [(x.total, x.evicted) for x in (rare, common)] == [(1, 0), (9, 20)]
+        for words in (["status"], ["failed"], ["retry", "--name", "abs"]):
+            told = run_command(*words, "--connect", cluster.leader.address)
+            assert "20 failed tasks were evicted" in told.stdout + told.stderr
+        cluster.wait_idle(60)
+        with pytest.warns(hs.HustingsWarning, match="20 failed tasks were evicted"):
+            cluster.retry(name="abs")
+
+
+def wait_for_file(file):
+    while not Path(file).exists():
+        time.sleep(0.01)
+
+
+class SlowImport:
+    def __init__(self, file):
+        self.file = file
+
+    def __reduce__(self):
+        return wait_for_file, (self.file,)
+
+
+def now(_):
+    return time.monotonic()
+
+
+async def now_in_a_coroutine(_):
+    return time.monotonic()
+
+
+@pytest.mark.parametrize(
+    ("fn", "options", "slots"),
+    [(now_in_a_coroutine, {"concurrency": 100}, 1), (now, {}, 3), (now, {"run_in": "thread"}, 6)],
+)
+def test_a_rate_counts_calls_that_were_held_up_on_their_node(tmp_path, fn, options, slots):
+    with hs.Cluster.local(1, slots=slots, on_exit="cancel") as cluster:
+        limited = cluster.options(limit=hs.Limit("provider", per_second=3), **options)
+        futures = [limited.submit(fn, SlowImport(str(tmp_path / "go"))) for _ in range(6)]
+        eventually(lambda: "have not started" in str(cluster.why(futures[-1])))
+        (tmp_path / "go").touch()
+        starts = sorted(hs.gather(*futures, timeout=60))
+    # A busy machine may pause a runner between its report and the function's first line.
+    assert min(b - a for a, b in zip(starts, starts[3:], strict=False)) > 0.6
+
+
+@pytest.mark.parametrize("run_in", ["process", "thread"])
+def test_a_rate_does_not_wait_for_the_ends_of_long_calls(tmp_path, run_in):
+    with hs.Cluster.local(1, slots=3, on_exit="cancel") as cluster:
+        limited = cluster.options(limit=hs.Limit("provider", per_second=2), run_in=run_in)
+        for _ in range(2):
+            limited.submit(wait_for_file, str(tmp_path / "go"))
+        assert limited.submit(abs, -1).result(60) == 1
+        (tmp_path / "go").touch()
+
+
+@pytest.mark.slow
+def test_a_late_reader_gets_the_history_of_a_large_cluster():
+    config = hs.Config.ci(limits=hs.Limits(ready_runners=0))
+    with hs.Cluster.local(20, voters=1, slots=1, config=config) as cluster:
+        eventually(lambda: len(cluster.events.filter("loaded")) > 100)
+        with hs.Cluster.connect(cluster.leader.address) as other:
+            eventually(lambda: len(cluster.events.filter("loaded")) > 300)
+            eventually(lambda: len(other.events.filter("node_started")) == 20)
+            eventually(lambda: len(other.events.filter("loaded")) > 300)
+
+
+@pytest.mark.slow
+def test_the_suite_of_the_limits_runs():
+    suite = Path(__file__).parents[2] / "limits.py"
+    line = [sys.executable, str(suite), "--share", "0.01", "tasks"]
+    told = subprocess.run(line, capture_output=True, text=True, timeout=200)
+    assert told.stdout.startswith("| tasks | 10 000 |"), told.stderr
