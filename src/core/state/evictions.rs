@@ -27,6 +27,8 @@ struct Kept {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Evictions {
     kept: BTreeMap<Arc<str>, Kept>,
+    /// The kept tasks that were run again, by age.
+    retried: BTreeSet<(u64, TaskId)>,
     pub(super) evicted: BTreeMap<String, Evicted>,
 }
 
@@ -37,8 +39,13 @@ impl Evictions {
         kept.bytes += bytes;
     }
 
+    pub(super) fn note_retry(&mut self, place: (u64, TaskId)) {
+        self.retried.insert(place);
+    }
+
     pub(super) fn remove(&mut self, function: &str, place: (u64, TaskId), bytes: u64) {
         let Some(kept) = self.kept.get_mut(function) else { return };
+        self.retried.remove(&place);
         kept.by_age.remove(&place);
         kept.bytes -= bytes;
         if kept.by_age.is_empty() {
@@ -46,8 +53,12 @@ impl Evictions {
         }
     }
 
-    /// The oldest task of the function that has most tasks, or else most bytes.
+    /// A task that was run again, since no work is lost with it. Else the oldest one of the function that has most
+    /// tasks, or most bytes.
     pub(super) fn next(&self, by_count: bool) -> Option<TaskId> {
+        if let Some((_, task)) = self.retried.first() {
+            return Some(*task);
+        }
         let share = |kept: &Kept| if by_count { kept.by_age.len() as u64 } else { kept.bytes };
         let oldest = self
             .kept

@@ -151,6 +151,9 @@ impl Failures {
         }
         self.by_age.insert(place);
         self.evictions.insert(&task.done.function, place, task.done.finished.size() as u64);
+        if task.retried_as.is_some() {
+            self.evictions.note_retry(place);
+        }
         self.tasks.insert(place.1, Arc::new(task));
     }
 
@@ -274,6 +277,7 @@ impl Failures {
     /// Notes that `task` runs `failed` again.
     pub(super) fn note_retry(&mut self, failed: TaskId, task: TaskId) {
         if let Some(failed) = self.tasks.get_mut(&failed) {
+            self.evictions.note_retry((failed.at_ms(), failed.done.finished.task));
             Arc::make_mut(failed).retried_as = Some(task);
         }
     }
@@ -405,6 +409,9 @@ mod tests {
             assert_eq!(failures.get(TaskId(1)).is_some(), level == fair);
             let evicted: u64 = failures.evicted().values().map(|evicted| evicted.tasks).sum();
             assert!(evicted > 10 && evicted + failures.len() as u64 == 30, "{evicted}");
+            log.state.failures.note_retry(TaskId(30), TaskId(31));
+            let failures = log.state.failures();
+            assert_eq!(failures.evictions.next(!by_bytes), Some(TaskId(30)));
             let mut snapshot = Vec::new();
             log.state.encode(&mut snapshot).unwrap();
             assert_eq!(

@@ -47,6 +47,18 @@ def test_evicted_failures_are_those_of_the_largest_group_and_are_reported():
             cluster.retry(name="abs")
 
 
+def test_failures_that_were_run_again_are_evicted_first(tmp_path):
+    file = tmp_path / "input"
+    with hs.Cluster.local(1, config=hs.Config.ci(limits=hs.Limits(failures=10))) as cluster:
+        failed = [cluster.submit(Path.read_text, file) for _ in range(6)]
+        hs.wait(failed, 60)
+        file.write_text("found")
+        assert [cluster.retry(future)[0].result(60) for future in failed] == ["found"] * 6
+        hs.wait([cluster.submit(abs, "text") for _ in range(8)], 60)
+        kept = cluster.failed(name="abs")
+        assert (kept.total, kept.evicted) == (8, 0)
+
+
 def wait_for_file(file):
     while not Path(file).exists():
         time.sleep(0.01)
