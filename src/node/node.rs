@@ -9,6 +9,7 @@ use crate::log::history;
 use crate::membership::Entry;
 use crate::net::{address, wire};
 use crate::options::NodeOptions;
+use crate::platform::background::end_late_tasks_quietly;
 use crate::platform::freeze::Freeze;
 use crate::platform::{lock, spawn_on};
 use crate::services::status;
@@ -65,6 +66,7 @@ struct Life {
 
 impl Life {
     async fn start(options: NodeOptions, inherited: Option<Inherited>) -> Result<Self> {
+        end_late_tasks_quietly();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads())
             .thread_name(format!("hustings-{}", options.name))

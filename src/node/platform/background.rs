@@ -1,5 +1,8 @@
 //! Keeps long work, such as freeing memory, from blocking the async tasks of a node.
 
+use std::any::Any;
+use std::panic;
+use std::sync::Once;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Runs long `work` without blocking other async tasks of this thread, such as heartbeats.
@@ -8,6 +11,24 @@ pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
+}
+
+/// A runtime that stops does not wait for a task in [`aside`], and tokio panics at that task's next timer. This ends
+/// the task like all others, so it is not printed.
+pub(crate) fn end_late_tasks_quietly() {
+    static SET: Once = Once::new();
+    SET.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !is_shutdown(info.payload()) {
+                print(info);
+            }
+        }));
+    });
+}
+
+fn is_shutdown(panic: &dyn Any) -> bool {
+    panic.downcast_ref::<String>().is_some_and(|text| text.ends_with("but it is being shutdown."))
 }
 
 /// Drops a large value in the background. Freeing all commands of a log takes a tenth of a second, during which
@@ -30,4 +51,18 @@ pub(crate) fn can_give_back() -> bool {
 /// Returns freed memory to the system. The allocator would otherwise keep several hundred MiB after a log was purged.
 pub(crate) fn give_back() {
     tokio::task::spawn_blocking(crate::platform::allocator::trim);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_panic_of_a_timer_that_outlives_its_runtime_is_recognised() {
+        let handle = tokio::runtime::Runtime::new().unwrap().handle().clone();
+        let wait = || handle.block_on(async { tokio::time::sleep(Duration::ZERO).await });
+        assert!(is_shutdown(&*panic::catch_unwind(panic::AssertUnwindSafe(wait)).unwrap_err()));
+        assert!(!is_shutdown(&"index out of bounds".to_owned()));
+    }
 }
