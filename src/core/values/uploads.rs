@@ -83,11 +83,11 @@ impl Uploads {
     ) -> Result<(), Denial> {
         let limit = limits.blobs_bytes;
         let work = if evicts { table.bytes_for(Use::Work) } else { table.bytes() };
-        let unread = if evicts { table.bytes_for(Use::Unread) } else { 0 };
+        // Unread results do not keep the only task out, however many values it needs at once.
+        let unread = if evicts && work > 0 { table.bytes_for(Use::Unread) } else { 0 };
         let moving = self.reserved + if evicts { table.bytes_for(Use::Transit) } else { 0 };
         let fits = |taken: u64| match purpose {
-            // Unread results do not keep the only task out.
-            Purpose::Argument => taken == 0 || taken + unread + size <= limit,
+            Purpose::Argument => taken + unread + size <= limit,
             Purpose::Result(_) => admits_result(taken.saturating_sub(frees), size, limit),
         };
         if !fits(work) && !evicts {
@@ -129,5 +129,26 @@ impl Uploads {
     /// The highest floor that no upload in progress is below, if the leader has applied the entry `applied`.
     pub(crate) fn floor(&self, applied: LogIndex) -> LogIndex {
         self.open.first_key_value().map_or(applied, |(stamp, _)| stamp.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::BlobId;
+
+    #[test]
+    fn unread_results_keep_a_second_argument_out_only_while_other_tasks_hold_values() {
+        let blob = |id, size| BlobRef { id: BlobId([id; 32]), size };
+        let limits = Limits { blobs_bytes: 100, ..Limits::default() };
+        let room = |table: &ValueTable, size| {
+            Uploads::default().check_room((table, true, 0), &limits, size, Purpose::Argument)
+        };
+        let mut table = ValueTable::default();
+        table.hold(blob(1, 50), Use::Unread);
+        table.hold(blob(2, 30), Use::Transit);
+        assert_eq!((room(&table, 70), room(&table, 71)), (Ok(()), Err(Denial::Busy)));
+        table.hold(blob(3, 1), Use::Work);
+        assert_eq!((room(&table, 19), room(&table, 20)), (Ok(()), Err(Denial::Busy)));
     }
 }
