@@ -34,10 +34,14 @@ pub fn may_speak(now: MonotonicTime, last_quorum_ack: MonotonicTime, lease: Dura
 
 /// Why nobody leads, for people.
 pub fn why_no_leader(reachable: usize, voters: usize) -> String {
-    match voters / 2 + 1 {
-need if reachable < need => format!("{reachable} of {voters} voters reachable, need {need}"),
-_ => "a majority of the voters was heard, but has not confirmed a leader: an election is under way, or \
-              they are overloaded".to_owned() }
+    let need = voters / 2 + 1;
+    if reachable < need {
+        return format!("{reachable} of {voters} voters reachable, need {need}");
+    }
+    format!(
+        "too few voters have confirmed a leader, need {need}: some have just stopped or are \
+         overloaded, or an election is under way"
+    )
 }
 
 /// What a leader last said about its quorum.
