@@ -106,6 +106,11 @@ impl<K: Clone + Ord, V: Clone> SharedMap<K, V> {
         self.get(key).is_some()
     }
 
+    /// Cheaper than an iterator, which matters for the timers that every step checks.
+    pub(crate) fn first_key(&self) -> Option<&K> {
+        self.blocks.first()?.1.keys.front()
+    }
+
     pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
         let (_, block) = self.blocks.first()?;
         block.keys.front().zip(block.values.front())
@@ -237,6 +242,7 @@ mod tests {
         assert!(shared.iter().eq(expected) && shared.keys().eq(expected.keys()));
         assert!(shared.values().eq(expected.values()));
         assert_eq!(shared.first_key_value(), expected.first_key_value());
+        assert_eq!(shared.first_key(), expected.keys().next());
         assert_eq!(shared.last_value(), expected.values().next_back());
         for from in [0, 77_777, 300_000, u128::MAX] {
             assert!(shared.range(from..).eq(expected.range(from..)), "from {from}");

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 /// Like `binary_search_by_key`, but looks at both ends first: tasks come at one end and go at the other.
-#[inline]
+#[inline(always)]
 pub(super) fn search<T, K: Ord + ?Sized>(
     sorted: &VecDeque<T>,
     key: &K,

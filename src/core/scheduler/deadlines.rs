@@ -25,7 +25,7 @@ pub(super) struct Deadlines {
 
 impl Deadlines {
     pub(super) fn next(&self) -> Option<MonotonicTime> {
-        self.order.keys().next().map(|(due, _)| *due)
+        self.order.first_key().map(|(due, _)| *due)
     }
 
     pub(super) fn watch(&mut self, task: TaskId, due: MonotonicTime) {
@@ -41,7 +41,7 @@ impl Deadlines {
     }
 
     pub(super) fn pop(&mut self, now: MonotonicTime) -> Option<TaskId> {
-        let &(_, task) = self.order.keys().next().filter(|(due, _)| *due <= now)?;
+        let &(_, task) = self.order.first_key().filter(|(due, _)| *due <= now)?;
         self.forget(task);
         Some(task)
     }

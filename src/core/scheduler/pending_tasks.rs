@@ -97,7 +97,7 @@ impl PendingTasks {
 
     /// When the next delay ends or the next limit opens.
     pub(super) fn next(&self) -> Option<MonotonicTime> {
-        let delayed = self.delayed.keys().next().map(|(due, _)| *due).filter(|due| *due != NEVER);
+        let delayed = self.delayed.first_key().map(|(due, _)| *due).filter(|due| *due != NEVER);
         delayed.into_iter().chain(self.limited.next()).min()
     }
 
@@ -201,7 +201,7 @@ impl PendingTasks {
 
     /// Removes a task whose delay is over.
     pub(super) fn pop_due(&mut self, now: MonotonicTime) -> Option<TaskId> {
-        let &(_, task) = self.delayed.keys().next().filter(|(due, _)| *due <= now)?;
+        let &(_, task) = self.delayed.first_key().filter(|(due, _)| *due <= now)?;
         self.remove(task);
         Some(task)
     }

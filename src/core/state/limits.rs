@@ -185,7 +185,7 @@ impl LimitedKeys {
         for _ in 0..FORGET_PER_ENTRY {
             let now_us = log_ms.saturating_mul(1_000);
             let over = |(next_us, _): &&(u64, Arc<str>)| next_us.saturating_add(SLACK_US) <= now_us;
-            let Some(first) = self.idle.keys().next().filter(over).cloned() else { return };
+            let Some(first) = self.idle.first_key().filter(over).cloned() else { return };
             self.idle.remove(&first);
             self.by_key.remove(&first.1);
         }
