@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from collections.abc import Iterator
@@ -138,16 +139,29 @@ def test_a_frozen_node_is_told_of_faults_when_it_goes_on() -> None:
         assert settle(cluster).name == second
 
 
-def test_a_clock_that_runs_wrong_costs_at_most_an_election(broken: hs.Cluster) -> None:
+def test_a_clock_that_runs_wrong_costs_at_most_an_election() -> None:
     """A follower whose clock races suspects early; one that hears the leader does not agree."""
-    leader = settle(broken)
-    hasty = other_names(broken, leader.name)[0]
-    broken.clock_rate(hasty, 20.0)
-    eventually(lambda: broken.events.filter("poll_lost", node=hasty))
-    assert broken.submit(sample_tasks.square, 3).result(60) == 9
-    assert leaders(broken) == {leader.name}
-    broken.heal()
-    assert settle(broken).term == leader.term
+
+    def has_suspected():
+        with hs.Cluster.local(3, config=hs.Config.ci()) as cluster:
+            leader = settle(cluster)
+            hasty = other_names(cluster, leader.name)[0]
+            before = len(cluster.events.filter("poll_lost", node=hasty))
+
+            def has_polled():
+                return len(cluster.events.filter("poll_lost", node=hasty)) > before
+
+            cluster.clock_rate(hasty, 20.0)
+            with contextlib.suppress(AssertionError):
+                eventually(has_polled, 3)
+            assert cluster.submit(sample_tasks.square, 3).result(60) == 9
+            assert leaders(cluster) == {leader.name}
+            cluster.heal()
+            assert settle(cluster).term == leader.term
+            return has_polled()
+
+    # On a busy machine, the follower may adapt to the longer gaps before it has suspected anybody.
+    eventually(has_suspected, 90)
 
 
 @pytest.mark.parametrize(

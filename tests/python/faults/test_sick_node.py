@@ -14,6 +14,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually, run_command
+from processes import free_ports
 
 
 @hs.task(name="export", retries=3)
@@ -87,9 +88,12 @@ def test_a_task_that_is_run_again_by_hand_goes_to_another_node(cluster, tmp_path
 
 def test_a_metric_names_the_sick_node(tmp_path):
     (tmp_path / "sick").touch()
+    place = f"127.0.0.1:{free_ports(1)[0]}"
     options = {"slots": 1, "allow_pickle": True, "config": hs.Config.ci()}
     with (
-        hs.Node("well", voters=1, metrics="127.0.0.1:0", **options) as well,
+        hs.Node(
+            "well", listen=place, join=[place], voters=1, metrics="127.0.0.1:0", **options
+        ) as well,
         hs.Node("sick", join=[well.address], **options),
         hs.Cluster.connect(well.address, allow_pickle=True) as cluster,
     ):
