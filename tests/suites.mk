@@ -32,7 +32,7 @@ leadership: $(OPTIMISED_BUILD)  ## 200 kills, freezes and partitions of the hold
 restarts: $(OPTIMISED_BUILD)  ## all 90 orders of stopping and starting three voters, in memory and on disk
 	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where || exit; done
 
-limits: $(OPTIMISED_BUILD)  ## each limit on a count at 90 %, with a failover and a restart; two hours, 8 GiB; LIMITS=keys
+limits: $(OPTIMISED_BUILD)  ## each limit on a count at 90 %, with a failover and a restart; hours; LIMITS=keys
 	$(CARGO) test --profile dev --locked --package hustings-sim a_thousand_simulated_workers
 	$(BIN)/python tests/limits.py $(LIMITS)
 
