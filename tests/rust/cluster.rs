@@ -429,7 +429,7 @@ async fn a_leader_whose_task_loop_is_stuck_sends_heartbeats_until_it_hands_over(
     let (client, leader) = (cluster.client().await, cluster.leader().await);
     let (_release, blocked) = std::sync::mpsc::channel();
     let waker = Arc::new(BlockingWaker(blocked.into())).into();
-    // The task loop wakes whoever waits for its answer.
+    // The task loop calls the waker of a request, so a blocking waker blocks the loop.
     let mut question = Box::pin(leader.running_tasks());
     while question.as_mut().poll(&mut std::task::Context::from_waker(&waker)).is_ready() {
         question = Box::pin(leader.running_tasks());

@@ -372,7 +372,7 @@ impl Question<'_> {
         Explanation { kind, sentence, facts, ..Explanation::default() }
     }
 
-    /// What to add to an explanation about the sick nodes that concern its task.
+    /// The part of an explanation that names the sick nodes.
     fn about_sick_nodes(&self, function: &str, is_concerned: impl Fn(NodeId) -> bool) -> String {
         let sick =
             self.leader.failing_nodes.bans().filter(|(of, node, ban)| {
@@ -389,7 +389,7 @@ impl Question<'_> {
             .collect()
     }
 
-    /// What to add for a retry that waits for other nodes.
+    /// The part of an explanation for a retry that waits for other nodes.
     fn about_failures(&self, live: &ActiveTask) -> String {
         let charge = TaskCost::of(&live.spec, Default::default(), Code::of(&live.spec).into());
         let avoided = self.leader.avoided(self.now, (&live.spec, Some(live)), &charge);

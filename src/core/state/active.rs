@@ -24,7 +24,7 @@ pub struct ActiveTask {
     activity: LazyActivity,
 }
 
-/// What has happened to a task since its acceptance. For most waiting tasks that is nothing, and takes no memory.
+/// The fields of a task that change after acceptance. Most waiting tasks have the defaults, which take no memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Activity {
     /// The main attempt; `None`: the task is queued.

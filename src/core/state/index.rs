@@ -1,5 +1,5 @@
-//! What a new leader needs to begin before it has seen every unfinished task. Every voter derives it as it applies the
-//! log.
+//! Indexes of the unfinished tasks, with which a new leader assigns before reading the whole backlog. Every voter
+//! derives the indexes from the log.
 
 use super::ClusterState;
 use super::active::ActiveTask;

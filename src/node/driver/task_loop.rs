@@ -283,7 +283,7 @@ impl TaskLoop {
         }
     }
 
-    /// Those who wait for this leader get an error, and ask the next one.
+    /// Fails the pending requests, so that their callers ask the next leader.
     fn drop_callers(&mut self) {
         self.cancel_answers.clear();
         self.store_answers.clear();
