@@ -377,8 +377,8 @@ impl Nodes {
             spawn(async move {
                 // The answer does not matter here: the invariants check the group afterwards.
                 let _ = match seated {
-                    true => leader.consensus.seat(member).await,
-                    false => leader.consensus.unseat(id).await,
+                    true => leader.consensus.seat(member).await.map(drop),
+                    false => leader.consensus.unseat(id).await.map(drop),
                 };
             });
         }

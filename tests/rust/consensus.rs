@@ -671,6 +671,24 @@ fn a_lost_voter_is_replaced_and_the_new_one_counts() {
 }
 
 #[test]
+fn a_voter_gets_no_seat_during_or_after_its_removal() {
+    let group = Group::found(&[0.7, 0.5, 0.6]);
+    let leader = group.settle();
+    let (_, other) = group.nodes.iter().find(|(id, _)| **id != leader).unwrap();
+    let (node, member) = (&group.nodes[&leader], &other.member);
+    let refusal = async || node.consensus.seat(member.clone()).await.unwrap_err().to_string();
+    node.runtime.as_ref().unwrap().block_on(async {
+        let unseated = node.consensus.unseat(member.id).await.unwrap();
+        assert!(refusal().await.contains("under way"));
+        let batch = Batch { at_ms: 1, commands: vec![Command::Expel { node: member.id }] };
+        node.consensus.propose(node.consensus.view().term, batch).await.await.unwrap();
+        drop(unseated);
+        assert!(refusal().await.contains("was removed"));
+    });
+    assert_eq!(node.consensus.voters().len(), 2);
+}
+
+#[test]
 fn a_founders_list_that_cannot_be_right_is_refused_with_the_reason() {
     let node = start_node("ci", 1, 0.5, &Leaders::default(), &Records::default());
     let runtime = node.runtime.as_ref().unwrap();

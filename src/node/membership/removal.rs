@@ -60,12 +60,12 @@ pub(crate) async fn remove(
             "the other voters are still fetching large values from it; see `hustings status`";
         return Err(Error::NoQuorum { detail: detail.to_owned() });
     }
-    let warning = consensus.unseat(node).await?;
+    let unseated = consensus.unseat(node).await?;
     driver.handle(Event::RemovalAsked { node });
     let is_gone = |state: &State| state.is_expelled(node) && !state.members().contains_key(&node);
     if !consensus.state().wait(FORGOTTEN, is_gone).await {
         let what = format!("the removal of {node} to be committed");
         return Err(Error::WaitTimeout { what, waited: FORGOTTEN });
     }
-    Ok(warning)
+    Ok(unseated.and_then(|unseated| unseated.warning))
 }

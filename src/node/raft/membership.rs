@@ -25,6 +25,12 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 const SUCCESSOR_CHECK: Duration = Duration::from_millis(5);
 
+/// A node that is no voter any more. It asks for its seat again, so no voter is added until this is dropped.
+pub struct Unseated<'a> {
+    pub warning: Option<String>,
+    _change: tokio::sync::MutexGuard<'a, ()>,
+}
+
 impl Consensus {
     /// Founds the group. Every founder may call this with the same `members`; an existing group does not change.
     pub async fn found(&self, members: BTreeMap<NodeId, Member>) -> Result<()> {
@@ -147,6 +153,11 @@ impl Consensus {
         let Some(plan) = self.plan(|group| group.plan_seat(new.id, &seat)).await? else {
             return Ok(None);
         };
+        let check_removal = || match self.state().lock().is_expelled(new.id) {
+            true => Err(Error::Removed { node: seat.name.clone() }),
+            false => Ok(()),
+        };
+        check_removal()?;
         let voter = Voter { address: new.address, name: new.name };
         let catch_up = self.catch_up(new.id, voter);
         let late = |waited| {
@@ -155,7 +166,8 @@ impl Consensus {
         };
         let caught_up = tokio::select! {
             biased;
-            added = catch_up => match added {
+            // A removal that was proposed earlier has been applied by then.
+            added = catch_up => match added.and_then(|()| check_removal()) {
                 Ok(()) => self.change(plan.voters).await,
                 Err(error) => Err(error),
             },
@@ -173,15 +185,15 @@ impl Consensus {
 
     /// Removes `node` from the voters, if it is one. Leader only. A leader must first transfer leadership before it is
     /// removed itself.
-    pub async fn unseat(&self, node: NodeId) -> Result<Option<String>> {
-        let _guard = self.begin_change().await?;
+    pub async fn unseat(&self, node: NodeId) -> Result<Option<Unseated<'_>>> {
+        let guard = self.begin_change().await?;
         let Some(plan) = self.plan_unseat(node).await? else { return Ok(None) };
         if plan.hand_over {
             let detail = "the leader must hand over before it goes".to_owned();
             return Err(Error::NoQuorum { detail });
         }
         self.change(plan.voters).await?;
-        Ok(plan.warning)
+        Ok(Some(Unseated { warning: plan.warning, _change: guard }))
     }
 
     /// The plan for removing `node`, without doing it.
