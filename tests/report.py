@@ -26,11 +26,11 @@ KINDS = {
 
 
 def read_pytest(output: str) -> tuple[list[str], list[str]]:
-    """Return pytest's line of counts, and the failed tests."""
+    """Return pytest's line of counts, and the failed tests with their errors."""
     # A failed test may show the output of a pytest of its own, so only the end counts.
     end = output.rpartition("= short test summary info =")[2]
     counts = re.findall(r"^=+ (.*) in [\d.]+s.* =+$", end, re.M)[-1:]
-    return counts, re.findall(r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$", end, re.M)
+    return counts, re.findall(r"^(?:FAILED|ERROR) (.{1,500})", end, re.M)
 
 
 def read_cargo(output: str) -> tuple[list[str], list[str]]:

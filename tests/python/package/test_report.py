@@ -51,7 +51,7 @@ def test_failed_tests_and_a_crash_are_named(summary):
     code, lines = summary(PYTEST, (*CARGO, "good", "bad"), (*CARGO, "aborts"), (*CARGO, "good"))
     assert code == 1
     assert lines == [
-        "FAILED test_it.py::test_bad",
+        "FAILED test_it.py::test_bad - assert False",
         "FAILED bad",
         "FAILED part: exit code 101; see its output above",
         "3 passed, 3 failed, 1 skipped",
