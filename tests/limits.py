@@ -25,6 +25,14 @@ PATIENCE_S = 300
 BATCH = 20_000
 WORKERS, WORKERS_IN_A_PROCESS = 400, 50
 ABSENT = {"pool": "absent"}
+ELECTION_KINDS = (
+    "fault",
+    "suspected",
+    "campaigned",
+    "became_leader",
+    "stepped_down",
+    "handover_started",
+)
 
 
 def same(x):
@@ -103,7 +111,8 @@ def ids(cluster, count):
 def cache_entries(cluster, count):
     finish(cluster.options(cache=True), count)
     yield
-    assert cluster.clear_cache() == count
+    cleared = cluster.clear_cache(timeout=PATIENCE_S)
+    assert cleared == count, cleared
 
 
 def inputs(cluster, count):
@@ -218,6 +227,12 @@ def restart_all(cluster):
         list(threads.map(cluster.restart, cluster.nodes))
 
 
+def print_elections(cluster):
+    for row in cluster.events:
+        if row["kind"] in ELECTION_KINDS:
+            print(*row.values(), file=sys.stderr)
+
+
 def measure(fill, count):
     """Return the row of one limit, and the elections without a cause."""
     options = {"isolated": True, "slots": 1, "labels": [{"pool": "voters"}] * 3}
@@ -232,6 +247,8 @@ def measure(fill, count):
             leader = cluster.wait_leader(PATIENCE_S)
             failover = seconds_to_a_result(cluster, lambda: cluster.kill(leader))
             extra = [leader.term - first, cluster.term - leader.term - 1]
+            if any(extra):
+                print_elections(cluster)
             restart = seconds_to_a_result(cluster, lambda: restart_all(cluster))
             restarted = cluster.term
         extra.append(cluster.term - restarted)

@@ -48,6 +48,8 @@ pub enum Feature {
     Requeueing,
     /// Failed tasks are evicted from the function that has most.
     FairEviction,
+    /// The cache is cleared in slices.
+    CacheSlices,
 }
 
 impl Feature {
@@ -65,7 +67,7 @@ impl Feature {
             Cache | Reservations => 9,
             Workflows => 10,
             SharedRunners => 11,
-            Requeueing | FairEviction => 12,
+            Requeueing | FairEviction | CacheSlices => 12,
         }
     }
 

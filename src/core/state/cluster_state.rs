@@ -346,6 +346,9 @@ impl ClusterState {
                 self.retention.release(*session, released, self.clock_ms, &mut self.blobs);
             }
             Command::ClearCache { name } => self.cache.clear(name, &mut self.blobs),
+            Command::EvictCached(keys) => {
+                keys.iter().for_each(|key| self.cache.evict(*key, &mut self.blobs))
+            }
             Command::Register(function) => {
                 self.register(function);
                 out.push(Change::Registered { function: function.clone() });

@@ -101,6 +101,8 @@ pub enum Command {
     ClearCache {
         name: String,
     },
+    /// Removes the cached results with these keys.
+    EvictCached(Vec<u128>),
     /// Adds a function that a client sent. Tasks refer to it by its hash.
     Register(Arc<Function>),
     /// Adds or updates a member.
@@ -171,6 +173,7 @@ impl Command {
             Command::ReleaseOutcomes { released, .. } => {
                 (released.received.len() + released.dropped.len()) * 16 + 32
             }
+            Command::EvictCached(keys) => keys.len() * 16 + 8,
             Command::Forget(functions) => functions.len() * 16 + 8,
             Command::Offer(names) | Command::RequestNodes(NodeRequests { names, .. }) => {
                 names.iter().map(|name| name.len() + 8).sum::<usize>() + 8

@@ -16,8 +16,8 @@ use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
 use crate::task::{
-    Ended, Failure, Outcome, Payload, Report, TaskSpec, function_hash, function_hash_to_proto,
-    id_bytes, task_id,
+    Ended, Failure, Outcome, Payload, Report, TaskSpec, digest, digest_bytes, function_hash,
+    function_hash_to_proto, id_bytes, task_id,
 };
 use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
@@ -52,6 +52,7 @@ impl Batch {
             Command::Lease(_) => Feature::Leadership.level(),
             Command::ReleaseOutcomes { .. } => Feature::Reservations.level(),
             Command::ClearCache { .. } => Feature::Cache.level(),
+            Command::EvictCached(_) => Feature::CacheSlices.level(),
             Command::Release { cause: ReleaseCause::Requeued, .. } => Feature::Requeueing.level(),
             Command::Raise { level } => *level,
             Command::Adopt(rules) if rules.cache_bytes > 0 => Feature::Cache.level(),
@@ -183,6 +184,9 @@ impl Command {
                 })
             }
             Command::ClearCache { name } => C::ClearCache(name.clone()),
+            Command::EvictCached(keys) => C::EvictCached(pb::EvictCached {
+                keys: keys.iter().copied().map(digest_bytes).collect(),
+            }),
             Command::Register(function) => C::Register(function.to_proto()),
             Command::Admit(member) => C::Admit(member.to_proto()),
             Command::Adopt(rules) => C::Adopt(rules.to_proto()),
@@ -287,6 +291,10 @@ impl Command {
                 }),
             },
             Some(C::ClearCache(name)) => Command::ClearCache { name },
+            Some(C::EvictCached(evict)) => {
+                let keys = evict.keys.iter().map(|key| digest("evict_cached.keys", key));
+                Command::EvictCached(keys.collect::<Result<_, _>>()?)
+            }
             Some(C::Register(function)) => {
                 Command::Register(Arc::new(Function::from_proto(function)?))
             }

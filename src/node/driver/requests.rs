@@ -58,10 +58,8 @@ pub enum Request {
         name: String,
         paused: bool,
     },
-    /// Proposes to remove cached results. The state shows the result.
-    ClearCache {
-        name: String,
-    },
+    /// Proposes a command that removes cached results. The state shows the result.
+    ClearCache(Box<Command>),
     /// Proposes the next revision of the requests for nodes. The state shows the result.
     RequestNodes(NodeRequests),
     /// The schedule of this name; all for an empty one.
@@ -153,9 +151,9 @@ impl TaskLoop {
                     self.engine.propose(Command::PauseFunction { name, paused });
                 }
             }
-            Request::ClearCache { name } => {
+            Request::ClearCache(command) => {
                 if scheduler.leads() {
-                    self.engine.propose(Command::ClearCache { name });
+                    self.engine.propose(*command);
                 }
             }
             Request::Schedules(name, answer) => {

@@ -4,14 +4,18 @@ use crate::driver::{DriverHandle, Input, Request};
 use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
+use hustings_core::feature::Feature;
 use hustings_core::scheduler::LogClock;
 use hustings_core::state::ClusterState;
+use hustings_core::state::command::Command;
 use hustings_core::task::{digest, digest_bytes};
 use std::time::Duration;
 use tonic::Status;
 
 /// Entries in one answer.
 const PER_ANSWER: usize = 2_000;
+/// Entries that one command removes.
+const PER_COMMAND: usize = 4_096;
 /// Longest wait until the change is committed.
 const WRITTEN: Duration = Duration::from_secs(5);
 
@@ -38,20 +42,25 @@ pub(super) async fn clear(
     driver: &DriverHandle,
     name: String,
 ) -> Result<u64, Status> {
-    let (cache, began_ms) = {
+    let (cache, began_ms, has_slices) = {
         let state = state.lock();
-        (state.cache().clone(), state.clock_ms())
+        (state.cache().clone(), state.clock_ms(), state.supports(Feature::CacheSlices))
     };
-    let count = aside(|| { cache }.of(&name, 0).count() as u64);
-    if count > 0 {
-        driver.tell(Input::Request(Request::ClearCache { name: name.clone() }));
-        // Running tasks may store further results meanwhile.
+    let keys: Vec<u128> = aside(|| { cache }.of(&name, 0).map(|(key, _)| key).collect());
+    for slice in keys.chunks(if has_slices { PER_COMMAND } else { usize::MAX }) {
+        let command = match has_slices {
+            true => Command::EvictCached(slice.to_vec()),
+            false => Command::ClearCache { name: name.clone() },
+        };
+        driver.tell(Input::Request(Request::ClearCache(Box::new(command))));
+        // Running tasks may store results again meanwhile.
         let is_cleared = |state: &State| {
-            aside(|| state.cache().of(&name, 0).all(|(_, entry)| entry.stored_ms > began_ms))
+            let mut left = slice.iter().filter_map(|key| state.cache().get(*key));
+            left.all(|entry| entry.stored_ms > began_ms)
         };
         if !state.wait(WRITTEN, is_cleared).await {
             return Err(Status::unavailable("no majority has stored the change yet"));
         }
     }
-    Ok(count)
+    Ok(keys.len() as u64)
 }

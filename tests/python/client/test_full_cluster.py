@@ -32,6 +32,17 @@ def test_the_newest_tasks_are_listed_whatever_their_ids_and_states(count):
     assert "only the newest" in told.stderr
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("level", [11, 12])
+def test_a_cache_of_more_than_one_slice_is_cleared(level):
+    with hs.Cluster.local(1, config=hs.Config.ci(limits=hs.Limits(feature_level=level))) as cluster:
+        cached = cluster.options(cache=True)
+        hs.gather([cached.submit(abs, i) for i in range(4_097)], timeout=100)
+        cached.submit(len, "other").result(60)
+        assert [cluster.clear_cache("abs"), cluster.clear_cache("abs")] == [4_097, 0]
+        assert len(cluster.cached()) == 1
+
+
 def test_evicted_failures_are_those_of_the_largest_group_and_are_reported():
     config = hs.Config.ci(limits=hs.Limits(failures=10))
     with hs.Cluster.local(1, config=config) as cluster:

@@ -136,7 +136,7 @@ impl CacheTable {
         oldest.map(|key| self.evict(key, blobs)).is_some()
     }
 
-    fn evict(&mut self, key: u128, blobs: &mut ValueTable) {
+    pub(crate) fn evict(&mut self, key: u128, blobs: &mut ValueTable) {
         if let Some(blob) = self.remove(key).and_then(|entry| entry.value.blob) {
             blobs.release(blob, Use::Spare);
         }
