@@ -494,7 +494,7 @@ pub struct NodeStatus {
     pub running: Vec<TaskId>,
     /// Running tasks that wait for tasks they submitted. They take no slot.
     pub paused: Vec<TaskId>,
-    /// Tasks with a rate limit that the runners have, and whose function has not been called yet.
+    /// Tasks with a rate limit or a timeout that the runners have, and whose function has not been called yet.
     pub starting: Vec<TaskId>,
     pub draining: bool,
     /// Time from the leader to the node and back, measured by the leader. 0: unknown.

@@ -117,7 +117,7 @@ struct Sent {
     bytes: usize,
 }
 
-/// Sends the items of a generator. Only the thread that runs the generator uses it.
+/// Sends the start of one attempt, and the items that it yields. Only the thread that runs the attempt uses it.
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct Outlet {
     line: Arc<Line>,
@@ -145,6 +145,12 @@ impl Outlet {
 
 #[pymethods]
 impl Outlet {
+    /// Reports that the function and its arguments are loaded, so that the timeout begins.
+    fn loaded(&self, py: Python<'_>) -> PyResult<()> {
+        self.line.end_copy();
+        self.line.send(py, &Frame::Loading { seq: self.seq, is_over: true })
+    }
+
     /// Maximum size of one item in bytes.
     #[getter]
     fn item_limit(&self) -> usize {

@@ -406,7 +406,7 @@ impl<'py> RunnerLoop<'py> {
             py.import("hustings._runner.process")?.call_method1("provide", given)?;
             self.slots = attempt.slots;
         }
-        let (answer, loaded) = match self.function(py, seq, hash, spec) {
+        let (answer, loaded) = match self.function(py, seq, hash, attempt) {
             Ok(function) if spec.share().is_some() => {
                 let run = SharedRun { line: self.line.clone(), seq, spec: spec.clone() };
                 let call = (function, codec, &attempt.payload, &attempt.info, run);
@@ -464,7 +464,7 @@ impl<'py> RunnerLoop<'py> {
         py: Python<'py>,
         seq: u64,
         hash: FunctionHash,
-        spec: &TaskSpec,
+        Attempt { spec, info, .. }: &Attempt<'py>,
     ) -> PyResult<Py<PyAny>> {
         let Some(function) = self.functions.get_mut(&hash) else {
             return Err(PyRuntimeError::new_err("the node did not send the function it wants run"));
@@ -492,8 +492,11 @@ impl<'py> RunnerLoop<'py> {
         };
         // Keep changes that modules made during import, since they are imported only once.
         self.home = Home::here();
-        if is_timed {
+        if is_timed && spec.share().is_some() {
             self.line.send(py, &Frame::Loading { seq, is_over: true })?;
+        } else if is_timed {
+            // The first arguments and the first workflow import modules too.
+            info.set_item(intern!(py, "is_loading"), true)?;
         }
         *function = Function::Callable(callable.clone_ref(py));
         Ok(callable)

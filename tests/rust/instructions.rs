@@ -32,7 +32,7 @@ struct Bound {
 
 /// At most 10 % above the measured values: 58 766, 22 490, 787 867 and 40 623 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
-    Bound { workload: "core", tasks: (500, 2_000), most: 60_000.0 },
+    Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
     Bound { workload: "entry", tasks: (2_560, 12_800), most: 22_700.0 },
     Bound { workload: "commit", tasks: (100, 400), most: 875_000.0 },
     Bound { workload: "heartbeat", tasks: (1_000, 3_000), most: 45_000.0 },

@@ -226,6 +226,8 @@ def call(
             run = functools.partial(_run, fn, args, kwargs, attempt, outlet, token)
             if timeout or traceparent:
                 run = functools.partial(_run_within, timeout, tracing.within(traceparent, run))
+            if "is_loading" in attempt:
+                outlet.loaded()
             is_unwanted = "has_retries" in attempt
             answer = variables.for_attempt(own).run(conclude, attempt, codec, run)
             is_unwanted &= not answer[0] and answer[7] != SUSPENDED

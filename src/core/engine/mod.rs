@@ -344,15 +344,16 @@ impl Engine {
 
     /// The status of this node, without progress.
     pub fn status(&self, env: &impl Environment) -> NodeStatus {
+        let mut status = env.status();
+        status.starting.extend(self.worker.starting());
         NodeStatus {
             load: self.measured.0,
             score: self.measured.1,
             queued: self.worker.queued() as u32,
             running: self.worker.running(),
             paused: self.worker.paused(),
-            starting: self.worker.starting(),
             draining: self.worker.is_draining(),
-            ..env.status()
+            ..status
         }
     }
 

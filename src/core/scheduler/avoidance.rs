@@ -6,7 +6,7 @@
 use super::Scheduler;
 use super::failing_nodes::LONGEST;
 use super::holdings::TaskCost;
-use super::placement::Candidates;
+
 use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
@@ -17,13 +17,10 @@ use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::task::{FunctionRef, Report, Retry, TaskSpec};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// How long a retry waits for other nodes after one failure of its function on a node, and at most.
 const FIRST_PATIENCE_MS: u64 = 10_000;
 const LONGEST_PATIENCE_MS: u64 = 3_600_000;
-/// Time between checks of a task that waits on a busy node because it avoids others.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 impl Scheduler {
     /// The nodes that must not get this task now. `live` is `None` for a new submission.
@@ -109,36 +106,6 @@ impl Scheduler {
                 < self.patience_ms(&live.spec.function, *node).min(most_ms)
         };
         live.failed_on().map(|step| step.node).filter(waits).collect()
-    }
-
-    /// Plans a check for a task that has got a node, if it may have avoided others.
-    pub(super) fn watch_avoiding(&mut self, now: MonotonicTime, live: &ActiveTask) {
-        let mut bans = self.failing_nodes.bans_of(&live.spec.function);
-        if live.failed_on().next().is_some() || bans.any(|(_, ban)| ban.is_sick) {
-            self.avoiding.watch(live.spec.id, now.after(LOOK_AGAIN));
-        }
-    }
-
-    /// Asks for the tasks back that wait on a busy node, and need not avoid an idle one any more. That one may not
-    /// steal them.
-    pub(super) fn check_avoiding(&mut self, now: MonotonicTime, state: &ClusterState) {
-        for _ in 0..self.slice {
-            let Some(task) = self.avoiding.pop(now) else { return };
-            let Some(live) = state.live().get(&task) else { continue };
-            let worker = live.holder.and_then(|holder| self.workers.get(&holder.node));
-            let held = worker.and_then(|worker| worker.holds.get(task));
-            let Some(held) = held.filter(|held| held.started.is_none()) else { continue };
-            let mut avoided = self.avoided(now, (&live.spec, Some(live)), &held.charge);
-            avoided.extend(live.holder.map(|holder| holder.node));
-            let from =
-                Candidates::new(&self.workers, &self.pools, &self.durations, &held.charge, 0, 0)
-                    .but(&avoided)
-                    .lasting_until(self.needed_until(now, &live.spec));
-            if from.idle().next().is_some() {
-                self.to_workers.ask_back(&mut self.workers, state, task);
-            }
-            self.avoiding.watch(task, now.after(LOOK_AGAIN));
-        }
     }
 
     /// Counts the end of an attempt for or against its node. Returns the node's failures in a row with this function.

@@ -278,7 +278,6 @@ impl Scheduler {
         let (is_open, live) = (worker.open, state.live().get(&task).map(|live| &**live));
         if let Some(live) = live.filter(|live| live.token() == token) {
             self.watch_attempt(now, live);
-            self.watch_avoiding(now, live);
         }
         // If the session is not open, the node's inventory will lack the task, and it is sent then.
         if is_open {
@@ -367,6 +366,8 @@ impl Scheduler {
         } else if reason == RequeueReason::Requeued {
             self.replacements.wait(spec.id, (spec.id, from), now.after(KILL_WAIT));
             self.pending.wait_for_replaced(spec.id, from);
+        } else if reason == RequeueReason::HandedBack {
+            self.enqueue(live, Turn::Accepted(live.number));
         } else if delay.is_zero() {
             self.enqueue(live, Turn::Last);
         } else {

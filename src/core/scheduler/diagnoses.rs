@@ -18,6 +18,8 @@ use std::time::Duration;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long a problem must last. The statuses of nodes may be outdated, and a node may be about to join.
 const LASTING: Duration = Duration::from_secs(4);
+/// An import that takes longer may hang.
+const LONG_IMPORT: Duration = Duration::from_secs(30);
 /// Queued tasks that one check examines.
 const MAX_EXAMINED: usize = 128;
 
@@ -81,6 +83,22 @@ impl Scheduler {
         }
     }
 
+    /// The attempts whose timeout or rate has waited long for their start, each with a message.
+    fn long_imports(&self, now: MonotonicTime) -> impl Iterator<Item = (TaskId, String)> {
+        let of_workers = self.workers.values().filter(|worker| worker.answers()).filter_map(move |worker| {
+let is_late = |task: &&TaskId| {
+let started = worker.holds.get(**task).and_then(|held| held.started);
+started.is_some_and(|at| now.since(at) >= LONG_IMPORT) && worker.status.running.contains(task)
+};
+let (task, name) = (*worker.status.starting.iter().find(is_late)?, &worker.member.name);
+let text = format!(
+"its runner on {name} has not loaded its code and arguments within {LONG_IMPORT:?}; if that hangs, \
+                 run: hustings requeue {task}");
+Some((task, text))
+});
+        of_workers.take(MAX_EXAMINED)
+    }
+
     fn find_problems(&self, now: MonotonicTime, state: &ClusterState) -> Problems {
         let mut problems = Problems::new();
         let limited = self.pending.limited().firsts().take(MAX_EXAMINED);
@@ -94,6 +112,9 @@ impl Scheduler {
         for (live, difference) in state.paused_workflows().take(MAX_EXAMINED) {
             problems.insert(live.spec.id, (DiagnosisKind::Stalled, paused_sentence(difference)));
         }
+        problems.extend(
+            self.long_imports(now).map(|(task, text)| (task, (DiagnosisKind::Stalled, text))),
+        );
         let mut graph = WaitGraph::new(state, &self.workers);
         let paused = graph.paused();
         if paused.is_empty() {

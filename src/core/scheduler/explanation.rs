@@ -142,7 +142,6 @@ impl Question<'_> {
         let given_ms = live.story.steps.last().map_or(live.story.submitted_ms, |s| s.at_ms);
         let since = self.seconds_since(given_ms);
         let worker = self.leader.workers().get(&holder.node);
-        let running = worker.is_some_and(|worker| worker.status.running.contains(&task));
         let attempt = holder.attempt;
         let mut facts = vec![
             ("node", Fact::Text(name.clone())),
@@ -166,9 +165,17 @@ impl Question<'_> {
             );
             return Explanation { kind: "running", sentence, facts, ..Explanation::default() };
         }
-        if running {
-            let sentence =
+        if let Some(worker) = worker.filter(|worker| worker.status.running.contains(&task)) {
+            let mut sentence =
                 format!("it runs on {name}, attempt {attempt}, given there {since:.1} s ago");
+            if worker.is_silent {
+                let silence = self.now.since(worker.heard).as_secs_f64();
+                sentence += &format!(
+                    "; {name} has been silent for {silence:.1} s, and unless it returns the task goes elsewhere"
+                );
+            } else if worker.status.starting.contains(&task) {
+                sentence += "; its runner still imports its code, which a timeout does not count";
+            }
             return Explanation { kind: "running", sentence, facts, ..Explanation::default() };
         }
         let (queued, busy) = worker.map_or((0, 0), |p| (p.queued(), p.status.running.len()));

@@ -204,6 +204,10 @@ impl Holdings {
         self.by_age.iter().take(LOOKS).filter_map(|(by, _)| self.with(by))
     }
 
+    pub(super) fn runs_one_assigned_after(&self, time: MonotonicTime) -> bool {
+        self.oldest().any(|(_, held)| held.started.is_some() && held.since > time)
+    }
+
     fn with(&self, (_, task): (FencingToken, TaskId)) -> Option<(TaskId, &Held)> {
         self.assigned.get(task).map(|held| (task, held))
     }

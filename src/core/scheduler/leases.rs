@@ -80,7 +80,8 @@ impl Scheduler {
     }
 
     /// The lease of `node` has ended. Each attempt that may be running there is waited for as long as it had been there
-    /// when the node fell silent. The others are queued again, and with the last one the node is given up.
+    /// when the node fell silent, but not beyond its timeout. The others are queued again, and with the last one the
+    /// node is given up.
     fn on_silence(
         &mut self,
         now: MonotonicTime,
@@ -101,7 +102,11 @@ impl Scheduler {
             // If its loss would quarantine the task, all of the task is at stake.
             let is_last = live.mishaps().1 + 1 >= limits.crash_budget;
             let at_stake = if is_last { Duration::MAX } else { age.saturating_sub(silence) };
-            let patience = at_stake.min(limits.worker_patience);
+            let timeout = Duration::from_millis(live.spec.timeout_ms);
+            let ran = held.started.map_or(Duration::ZERO, |started| worker.heard.since(started));
+            let is_timed = !timeout.is_zero() && !is_last;
+            let allowed = if is_timed { timeout.saturating_sub(ran) } else { Duration::MAX };
+            let patience = at_stake.min(allowed).min(limits.worker_patience);
             patience.checked_sub(silence).filter(|left| !left.is_zero())
         };
         let held = worker.holds.iter().filter(|(_, held)| !held.leaving);

@@ -41,6 +41,7 @@ mod sessions;
 mod shared_machine;
 mod sorted_vec_map;
 mod speculation;
+mod stalls;
 mod starts;
 pub(crate) mod stealing;
 mod survey;
@@ -67,7 +68,7 @@ use crate::values::uploads::{Denial, Purpose};
 use crate::values::{Lease, Stamp, ValueCommand};
 use calendar::TimeZones;
 use cancellation::Cancellations;
-use deadlines::{Deadlines, TimeLimits};
+use deadlines::TimeLimits;
 use diagnoses::Diagnoses;
 use durations::{Durations, Kind};
 use failing_nodes::FailingNodes;
@@ -140,8 +141,6 @@ pub struct Scheduler {
     replacements: Replacements,
     deadlines: TimeLimits,
     last_starts: LastStarts,
-    /// Assigned tasks that may wait on a busy node because they avoid others.
-    avoiding: Deadlines,
     schedules: Schedules,
 
     // The clients.
@@ -201,7 +200,6 @@ impl Scheduler {
             replacements: Replacements::default(),
             deadlines: TimeLimits::new(slice),
             last_starts: LastStarts::default(),
-            avoiding: Deadlines::default(),
             schedules: Schedules::default(),
             followers: Followers::default(),
             diagnoses: Diagnoses::default(),
@@ -381,7 +379,6 @@ impl Scheduler {
             self.enqueue_successors(now, state, out);
         }
         self.place_waiting(now, state, out);
-        self.check_avoiding(now, state);
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
         self.diagnose(now, state, out);
@@ -402,7 +399,6 @@ impl Scheduler {
             self.failing_nodes.next(),
             self.cancellations.next(),
             self.last_starts.next(),
-            self.avoiding.next(),
         ];
         Some(timers.iter().flatten().fold(self.load_records.next(), |first, at| first.min(*at)))
     }
@@ -452,7 +448,6 @@ impl Scheduler {
             let (task, Some(main)) = (&live.spec.id, live.holder) else { continue };
             self.deadlines.track(now, &self.log_clock, live);
             self.pending.note_started(&live.spec);
-            self.watch_avoiding(now, live);
             self.last_starts.watch((now, &self.log_clock), &self.workers, &live.spec, main.node);
             for holder in live.holder.into_iter().chain(live.copy) {
                 let charge = self.cost_of(&live.spec);
@@ -570,7 +565,7 @@ impl Scheduler {
                 // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
                 Command::Value(_) => {}
                 // Its sender repeats it.
-                Command::Journal { .. } | Command::ClearCache { .. } => {}
+                Command::Journal { .. } | Command::ClearCache { .. } | Command::EvictCached(_) => {}
                 other => self.proposals.retry(now, other),
             }
         }

@@ -49,6 +49,11 @@ pub(crate) trait Policy {
     /// True if `worker`, which meets the needs of the task, could be chosen now.
     fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool;
 
+    /// True if tasks stay with the leader until a window has room.
+    fn assigns_late(&self) -> bool {
+        false
+    }
+
     /// True if tasks that are expected to take longest go first.
     fn longest_first(&self) -> bool {
         false
@@ -74,6 +79,10 @@ pub(crate) fn policy(placement: Placement, unreached: bool) -> &'static dyn Poli
 }
 
 impl Policy for Window {
+    fn assigns_late(&self) -> bool {
+        true
+    }
+
     fn choose(&self, from: &Candidates<'_>, _: &mut SeededRng) -> Option<NodeId> {
         from.with_a_place()
     }
@@ -84,6 +93,10 @@ impl Policy for Window {
 }
 
 impl Policy for Longest {
+    fn assigns_late(&self) -> bool {
+        true
+    }
+
     fn choose(&self, from: &Candidates<'_>, _: &mut SeededRng) -> Option<NodeId> {
         from.with_a_place()
     }
@@ -177,6 +190,11 @@ impl<'a> Candidates<'a> {
         all.filter(|worker| worker.member.lasts_until(self.until_ms)).take(looks)
     }
 
+    /// The first [`LOOKS`] nodes of each pool.
+    pub(super) fn first(&self) -> impl Iterator<Item = &'a WorkerState> {
+        self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS))
+    }
+
     /// True if some nodes of the pools may not fit.
     fn is_picky(&self) -> bool {
         self.charge.needs.is_some() || !self.avoided.is_empty()
@@ -212,8 +230,8 @@ impl<'a> Candidates<'a> {
                 false => (!shares.has_group(share) && self.has_place(worker)).then_some(3),
             }
         };
-        let all = self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS));
-        let ranked = all
+        let ranked = self
+            .first()
             .filter(|worker| self.fits(worker))
             .filter_map(|worker| Some((rank(worker)?, worker)));
         ranked.min_by_key(|(rank, _)| *rank).map(|(_, worker)| id(worker))
@@ -221,9 +239,8 @@ impl<'a> Candidates<'a> {
 
     /// Nodes with enough idle slots, in order. Only a bounded number is examined.
     pub(crate) fn idle(&self) -> impl Iterator<Item = &WorkerState> + '_ {
-        let states = self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS));
         let takes = self.charge.slots();
-        states.filter(move |worker| {
+        self.first().filter(move |worker| {
             worker.holds.slots() + takes <= worker.slots() && self.fits(worker)
         })
     }
@@ -238,7 +255,7 @@ impl<'a> Candidates<'a> {
             }
         }
         let room = |worker: &&WorkerState| self.fits(worker) && self.has_room(worker);
-        self.pools.iter().flat_map(|pool| self.first_of(pool, LOOKS)).find(room).map(id)
+        self.first().find(room).map(id)
     }
 
     /// When the node would finish the task, in microseconds from now.
@@ -265,6 +282,9 @@ impl<'a> Candidates<'a> {
     /// length of the new task does not count: otherwise short tasks would pass a long one for ever.
     fn has_place(&self, worker: &WorkerState) -> bool {
         let (busy, slots) = (worker.holds.slots(), worker.slots());
+        if worker.is_stalled && busy >= slots {
+            return false;
+        }
         if busy <= slots {
             return self.has_room(worker);
         }

@@ -291,7 +291,7 @@ impl Scheduler {
         }
     }
 
-    fn policy(&self) -> &'static dyn super::placement::Policy {
+    pub(super) fn policy(&self) -> &'static dyn super::placement::Policy {
         policy(self.config.placement, self.pools.has_unreached())
     }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub(crate) struct Rank {
     /// The largest share in use of any resource, in thousandths.
     scarce: u64,
-    /// 0: the node has an idle slot, as far as is known; 1: no task waits there; 2: some do.
+    /// 0: the node has an idle slot, as far as is known; 1: no task waits there; 2: some do; 3: it is stalled.
     tier: u8,
     /// How long one more task would wait there.
     wait_us: u64,
@@ -61,8 +61,8 @@ impl Offer {
         let member = &worker.member;
         self.slots == member.slots.max(1)
             && self.registry == worker.registry
-            && self.labels == member.labels
-            && self.resources == member.resources
+            && are_equal(&self.labels, &member.labels)
+            && are_equal(&self.resources, &member.resources)
     }
 
     /// True if an idle node with this offer could run the task.
@@ -77,6 +77,11 @@ impl Offer {
         });
         met && knows(&self.registry, &charge.code)
     }
+}
+
+/// Most nodes have no labels and no resources, and `==` builds two iterators even then.
+fn are_equal<T: PartialEq>(one: &BTreeMap<String, T>, other: &BTreeMap<String, T>) -> bool {
+    (one.is_empty() && other.is_empty()) || one == other
 }
 
 fn knows(registry: &Option<Arc<Registry>>, code: &Code) -> bool {
@@ -183,7 +188,7 @@ impl Pools {
         reach: &Reach,
         node_queue: u64,
     ) {
-        for node in workers.take_changed() {
+        while let Some(node) = workers.pop_changed() {
             let old = self.seats.get(node);
             let known = old.and_then(|seat| seat.eligible.as_ref()).map(|(offer, _)| offer);
             let new = workers
@@ -425,6 +430,8 @@ fn tier(worker: &WorkerState) -> u8 {
     let (busy, slots) = (worker.holds.slots(), worker.slots());
     if busy < slots {
         0
+    } else if worker.is_stalled {
+        3
     } else if busy == slots {
         1
     } else {

@@ -202,6 +202,7 @@ impl Scheduler {
     ) {
         self.pass_on_progress(state, std::mem::take(&mut status.progress), out);
         self.on_status(now, state, node, status);
+        self.check_stall(now, state, node);
     }
 
     pub(super) fn on_status(

@@ -44,6 +44,9 @@ pub struct WorkerState {
     pub(crate) hops: Option<u32>,
     /// The node's lease has ended, and the leader still waits for its long attempts.
     pub is_silent: bool,
+    /// The waiting tasks were taken back, and no attempt has ended since. The node gets no tasks in advance.
+    pub(super) is_stalled: bool,
+    pub(super) stall_checked: MonotonicTime,
     /// The node was given up, and its removal is proposed.
     pub lost: bool,
     /// The node is in the list of changed nodes.
@@ -65,6 +68,8 @@ impl WorkerState {
             speed: Speed::default(),
             hops: None,
             is_silent: false,
+            is_stalled: false,
+            stall_checked: now,
             lost: false,
             touched: false,
         }
@@ -138,6 +143,7 @@ impl WorkerState {
         token: FencingToken,
     ) -> Option<TaskId> {
         self.holds.end(task, token);
+        self.is_stalled = false;
         self.status.running.retain(|running| *running != task);
         let is_known = self.holds.taken().is_empty() && self.holds.shares().calls() == 0;
         if is_known { self.holds.begin_next(now) } else { None }
@@ -180,7 +186,7 @@ impl WorkerState {
 #[derive(Debug, Default)]
 pub struct Workers {
     states: SortedVecMap<NodeId, Box<WorkerState>>,
-    touched: Vec<NodeId>,
+    touched: VecDeque<NodeId>,
     /// Names of the last members that have left, for the histories of tasks.
     former: VecDeque<(NodeId, String)>,
 }
@@ -193,20 +199,20 @@ impl Workers {
     pub fn get_mut(&mut self, node: &NodeId) -> Option<&mut WorkerState> {
         let worker = self.states.get_mut(*node)?;
         if !std::mem::replace(&mut worker.touched, true) {
-            self.touched.push(*node);
+            self.touched.push_back(*node);
         }
         Some(worker)
     }
 
     pub fn insert(&mut self, worker: WorkerState) {
         let node = worker.member.id;
-        self.touched.push(node);
+        self.touched.push_back(node);
         self.states.insert(node, Box::new(WorkerState { touched: true, ..worker }));
     }
 
     /// Removes a node that is no longer a member.
     pub fn remove(&mut self, node: &NodeId) -> Option<WorkerState> {
-        self.touched.push(*node);
+        self.touched.push_back(*node);
         self.states.remove(*node).map(|worker| *worker)
     }
 
@@ -244,20 +250,18 @@ impl Workers {
         self.states.is_empty()
     }
 
-    /// True if a node has changed since the last [`Workers::take_changed`].
+    /// True if [`Workers::pop_changed`] has a node.
     pub(crate) fn has_changed(&self) -> bool {
         !self.touched.is_empty()
     }
 
-    /// The nodes that have changed since the last call, including removed ones.
-    pub(crate) fn take_changed(&mut self) -> Vec<NodeId> {
-        let changed = std::mem::take(&mut self.touched);
-        for node in &changed {
-            if let Some(worker) = self.states.get_mut(*node) {
-                worker.touched = false;
-            }
+    /// The next node that has changed or was removed.
+    pub(crate) fn pop_changed(&mut self) -> Option<NodeId> {
+        let node = self.touched.pop_front()?;
+        if let Some(worker) = self.states.get_mut(node) {
+            worker.touched = false;
         }
-        changed
+        Some(node)
     }
 
     /// Updates the number of steps from the leader to each node.
@@ -267,7 +271,7 @@ impl Workers {
             if found != worker.hops {
                 worker.hops = found;
                 if !std::mem::replace(&mut worker.touched, true) {
-                    self.touched.push(node);
+                    self.touched.push_back(node);
                 }
             }
         }

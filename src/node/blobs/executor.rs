@@ -266,6 +266,10 @@ impl TaskExecutor for BlobExecutor {
         self.runners.stage()
     }
 
+    fn loading(&self) -> Vec<TaskId> {
+        self.runners.loading()
+    }
+
     fn waiting_results(&self) -> Vec<(TaskId, u64)> {
         let waiting = |transfer: &Transfer| match transfer.stage {
             Stage::Waiting(size) => Some((transfer.task, size)),

@@ -89,6 +89,7 @@ impl Environment for Host {
         let waiting = self.executor.waiting_results();
         NodeStatus {
             runners: self.executor.runners() as u32,
+            starting: self.executor.loading(),
             values: ValueStatus { waiting, ..self.values.local.status() },
             certificate_expires_s: self.tls.as_ref().map_or(0, |tls| tls.current().expires_s),
             ..NodeStatus::default()

@@ -29,6 +29,10 @@ pub trait TaskExecutor: Send + Sync {
     fn begun(&self) -> Vec<(TaskId, FencingToken)> {
         Vec::new()
     }
+    /// The tasks with a timeout whose runners load their code.
+    fn loading(&self) -> Vec<TaskId> {
+        Vec::new()
+    }
     /// Kills all attempts because the node stops; each ends as `Report::Stopped`.
     fn hand_back(&self) {}
     /// Number of started runners, busy or idle.
@@ -68,6 +72,10 @@ impl TaskExecutor for Pool {
 
     fn begun(&self) -> Vec<(TaskId, FencingToken)> {
         Pool::begun(self)
+    }
+
+    fn loading(&self) -> Vec<TaskId> {
+        self.inner.lock().loading()
     }
 
     fn hand_back(&self) {

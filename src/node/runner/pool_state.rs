@@ -487,7 +487,15 @@ impl PoolState {
         }
         let is_weighed = job.most_memory(self.renewal.memory) > 0 && !in_thread;
         let (timers, paused) = ([None; 2], false);
-        slot.busy = Some(Busy { seq, job, started: now, timers, progress: None, paused });
+        slot.busy = Some(Busy {
+            seq,
+            job,
+            started: now,
+            timers,
+            progress: None,
+            paused,
+            is_loading: false,
+        });
         self.busy += 1;
         self.threads.busy += usize::from(in_thread);
         self.time(now, (id, seq), acts);
@@ -506,6 +514,10 @@ impl PoolState {
         acts: &mut Vec<Act>,
     ) {
         self.sharing.on_loading(now, (id, seq), is_over);
+        let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
+        if let Some(busy) = busy.filter(|busy| busy.seq == seq) {
+            busy.is_loading = !is_over;
+        }
         let since = if is_over { now } else { now.after(LOAD_LIMIT) };
         self.time(since, (id, seq), acts);
     }

@@ -52,6 +52,7 @@ pub(super) struct Busy {
     pub(super) progress: Option<Progress>,
     /// The attempt waits for tasks that it submitted and takes no slot meanwhile.
     pub(super) paused: bool,
+    pub(super) is_loading: bool,
 }
 
 /// Why a runner is being killed or closed.

@@ -301,3 +301,20 @@ def test_nodes_of_one_machine_share_out_its_gpus(
             c.options(resources={"gpu": 1}, run_in="thread").submit(tasks.gpus_seen).result(30)
         )
     assert (len(in_thread[0]), in_thread[1]) == (1, "4,GPU-b"), "it is told, and sees all"
+
+
+def test_the_imports_of_the_first_arguments_precede_the_timeout_and_are_explained(one, gate):
+    def load(path):
+        time.sleep(1.5)  # beyond the timeout, and the second until the kill
+        while not os.path.exists(path):
+            time.sleep(0.01)
+        return 7
+
+    class SlowToLoad:
+        def __reduce__(self):
+            return load, (gate.path,)
+
+    future = one.options(timeout=0.4).submit(lambda number: number + 1, SlowToLoad())
+    assert eventually(lambda: "still imports its code" in str(future.why()))
+    gate.open()
+    assert future.result(60) == 8

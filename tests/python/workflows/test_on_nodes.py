@@ -128,8 +128,6 @@ def test_a_step_that_hangs_is_retried(own, options, ignored):
         return hs.get_context().options(timeout=own, retries=1).step(hang_once, ignored)
 
     with hs.Cluster.local(1, slots=1, config=hs.Config.ci()):
-        # The imports for a runner's first workflow use up the second between timeout and kill.
-        hs.workflow(lambda: hs.get_context().step(callable, hang_once)).submit().result(60)
         assert hs.workflow(body, **options).submit().result(60) == 2
 
 

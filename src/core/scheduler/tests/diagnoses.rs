@@ -117,3 +117,19 @@ fn a_request_that_fits_the_shared_machine_takes_at_most_a_whole_node() {
         assert_eq!(bench.holder(1).map(|_| needs.as_ref().map_or(1, |needs| needs.slots)), slots);
     }
 }
+
+#[test]
+fn an_import_that_may_hang_is_reported() {
+    let mut bench = bench_with(Config::default());
+    bench.submit(spec(1));
+    let status =
+        NodeStatus { running: vec![TaskId(1)], starting: vec![TaskId(1)], ..NodeStatus::default() };
+    bench.hear(LEADER, ToLeader::Status(Box::new(status)));
+    for (seconds, is_reported) in [(29, false), (6, true)] {
+        (0..seconds).for_each(|_| bench.pass(1_000));
+        assert_eq!(
+            format!("{:?}", bench.effects).contains("on n1 has not loaded its code"),
+            is_reported
+        );
+    }
+}

@@ -16,6 +16,7 @@ mod room;
 mod sharing;
 mod sick_nodes;
 mod silence;
+mod stalls;
 mod starts;
 mod steals;
 mod stories;

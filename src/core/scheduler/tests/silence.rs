@@ -28,6 +28,20 @@ fn an_attempt_is_waited_for_as_long_as_it_has_run_between_the_lease_and_the_pati
 }
 
 #[test]
+fn an_attempt_is_not_waited_for_beyond_its_timeout() {
+    let mut bench = Bench::new(0);
+    bench.join(WORKER);
+    bench.submit(TaskSpec { timeout_ms: 70_000, ..spec(1) });
+    bench.run(WORKER, 1);
+    bench.pass(60_000);
+    bench.hear_nothing(9_800);
+    let (_, why) = bench.why(1);
+    assert!(why.contains("n2 has been silent for 9.8 s"), "{why}");
+    bench.hear_nothing(400);
+    assert_eq!(bench.holder(1), None);
+}
+
+#[test]
 fn the_last_attempt_before_a_quarantine_gets_all_the_patience() {
     let mut bench = running_for(Config::default(), 500);
     for _ in 1..Config::default().limits.crash_budget {

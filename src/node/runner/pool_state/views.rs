@@ -80,6 +80,11 @@ impl PoolState {
         Some((spec.id, *token, spec.codec))
     }
 
+    pub(in crate::runner) fn loading(&self) -> Vec<TaskId> {
+        let busy = self.runners.values().filter_map(|slot| slot.busy.as_ref());
+        busy.filter(|busy| busy.is_loading).map(|busy| busy.job.assignment.spec.id).collect()
+    }
+
     /// Number of started runners, busy or idle.
     pub(in crate::runner) fn started(&self) -> usize {
         let live = |slot: &&Slot| slot.ready && slot.doom.is_none() && !slot.is_thread();
