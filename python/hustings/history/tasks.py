@@ -172,8 +172,8 @@ class FailedGroup:
 def describe_evicted(count: int) -> str:
     """Return the warning that failed tasks are missing from a list or a retry."""
     return (
-        f"{count} failed tasks were evicted, and can be neither listed nor run again; to keep "
-        "more, raise limits.failures and limits.failure_bytes"
+        f"{count} failed tasks were evicted or lost their arguments, and cannot be run again; to "
+        "keep more, raise limits.failures, limits.failure_bytes and limits.argument_bytes"
     )
 
 
@@ -183,8 +183,7 @@ class FailedTasks(Listing[FailedTask]):
     total: int
     """How many there are in all; more than are listed where ``limit`` was reached."""
     evicted: int = 0
-    """How many more may have fitted, and were evicted by ``limits.failures`` or
-    ``limits.failure_bytes``."""
+    """How many may have fitted, and were evicted or lost their arguments because of a limit."""
 
     def groups(self) -> list[FailedGroup]:
         """By function and error, the largest group first. Numbers and ids in an error's text do not

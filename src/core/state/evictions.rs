@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Functions whose evicted tasks are counted apart. The others share the empty name.
 const MAX_FUNCTIONS: usize = 1_000;
 
-/// Failed tasks of one function that were evicted before their time, and had not been run again.
+/// Failed tasks of one function that were evicted or lost their arguments before their time, and had not been run again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evicted {
     pub tasks: u64,
@@ -23,16 +23,16 @@ struct Kept {
     bytes: u64,
 }
 
-/// By the names of functions.
+/// The order in which failed tasks, or their arguments, are evicted.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Evictions {
+pub(super) struct EvictionOrder {
+    /// By the names of functions.
     kept: BTreeMap<Arc<str>, Kept>,
     /// The kept tasks that were run again, by age.
     retried: BTreeSet<(u64, TaskId)>,
-    pub(super) evicted: BTreeMap<String, Evicted>,
 }
 
-impl Evictions {
+impl EvictionOrder {
     pub(super) fn insert(&mut self, function: &Arc<str>, place: (u64, TaskId), bytes: u64) {
         let kept = self.kept.entry(function.clone()).or_default();
         kept.by_age.insert(place);
@@ -66,7 +66,15 @@ impl Evictions {
             .filter_map(|kept| Some((Reverse(share(kept)), *kept.by_age.first()?)));
         oldest.min().map(|(_, (_, task))| task)
     }
+}
 
+/// By the names of functions.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Evictions {
+    pub(super) evicted: BTreeMap<String, Evicted>,
+}
+
+impl Evictions {
     pub(super) fn count(&mut self, function: &str, failed_ms: u64) {
         let has_room = self.evicted.len() < MAX_FUNCTIONS || self.evicted.contains_key(function);
         let evicted =

@@ -5,7 +5,7 @@
 //! leave free. A task without its arguments is still listed, but cannot be run again from here.
 
 use super::command::Rules;
-use super::evictions::{Evicted, Evictions};
+use super::evictions::{Evicted, EvictionOrder, Evictions};
 use super::retention::Done;
 use super::snapshot::Records;
 use crate::ids::{FunctionHash, TaskId};
@@ -56,6 +56,8 @@ pub struct Failures {
     functions: BTreeMap<FunctionHash, Use>,
     /// For each key of a limit: how many failed tasks have it, and what the newest task said.
     limits: BTreeMap<Arc<str>, (u64, Arc<Limit>)>,
+    order: EvictionOrder,
+    argument_order: EvictionOrder,
     pub(super) evictions: Evictions,
 }
 
@@ -145,16 +147,16 @@ impl Failures {
             }
             self.use_function(task.spec.function.hash, function_bytes);
             self.complete.insert(place);
+            self.argument_order.insert(&task.done.function, place, task.argument_bytes());
         }
         if let Some(limit) = &task.spec.limit {
             self.limits.entry(limit.key.clone()).or_insert_with(|| (0, limit.clone())).0 += 1;
         }
         self.by_age.insert(place);
-        self.evictions.insert(&task.done.function, place, task.done.finished.size() as u64);
-        if task.retried_as.is_some() {
-            self.evictions.note_retry(place);
-        }
+        self.order.insert(&task.done.function, place, task.done.finished.size() as u64);
+        let retried_as = task.retried_as;
         self.tasks.insert(place.1, Arc::new(task));
+        retried_as.into_iter().for_each(|retry| self.note_retry(place.1, retry));
     }
 
     fn use_function(&mut self, hash: FunctionHash, bytes: u64) {
@@ -187,6 +189,11 @@ impl Failures {
         self.bytes = self.bytes - before.bytes() + failed.bytes();
         self.complete.remove(&(before.at_ms(), task));
         self.argument_bytes -= before.argument_bytes();
+        self.argument_order.remove(
+            &before.done.function,
+            (before.at_ms(), task),
+            before.argument_bytes(),
+        );
         self.large.remove(&(before.at_ms(), task));
         self.leave_function(before.spec.function.hash);
         before.spec.blobs().for_each(|blob| blobs.release(blob, ValueUse::Spare));
@@ -198,7 +205,7 @@ impl Failures {
         let failed = self.tasks.remove(&task)?;
         self.by_age.remove(&(failed.at_ms(), task));
         self.bytes -= failed.bytes();
-        self.evictions.remove(
+        self.order.remove(
             &failed.done.function,
             (failed.at_ms(), task),
             failed.done.finished.size() as u64,
@@ -229,7 +236,9 @@ impl Failures {
             if self.exceeds(rules, live_bytes)
                 && let Some(&(_, oldest)) = self.complete.first()
             {
-                self.drop_arguments(oldest, blobs);
+                let task = self.argument_order.next(false).filter(|_| is_fair).unwrap_or(oldest);
+                self.count_eviction(task);
+                self.drop_arguments(task, blobs);
                 continue;
             }
             let Some(&(at_ms, oldest)) = self.by_age.first() else { break };
@@ -238,18 +247,24 @@ impl Failures {
             if !old && !crowded && self.bytes <= rules.failure_bytes {
                 break;
             }
-            let task = if is_fair && !old {
-                self.evictions.next(crowded).unwrap_or(oldest)
-            } else {
-                oldest
-            };
-            if let Some(failed) = self.tasks.get(&task).filter(|it| !old && it.retried_as.is_none())
-            {
-                self.evictions.count(&failed.done.function, failed.at_ms());
+            let task =
+                if is_fair && !old { self.order.next(crowded).unwrap_or(oldest) } else { oldest };
+            if !old {
+                self.count_eviction(task);
             }
             forgotten.extend(self.forget(task, blobs));
         }
         forgotten
+    }
+
+    /// Counts a task once, when it loses its arguments or its record, unless it was run again.
+    fn count_eviction(&mut self, task: TaskId) {
+        let Some(failed) = self.tasks.get(&task).filter(|it| it.retried_as.is_none()) else {
+            return;
+        };
+        if failed.has_arguments || failed.spec.drop_arguments {
+            self.evictions.count(&failed.done.function, failed.at_ms());
+        }
     }
 
     /// True if arguments must go to make room for unfinished tasks of `live_bytes`.
@@ -264,7 +279,10 @@ impl Failures {
             self.get(*task).is_some_and(|failed| failed.spec.blobs().any(|b| blobs.is_spare(b.id)))
         };
         let oldest = self.large.iter().map(|(_, task)| *task).find(frees);
-        oldest.map(|task| self.drop_arguments(task, blobs)).is_some()
+        let Some(task) = oldest else { return false };
+        self.count_eviction(task);
+        self.drop_arguments(task, blobs);
+        true
     }
 
     /// True if the time of a failed task is over at `now_ms`.
@@ -277,7 +295,11 @@ impl Failures {
     /// Notes that `task` runs `failed` again.
     pub(super) fn note_retry(&mut self, failed: TaskId, task: TaskId) {
         if let Some(failed) = self.tasks.get_mut(&failed) {
-            self.evictions.note_retry((failed.at_ms(), failed.done.finished.task));
+            let place = (failed.at_ms(), failed.done.finished.task);
+            self.order.note_retry(place);
+            if failed.has_arguments {
+                self.argument_order.note_retry(place);
+            }
             Arc::make_mut(failed).retried_as = Some(task);
         }
     }
@@ -411,7 +433,7 @@ mod tests {
             assert!(evicted > 10 && evicted + failures.len() as u64 == 30, "{evicted}");
             log.state.failures.note_retry(TaskId(30), TaskId(31));
             let failures = log.state.failures();
-            assert_eq!(failures.evictions.next(!by_bytes), Some(TaskId(30)));
+            assert_eq!(failures.order.next(!by_bytes), Some(TaskId(30)));
             let mut snapshot = Vec::new();
             log.state.encode(&mut snapshot).unwrap();
             assert_eq!(

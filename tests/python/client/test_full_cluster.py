@@ -58,6 +58,17 @@ def test_evicted_failures_are_those_of_the_largest_group_and_are_reported():
             cluster.retry(name="abs")
 
 
+def test_arguments_are_evicted_from_the_largest_group_and_each_task_counts_once():
+    config = hs.Config.ci(limits=hs.Limits(failures=10, argument_bytes=190_000))
+    with hs.Cluster.local(1, config=config) as cluster:
+        cluster.submit(len, 0).exception(60)
+        for i in range(20):
+            cluster.submit(abs, bytes([i]) * 50_000).exception(60)
+        rare, common = cluster.failed(name="len"), cluster.failed(name="abs")
+    kept = [(sum(task.has_arguments for task in x), x.evicted) for x in (rare, common)]
+    assert kept == [(1, 0), (3, 17)]
+
+
 def test_failures_that_were_run_again_are_evicted_first(tmp_path):
     file = tmp_path / "input"
     with hs.Cluster.local(1, config=hs.Config.ci(limits=hs.Limits(failures=10))) as cluster:
