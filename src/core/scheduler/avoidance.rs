@@ -21,6 +21,8 @@ use std::collections::BTreeMap;
 /// How long a retry waits for other nodes after one failure of its function on a node, and at most.
 const FIRST_PATIENCE_MS: u64 = 10_000;
 const LONGEST_PATIENCE_MS: u64 = 3_600_000;
+/// The same bound for a task with a limit, whose key waits with it.
+const LONGEST_LIMITED_PATIENCE_MS: u64 = 60_000;
 
 impl Scheduler {
     /// The nodes that must not get this task now. `live` is `None` for a new submission.
@@ -91,9 +93,12 @@ impl Scheduler {
         })
     }
 
-    fn patience_ms(&self, function: &FunctionRef, node: NodeId) -> u64 {
-        let doublings = self.failing_nodes.failures_in_a_row(function, node).saturating_sub(1);
-        (FIRST_PATIENCE_MS << doublings.min(u32::BITS)).min(LONGEST_PATIENCE_MS)
+    fn patience_ms(&self, spec: &TaskSpec, node: NodeId) -> u64 {
+        let longest =
+            if spec.limit.is_some() { LONGEST_LIMITED_PATIENCE_MS } else { LONGEST_PATIENCE_MS };
+        let doublings =
+            self.failing_nodes.failures_in_a_row(&spec.function, node).saturating_sub(1);
+        (FIRST_PATIENCE_MS << doublings.min(u32::BITS)).min(longest)
     }
 
     /// The nodes on which the task has failed, as long as it waits for others.
@@ -102,8 +107,7 @@ impl Scheduler {
         // Half of the time until its deadline is left for the attempt.
         let most_ms = live.end_by_ms().map_or(u64::MAX, |by_ms| by_ms.saturating_sub(since_ms) / 2);
         let waits = |node: &NodeId| {
-            now_ms.saturating_sub(since_ms)
-                < self.patience_ms(&live.spec.function, *node).min(most_ms)
+            now_ms.saturating_sub(since_ms) < self.patience_ms(&live.spec, *node).min(most_ms)
         };
         live.failed_on().map(|step| step.node).filter(waits).collect()
     }

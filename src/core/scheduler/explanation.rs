@@ -291,7 +291,16 @@ impl Question<'_> {
         let coming = limited.coming(key);
         let (running, most) = (known.live + coming, known.limit.concurrent);
         let why = match limited.gate(known, (self.now, &self.leader.log_clock), coming) {
-            Gate::Open => return self.queued(live, ahead),
+            Gate::Open => {
+                let first = limited.first_of(key).and_then(|first| self.state.live().get(&first));
+                let held_up = first
+                    .filter(|_| ahead > 0)
+                    .map(|first| (first.spec.id, self.about_failures(first)));
+                match held_up.filter(|(_, why)| !why.is_empty()) {
+                    Some((first, why)) => format!("task {first} must start first{why}"),
+                    None => return self.queued(live, ahead),
+                }
+            }
             Gate::Full if most == 0 || running < most => {
                 format!("{}, and as many have a node but have not started", known.limit)
             }

@@ -302,6 +302,11 @@ impl Limited {
         before.into_iter().for_each(|(_, spot)| self.heads.remove(spot));
     }
 
+    pub(super) fn first_of(&self, key: &str) -> Option<TaskId> {
+        let (first, group) = self.lanes.get(self.by_key.get(key)?)?.groups.iter().next()?;
+        Some(self.groups.get(group)?.tasks.get(first)?.task)
+    }
+
     /// Removes the tasks of a key from the heads.
     fn withdraw(&mut self, id: u32) {
         let Some(lane) = self.lanes.get_mut(&id) else { return };

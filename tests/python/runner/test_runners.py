@@ -318,3 +318,15 @@ def test_the_imports_of_the_first_arguments_precede_the_timeout_and_are_explaine
     assert eventually(lambda: "still imports its code" in str(future.why()))
     gate.open()
     assert future.result(60) == 8
+
+
+def test_the_wait_for_a_runner_that_is_not_ready_is_explained(gate):
+    def prepare(path):
+        while not os.path.exists(path):
+            time.sleep(0.01)
+
+    with hs.Cluster.local(1, slots=1, initializer=prepare, initargs=(gate.path,)) as cluster:
+        future = cluster.options(timeout=5).submit(abs, -1)
+        assert eventually(lambda: "still imports its code" in str(future.why()))
+        gate.open()
+        assert future.result(60) == 1

@@ -144,3 +144,28 @@ fn a_retry_is_not_stolen_back_and_waits_for_a_busy_node_only_for_a_while_under_a
     bench.hear(LEADER, ToLeader::Released(vec![TaskId(2)]));
     assert_eq!(bench.holder(2), Some(SICK));
 }
+
+#[test]
+fn a_retry_that_holds_up_its_limit_is_named_and_waits_at_most_a_minute() {
+    let mut bench = bench(1);
+    (1..=2).for_each(|id| bench.submit(spec(id)));
+    bench.join_as(SICK, Member { level: crate::feature::LATEST_LEVEL, ..Member::default() });
+    let limit =
+        Some(Arc::new(crate::task::Limit { key: "api".into(), concurrent: 1, per_second: 0 }));
+    (3..=4).for_each(|id| {
+        bench.submit(TaskSpec { limit: limit.clone(), retries: 9, backoff_ms: 0, ..spec(id) })
+    });
+    bench.report(3, failure());
+    let (_, why) = bench.why(4);
+    assert!(
+        why.contains(&format!("task {} must start first; it has failed on n2", TaskId(3))),
+        "{why}"
+    );
+    for ms in [10_000, 20_000, 40_000, 60_000, 60_000] {
+        bench.pass(ms - 1);
+        assert_eq!(bench.holder(3), None);
+        bench.pass(1);
+        assert_eq!((bench.holder(3), bench.holder(4)), (Some(SICK), None));
+        bench.report(3, failure());
+    }
+}

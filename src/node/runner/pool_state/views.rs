@@ -82,7 +82,12 @@ impl PoolState {
 
     pub(in crate::runner) fn loading(&self) -> Vec<TaskId> {
         let busy = self.runners.values().filter_map(|slot| slot.busy.as_ref());
-        busy.filter(|busy| busy.is_loading).map(|busy| busy.job.assignment.spec.id).collect()
+        let loading = busy.filter(|busy| busy.is_loading).map(|busy| &busy.job);
+        // A new runner imports the registered modules before it is ready.
+        let unready = self.runners.values().filter(|slot| !slot.ready).count();
+        let specs =
+            loading.chain(self.waiting.iter().take(unready)).map(|job| &job.assignment.spec);
+        specs.filter(|spec| spec.timeout_ms > 0).map(|spec| spec.id).collect()
     }
 
     /// Number of started runners, busy or idle.
