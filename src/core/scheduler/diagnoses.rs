@@ -85,18 +85,21 @@ impl Scheduler {
 
     /// The attempts whose timeout or rate has waited long for their start, each with a message.
     fn long_imports(&self, now: MonotonicTime) -> impl Iterator<Item = (TaskId, String)> {
-        let of_workers = self.workers.values().filter(|worker| worker.answers()).filter_map(move |worker| {
-let is_late = |task: &&TaskId| {
-let started = worker.holds.get(**task).and_then(|held| held.started);
-started.is_some_and(|at| now.since(at) >= LONG_IMPORT) && worker.status.running.contains(task)
-};
-let (task, name) = (*worker.status.starting.iter().find(is_late)?, &worker.member.name);
-let text = format!(
-"its runner on {name} has not loaded its code and arguments within {LONG_IMPORT:?}; if that hangs, \
-                 run: hustings requeue {task}");
-Some((task, text))
-});
-        of_workers.take(MAX_EXAMINED)
+        let answering = self.workers.values().filter(|worker| worker.answers());
+        let late = answering.filter_map(move |worker| {
+            let is_late = |task: &&TaskId| {
+                let started = worker.holds.get(**task).and_then(|held| held.started);
+                started.is_some_and(|at| now.since(at) >= LONG_IMPORT)
+                    && worker.status.running.contains(task)
+            };
+            let (task, name) = (*worker.status.starting.iter().find(is_late)?, &worker.member.name);
+            let text = format!(
+                "its runner on {name} has not loaded its code and arguments within \
+                 {LONG_IMPORT:?}; if that hangs, run: hustings requeue {task}"
+            );
+            Some((task, text))
+        });
+        late.take(MAX_EXAMINED)
     }
 
     fn find_problems(&self, now: MonotonicTime, state: &ClusterState) -> Problems {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Functions whose evicted tasks are counted apart. The others share the empty name.
 const MAX_FUNCTIONS: usize = 1_000;
 
-/// Failed tasks of one function that were evicted or lost their arguments before their time, and had not been run again.
+/// Failed tasks of one function that were evicted or lost their arguments early, and had not been run again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evicted {
     pub tasks: u64,

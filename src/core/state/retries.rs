@@ -31,7 +31,8 @@ pub enum Plan {
     Refused(&'static str),
 }
 
-const NO_ARGUMENTS: &str = "its arguments are not kept (keep_arguments, limits.argument_bytes); submit it again from its script";
+const NO_ARGUMENTS: &str = "its arguments are not kept (keep_arguments, limits.argument_bytes); \
+                            submit it again from its script";
 const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes; without \
                           resume it begins with its first step";
 const COMPENSATED: &str = "it cannot resume: it, its parent or its child made calls after the failure, which may have \

@@ -196,10 +196,10 @@ def test_why_says_that_all_are_full(cluster: hs.Cluster, busy: Any) -> None:
     busy.open()
     assert [f.result(30) for f in futures] == [i * i for i in range(200)]
     assert futures[0].why().kind == "finished"
-    # The node that is free first may steal it, and each steal begins another attempt.
+    # It may be stolen, or taken back from a stalled window. Each move begins another attempt.
     history = futures[0].history()
-    steals = sum(event.kind == "stolen" for event in history)
-    assert str(history[-1]).endswith(f"attempt {1 + steals}"), history
+    moves = sum(event.kind in ("stolen", "handed_back") for event in history)
+    assert str(history[-1]).endswith(f"attempt {1 + moves}"), history
 
 
 @pytest.mark.slow
