@@ -30,7 +30,7 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 58 766, 22 490, 787 867 and 40 623 (valgrind 3.19).
+/// At most 10 % above the measured values: 57 296, 22 471, 786 229 and 40 612 (valgrind 3.19).
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
     Bound { workload: "entry", tasks: (2_560, 12_800), most: 22_700.0 },
