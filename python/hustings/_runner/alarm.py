@@ -115,10 +115,11 @@ def call_within(seconds: float, fn: Callable[[], R]) -> R:
     try:
         return fn()
     except BaseException as error:
-        if _fired and isinstance(error, asyncio.CancelledError):
-            raise over(seconds) from error
+        # In this order, since the import of asyncio would use up the second until the kill.
         if _fired and isinstance(error, TaskTimeoutError):
             _cut_tail(error)
+        elif _fired and isinstance(error, asyncio.CancelledError):
+            raise over(seconds) from error
         raise
     finally:
         _limit_s = 0.0
