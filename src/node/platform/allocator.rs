@@ -16,14 +16,29 @@ static ALLOCATOR: Allocator = Allocator;
 /// Decided at the first allocation, so deciding must not allocate.
 static IS_SYSTEM: LazyLock<bool> = LazyLock::new(|| {
     mimalloc::option_set(sys::mi_option_arena_reserve, RESERVED_KIB);
-    // Huge pages cost each idle process several MiB. The crate's feature `no_thp` would deny them to users' code too.
-    mimalloc::option_set_enabled(sys::mi_option_allow_thp, false);
     // SAFETY: getenv(3) returns null or a C string, which is read at once.
-    unsafe {
+    let is_system = unsafe {
         let choice = libc::getenv(c"HUSTINGS_MALLOC".as_ptr());
         !choice.is_null() && CStr::from_ptr(choice) == c"system"
+    };
+    if !is_system {
+        reserve_small_pages();
     }
+    is_system
 });
+
+/// Reserves the first [`RESERVED_KIB`] without huge pages, which would cost each idle process several MiB.
+///
+/// Later reservations get them: Linux frees the pages of a killed process before it closes its ports, and with small
+/// pages that delays the failover of a full leader by over a tenth of a second.
+fn reserve_small_pages() {
+    let (option, byte) = (sys::mi_option_allow_thp, Layout::new::<u8>());
+    let is_allowed = mimalloc::option_is_enabled(option);
+    mimalloc::option_set_enabled(option, false);
+    // SAFETY: the layout has a size, and mimalloc accepts a null pointer back.
+    unsafe { MiMalloc.dealloc(MiMalloc.alloc(byte), byte) };
+    mimalloc::option_set_enabled(option, is_allowed);
+}
 
 struct Allocator;
 
