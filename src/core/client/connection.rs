@@ -12,6 +12,8 @@ pub(super) struct Connection {
     pub deferred: Vec<TaskId>,
     /// Tasks whose outcomes must be requested.
     pub follow: Vec<TaskId>,
+    /// The highest id of the table that has not been read for `follow` yet.
+    pub unfollowed: Option<TaskId>,
     /// Number of sent tasks without an answer.
     pub unanswered: usize,
     /// Ids whose outcome came before the answer to their submission. Another submission of such an id is not sent until

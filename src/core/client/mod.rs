@@ -51,7 +51,7 @@ use connection::Connection;
 use diagnoses::Warnings;
 use downloads::Downloads;
 use monitor::Monitor;
-use outcomes::Acknowledgements;
+use outcomes::{Acknowledgements, BATCH_IDS};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -275,12 +275,13 @@ impl<F: Future> Session<F> {
     }
 
     fn on_connected(&mut self, monitor: Monitor) {
-        let (queue, mut follow) = self.table.restart();
+        let queue = self.table.restart();
+        let (mut follow, unfollowed) = self.table.accepted(TaskId(u128::MAX), BATCH_IDS);
         // The leader protects a result from eviction only while it knows of the download.
         follow.extend(self.downloads.tasks());
         let has_old_stream = self.connection.has_old_stream;
         self.connection =
-            Connection { queue, follow, has_old_stream, monitor, ..Default::default() };
+            Connection { queue, follow, unfollowed, has_old_stream, monitor, ..Default::default() };
         self.acknowledgements.repeat();
         self.receipts.iter_mut().for_each(Acknowledgements::repeat);
     }

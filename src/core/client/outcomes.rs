@@ -1,5 +1,6 @@
 //! The Outcomes stream of a client: follows tasks, applies their outcomes and acknowledges them.
 
+use super::connection::Connection;
 use super::table::{Entry, Stage};
 use super::{Effect, Future, Session, Settled, wire};
 use crate::error::Error;
@@ -11,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Maximum number of ids in one message.
-const BATCH_IDS: usize = 4_096;
+pub(super) const BATCH_IDS: usize = 4_096;
 /// Maximum number of acknowledgements to repeat after a reconnect.
 const REPEATED_ACKNOWLEDGEMENTS: usize = 8_192;
 
@@ -57,6 +58,7 @@ impl<F: Future> Session<F> {
         ];
         lists.iter().any(|list| !list.is_empty())
             || self.receipts.as_ref().is_some_and(|receipts| !receipts.unsent.is_empty())
+            || self.connection.unfollowed.is_some()
             || self.may_end()
     }
 
@@ -70,6 +72,12 @@ impl<F: Future> Session<F> {
 
     /// The next message for the Outcomes stream.
     pub fn flush_ids(&mut self) -> Option<OutcomesRequest> {
+        let Connection { follow, unfollowed, .. } = &mut self.connection;
+        if let Some(from) = *unfollowed {
+            let (ids, next) = self.table.accepted(from, BATCH_IDS.saturating_sub(follow.len()));
+            follow.extend(ids);
+            *unfollowed = next;
+        }
         self.has_ids().then(|| OutcomesRequest {
             session_id: self.id.clone(),
             follow: wire::ids_bytes(&take_batch(&mut self.connection.follow)),

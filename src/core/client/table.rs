@@ -224,24 +224,30 @@ impl<F: Future> Table<F> {
         self.finished.remove(&id);
     }
 
-    /// Prepares for a new connection. Returns the ids to send and those to follow, in the order of submission.
-    pub(super) fn restart(&mut self) -> (VecDeque<TaskId>, Vec<TaskId>) {
-        let (mut send, mut follow) = (Vec::new(), Vec::new());
-        for (id, entry) in &mut self.entries {
-            match entry.stage {
-                Stage::Accepted => follow.push((entry.position, entry.joined.unwrap_or(*id))),
-                Stage::Uploading => {}
-                Stage::Queued | Stage::Sent | Stage::Deferred => {
-                    entry.resent |= entry.stage == Stage::Sent;
-                    entry.stage = Stage::Queued;
-                    send.push((entry.position, *id));
-                }
+    /// Prepares for a new connection. Returns the ids to send, in the order of submission.
+    pub(super) fn restart(&mut self) -> VecDeque<TaskId> {
+        let mut send = VecDeque::new();
+        for id in self.unanswered.values() {
+            crate::work::count(1);
+            if let Some(entry) = self.entries.get_mut(id).filter(|it| it.stage != Stage::Uploading)
+            {
+                entry.resent |= entry.stage == Stage::Sent;
+                entry.stage = Stage::Queued;
+                send.push_back(*id);
             }
         }
-        send.sort_unstable();
+        send
+    }
+
+    /// Reads `count` entries from the id `from` downwards. Returns the ids to follow for the accepted ones, in the
+    /// order of submission, and where to continue.
+    pub(super) fn accepted(&self, from: TaskId, count: usize) -> (Vec<TaskId>, Option<TaskId>) {
+        let mut entries = self.entries.range(..=from).rev().inspect(|_| crate::work::count(1));
+        let accepted = entries.by_ref().take(count).filter(|(_, it)| it.stage == Stage::Accepted);
+        let mut follow =
+            Vec::from_iter(accepted.map(|(id, it)| (it.position, it.joined.unwrap_or(*id))));
         follow.sort_unstable();
-        let id = |(_, id)| id;
-        (send.into_iter().map(id).collect(), follow.into_iter().map(id).collect())
+        (follow.into_iter().map(|(_, id)| id).collect(), entries.next().map(|(id, _)| *id))
     }
 
     /// Removes all tasks; the caller settles their futures.

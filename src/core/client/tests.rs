@@ -227,3 +227,22 @@ fn a_call_does_not_overtake_one_of_its_limit_that_lacks_a_value() {
     assert_eq!(sent_after(Event::Uploaded { task: TaskId(1), result: Ok(()) }), [1]);
     assert_eq!(sent_after(answers(1, Vec::new())), [2, 3]);
 }
+
+#[test]
+fn a_new_connection_follows_all_futures_in_bounded_steps() {
+    for count in [BATCH_IDS, BATCH_IDS + 1, 10 * BATCH_IDS] {
+        let mut session = connected();
+        let ids = Vec::from_iter((0..count as u128).map(TaskId));
+        ids.iter().for_each(|id| drop(session.follow(*id)));
+        crate::work::take();
+        session.handle(START, Event::Connected { is_in_task: false });
+        let mut followed = Vec::new();
+        loop {
+            assert!(crate::work::take() <= BATCH_IDS as u64 + 1);
+            let Some(message) = session.flush_ids() else { break };
+            followed.extend(wire::parse_ids(&message.follow));
+        }
+        followed.sort_unstable();
+        assert_eq!(followed, ids);
+    }
+}
