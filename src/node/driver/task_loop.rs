@@ -42,6 +42,20 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of inputs in one step.
 const STEP: usize = 512;
+/// Changes of one entry that a follower reads without delaying anything.
+const FEW_CHANGES: usize = 4_096;
+
+/// True for the inputs with which a follower runs tasks. Their work does not grow with the cluster's state, and takes
+/// less time than passing the other async tasks to another thread.
+fn is_short_on_follower(input: &Input) -> bool {
+    if let Input::Core(Event::Applied { changes, .. }) = input {
+        return changes.len() <= FEW_CHANGES;
+    }
+    matches!(
+        input,
+        Input::FromUpstream(..) | Input::Core(Event::AttemptEnded(_) | Event::TimerFired)
+    )
+}
 
 /// Watches the events of a node, for metrics or spans.
 pub trait Observer: Send {
@@ -204,13 +218,14 @@ impl TaskLoop {
                 }
             }
             self.host.clock.notice_suspend();
-            let has_other_voters = self.engine.voters().len() > 1;
+            let may_delay_raft = self.engine.voters().len() > 1
+                && (self.engine.scheduler().leads() || !batch.iter().all(is_short_on_follower));
             let mut step = || {
                 batch.drain(..).for_each(|input| self.take(input));
                 self.end_step();
             };
             // Heartbeats and votes go on in another thread meanwhile, also if the runtime has only one.
-            if has_other_voters { aside(step) } else { step() }
+            if may_delay_raft { aside(step) } else { step() }
         }
     }
 
