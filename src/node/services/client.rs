@@ -351,6 +351,10 @@ impl ClientService for Client {
                 {
                     return;
                 }
+                if rows.len() == RECORDS_PER_MESSAGE {
+                    // Otherwise the runtime polls no sockets and timers during a long history, and heartbeats wait.
+                    tokio::task::yield_now().await;
+                }
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(answers))))
