@@ -45,10 +45,17 @@ impl Scheduler {
             bans().filter(|(node, ban)| ban.is_sick && !self.may_probe(now, (spec, live), *node));
         let sick: Vec<_> = sick.map(|(node, _)| node).collect();
         let failed_on = live.map(|live| self.recently_failed_on(now, live)).unwrap_or_default();
+        // A retry holds up its limit, so it does not wait for busy nodes where only some inputs fail.
+        let (healthy, suspected): (Vec<_>, Vec<_>) = failed_on.into_iter().partition(|node| {
+            spec.limit.is_some() && self.failing_nodes.fails_only_some(&spec.function, *node)
+        });
         // Each group is avoided only if a node is left.
-        for group in [sick, failed_on].into_iter().filter(|group| !group.is_empty()) {
-            let is_left = |WorkerState { member, .. }: &&WorkerState| {
-                !avoided.contains(&member.id) && !group.contains(&member.id)
+        let groups = [(sick, true), (suspected, true), (healthy, false)];
+        for (group, may_wait) in groups.into_iter().filter(|(group, _)| !group.is_empty()) {
+            let is_left = |worker: &&WorkerState| {
+                !avoided.contains(&worker.member.id)
+                    && !group.contains(&worker.member.id)
+                    && (may_wait || worker.holds.slots() + charge.slots() <= worker.slots())
             };
             if self
                 .workers
@@ -139,7 +146,13 @@ impl Scheduler {
         let (function, times) = (&*live.spec.function, (now, self.log_ms(now)));
         if let Some(error) = error {
             let assigned_ms = live.story.steps.last().map_or(0, |step| step.at_ms);
-            if self.failing_nodes.on_failed(times, (function, node), assigned_ms, &error) {
+            let is_first = live.failed_on().all(|step| step.node != node);
+            if self.failing_nodes.on_failed(
+                times,
+                (function, node),
+                (assigned_ms, is_first),
+                &error,
+            ) {
                 self.record_health(function, node, out);
             }
             return self.failing_nodes.failures_in_a_row(function, node);

@@ -42,6 +42,10 @@ pub struct Ban {
 #[derive(Debug, Default)]
 struct Streak {
     failures: u32,
+    /// How many of them were first failures of their tasks on this node.
+    tasks: u32,
+    /// True if a success has ended an earlier streak.
+    has_recovered: bool,
     /// The first of them; without any, the success that ended the last streak.
     since_ms: u64,
     /// How many of their tasks have succeeded elsewhere, and when that reached [`SICK_AFTER`].
@@ -94,6 +98,13 @@ impl FailingNodes {
             .map_or(0, |streak| streak.failures)
     }
 
+    /// True if the function fails on `node` only for some tasks: successes have followed failures, and few have failed
+    /// since.
+    pub(super) fn fails_only_some(&self, function: &FunctionRef, node: NodeId) -> bool {
+        let streak = self.streaks.get(function).and_then(|nodes| nodes.get(&node));
+        streak.is_some_and(|streak| streak.has_recovered && streak.tasks < SICK_AFTER)
+    }
+
     /// When `node` last failed to load a function that a client sent.
     pub(super) fn last(&self, function: &FunctionRef, node: NodeId) -> Option<MonotonicTime> {
         self.last.get(&(function.hash, node)).copied()
@@ -117,11 +128,12 @@ impl FailingNodes {
     }
 
     /// An attempt that was assigned at `assigned_ms` has failed at `now_ms`. True if that shows its node as sick.
+    /// `is_first`: its task has not failed there before.
     pub(super) fn on_failed(
         &mut self,
         (now, now_ms): (MonotonicTime, u64),
         (function, node): (&FunctionRef, NodeId),
-        assigned_ms: u64,
+        (assigned_ms, is_first): (u64, bool),
         error: &str,
     ) -> bool {
         let streak = nodes_of(&mut self.streaks, function).entry(node).or_default();
@@ -129,6 +141,7 @@ impl FailingNodes {
             streak.since_ms = now_ms;
         }
         streak.failures = streak.failures.saturating_add(1);
+        streak.tasks = streak.tasks.saturating_add(is_first.into());
         streak.error = error.chars().take(MAX_ERROR).collect();
         streak.suspected_ms.is_some_and(|since_ms| assigned_ms > since_ms)
             && self.declare_sick(now, (function, node), error)
@@ -143,7 +156,7 @@ impl FailingNodes {
     ) -> bool {
         let streak = self.streaks.get_mut(function).and_then(|nodes| nodes.get_mut(&node));
         if let Some(streak) = streak.filter(|streak| streak.failures > 0) {
-            *streak = Streak { since_ms: now_ms, ..Streak::default() };
+            *streak = Streak { since_ms: now_ms, has_recovered: true, ..Streak::default() };
         }
         self.is_sick(function, node)
             && self.bans.get_mut(function).and_then(|bans| bans.remove(&node)).is_some()

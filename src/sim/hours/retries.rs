@@ -1,12 +1,13 @@
 //! Checks that a retry does not go back to a node on which it has failed, by assignment or by a steal.
 //!
 //! It may after a wait, or if no other node is left. The leader's own node is never silent, so it is left for every
-//! task that has not failed there.
+//! task that has not failed there. A task with a limit need not wait if its function has succeeded on that node.
 
 use crate::invariants::LogEntry;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::messages::{Change, RequeueReason};
-use std::collections::BTreeMap;
+use hustings_core::task::Outcome;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Less than the shortest wait of a retry for other nodes.
 const AVOIDED_MS: u64 = 5_000;
@@ -15,6 +16,9 @@ const AVOIDED_MS: u64 = 5_000;
 pub(super) struct Retries {
     /// For each task, the nodes of its ended attempts, and until when it must avoid each.
     ended: BTreeMap<TaskId, BTreeMap<NodeId, u64>>,
+    /// The functions of unfinished tasks that were assigned.
+    functions: BTreeMap<TaskId, String>,
+    succeeded: BTreeSet<(String, NodeId)>,
 }
 
 impl Retries {
@@ -31,6 +35,11 @@ impl Retries {
                     self.ended.entry(spec.id).or_default().insert(*from, until_ms);
                 }
                 Change::Assigned { spec, to, .. } => {
+                    let name = &spec.function.name;
+                    self.functions.insert(spec.id, name.clone());
+                    if spec.limit.is_some() && self.succeeded.contains(&(name.clone(), *to)) {
+                        continue;
+                    }
                     let Some(ended) = self.ended.get(&spec.id) else { continue };
                     let is_one_left = leader.is_some_and(|leader| !ended.contains_key(&leader));
                     if is_one_left && ended.get(to).is_some_and(|until_ms| now_ms < *until_ms) {
@@ -38,7 +47,14 @@ impl Retries {
                             .push(format!("{} returns to {to}, where it has just failed", spec.id));
                     }
                 }
-                Change::Finished { finished, .. } => drop(self.ended.remove(&finished.task)),
+                Change::Finished { finished, .. } => {
+                    self.ended.remove(&finished.task);
+                    if let (Some(name), Outcome::Value(_)) =
+                        (self.functions.remove(&finished.task), &finished.outcome)
+                    {
+                        self.succeeded.insert((name, finished.node));
+                    }
+                }
                 _ => {}
             }
         }

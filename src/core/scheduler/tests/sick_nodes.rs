@@ -169,3 +169,28 @@ fn a_retry_that_holds_up_its_limit_is_named_and_waits_at_most_a_minute() {
         bench.report(3, failure());
     }
 }
+
+#[test]
+fn bad_inputs_do_not_hold_up_a_limit_until_many_fail_in_a_row() {
+    let mut bench = bench(1);
+    (1..=2).for_each(|id| bench.submit(spec(id)));
+    bench.join_as(SICK, Member { level: crate::feature::LATEST_LEVEL, ..Member::default() });
+    let limit =
+        Some(Arc::new(crate::task::Limit { key: "api".into(), concurrent: 1, per_second: 0 }));
+    let limited =
+        |id, retries| TaskSpec { limit: limit.clone(), retries, backoff_ms: 0, ..spec(id) };
+    for (id, report) in [(3, failure()), (4, value())] {
+        bench.submit(limited(id, 0));
+        bench.report(id, report);
+    }
+    for id in (10..).take(SICK_AFTER as usize - 1) {
+        bench.submit(limited(id, 3));
+        for _ in 0..4 {
+            assert_eq!(bench.holder(id), Some(SICK));
+            bench.report(id, failure());
+        }
+    }
+    bench.submit(limited(20, 3));
+    bench.report(20, failure());
+    assert_eq!(bench.holder(20), None);
+}
