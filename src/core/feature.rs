@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::Requeueing.level();
+pub const LATEST_LEVEL: u32 = Feature::LateInputs.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -50,6 +50,8 @@ pub enum Feature {
     FairEviction,
     /// The cache is cleared in slices.
     CacheSlices,
+    /// A failed task keeps the values of inputs that succeed after it.
+    LateInputs,
 }
 
 impl Feature {
@@ -68,6 +70,7 @@ impl Feature {
             Workflows => 10,
             SharedRunners => 11,
             Requeueing | FairEviction | CacheSlices => 12,
+            LateInputs => 13,
         }
     }
 

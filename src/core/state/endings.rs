@@ -387,6 +387,11 @@ impl ClusterState {
         self.retention.keep(finished.clone(), live, (self.clock_ms, is_listing), &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
+        } else if self.failures.lacks_inputs()
+            && self.supports(Feature::LateInputs)
+            && let (Outcome::Value(value), Some(rules)) = (&finished.outcome, &self.rules)
+        {
+            self.failures.keep_input((&spec, value), rules, &mut self.blobs);
         }
         self.close_journal(&spec, last_attempt, out);
         spec.blobs().for_each(|blob| self.blobs.release(blob, Use::Work));

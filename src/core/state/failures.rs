@@ -11,7 +11,8 @@ use super::snapshot::Records;
 use crate::ids::{FunctionHash, TaskId};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
-use crate::task::{Limit, TaskSpec, id_bytes, task_id};
+use crate::shared_map::SharedMap;
+use crate::task::{Limit, Payload, TaskSpec, id_bytes, task_id};
 use crate::values::table::{Use as ValueUse, ValueTable};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,8 @@ pub struct Failures {
     argument_bytes: u64,
     /// The tasks in `complete` whose arguments are large values.
     large: BTreeSet<(u64, TaskId)>,
+    /// The values that tasks in `complete` lack: the input's task, the failed task, and the position among its inputs.
+    missing_inputs: SharedMap<(TaskId, TaskId, usize), ()>,
     functions: BTreeMap<FunctionHash, Use>,
     /// For each key of a limit: how many failed tasks have it, and what the newest task said.
     limits: BTreeMap<Arc<str>, (u64, Arc<Limit>)>,
@@ -76,6 +79,12 @@ impl FailedTask {
 
     fn argument_bytes(&self) -> u64 {
         self.spec.payload.len() as u64 + self.spec.blobs().map(|blob| blob.size).sum::<u64>()
+    }
+
+    fn missing_inputs(&self) -> impl Iterator<Item = (TaskId, TaskId, usize)> {
+        let inputs = self.spec.inputs.iter().enumerate();
+        let missing = inputs.filter(|(_, input)| !input.has_come && !input.is_order_only());
+        missing.map(|(at, input)| (input.task, self.spec.id, at))
     }
 
     fn to_proto(&self, newest_limit: Option<Arc<Limit>>) -> pb::KeptFailure {
@@ -147,6 +156,9 @@ impl Failures {
             }
             self.use_function(task.spec.function.hash, function_bytes);
             self.complete.insert(place);
+            for missing in task.missing_inputs() {
+                self.missing_inputs.insert(missing, ());
+            }
             self.argument_order.insert(&task.done.function, place, task.argument_bytes());
         }
         if let Some(limit) = &task.spec.limit {
@@ -157,6 +169,55 @@ impl Failures {
         let retried_as = task.retried_as;
         self.tasks.insert(place.1, Arc::new(task));
         retried_as.into_iter().for_each(|retry| self.note_retry(place.1, retry));
+    }
+
+    pub(super) fn lacks_inputs(&self) -> bool {
+        !self.missing_inputs.is_empty()
+    }
+
+    /// Keeps the value of a task for the failed tasks that waited for it or for an earlier run of it, since their retry
+    /// may come after its outcome has expired. Stops at half of each bound on bytes, so that it evicts nothing.
+    pub(super) fn keep_input(
+        &mut self,
+        (spec, value): (&TaskSpec, &Payload),
+        rules: &Rules,
+        blobs: &mut ValueTable,
+    ) {
+        let earlier = |run: &&TaskSpec| {
+            let failed = self.get(run.given_id.as_ref()?.renews?)?;
+            (failed.retried_as == Some(run.id)).then_some(&*failed.spec)
+        };
+        // An id that was forgotten may be used again, so the chain may be a cycle.
+        let runs = std::iter::successors(Some(spec), earlier).take(self.len() + 1);
+        let waiting = runs.flat_map(|run| {
+            let all = self.missing_inputs.range((run.id, TaskId(0), 0)..).map(|(key, ())| *key);
+            all.take_while(|(input, ..)| *input == run.id)
+        });
+        let large_bytes = value.blob.map_or(0, |blob| blob.size);
+        for key @ (_, task, at) in waiting.collect::<BTreeSet<_>>() {
+            if self.bytes + value.body.len() as u64 > rules.failure_bytes / 2
+                || (large_bytes > 0 && self.argument_bytes + large_bytes > rules.argument_bytes / 2)
+            {
+                return;
+            }
+            let Some(failed) = self.tasks.get_mut(&task).filter(|it| it.retried_as.is_none())
+            else {
+                continue;
+            };
+            let failed = Arc::make_mut(failed);
+            let input = &mut Arc::make_mut(&mut failed.spec).inputs[at];
+            self.missing_inputs.remove(&key);
+            self.bytes -= input.size() as u64;
+            (input.has_come, input.value) = (true, Some(value.clone()));
+            self.bytes += input.size() as u64;
+            if let Some(blob) = value.blob {
+                let place = (failed.at_ms(), task);
+                blobs.hold(blob, ValueUse::Spare);
+                self.argument_bytes += large_bytes;
+                self.argument_order.insert(&failed.done.function, place, large_bytes);
+                self.large.insert(place);
+            }
+        }
     }
 
     fn use_function(&mut self, hash: FunctionHash, bytes: u64) {
@@ -188,6 +249,9 @@ impl Failures {
         (failed.spec, failed.has_arguments) = (Arc::new(spec), false);
         self.bytes = self.bytes - before.bytes() + failed.bytes();
         self.complete.remove(&(before.at_ms(), task));
+        for missing in before.missing_inputs() {
+            self.missing_inputs.remove(&missing);
+        }
         self.argument_bytes -= before.argument_bytes();
         self.argument_order.remove(
             &before.done.function,

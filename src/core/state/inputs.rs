@@ -6,6 +6,7 @@ use super::active::ActiveTask;
 use super::command::{Codec, Failure, Outcome, Payload, TaskSpec};
 use super::journal::Replay;
 use super::retention::End;
+use crate::feature::Feature;
 use crate::ids::TaskId;
 use crate::messages::Change;
 use crate::task::Input;
@@ -110,6 +111,10 @@ impl ClusterState {
             {
                 Arc::make_mut(&mut live.spec).inputs[at].task = parent;
             }
+        }
+        if self.supports(Feature::LateInputs) {
+            // A task that fails with one input keeps the values of the others for its retry.
+            over.sort_by_key(|(.., outcome)| !matches!(outcome, Outcome::Value(_)));
         }
         for (at, parent, outcome) in over {
             if let Some(end) = self.give_input((task, at), parent, &outcome, out) {
@@ -267,6 +272,34 @@ mod tests {
         log.submit(&after(5, &[1], true), None);
         assert_eq!(values(&log, 5), [None], "it only comes after");
         assert!(!log.state.live()[&TaskId(5)].is_blocked());
+    }
+
+    #[test]
+    fn a_failed_task_keeps_the_values_of_inputs_that_succeed_later_if_they_fit() {
+        for (level, failure_bytes, is_kept) in
+            [(13, 1 << 20, true), (12, 1 << 20, false), (13, 20_000, false)]
+        {
+            let mut log = Log::new();
+            let rules = Rules {
+                failures: 10,
+                failure_bytes,
+                argument_bytes: 1 << 20,
+                queued_bytes: 1 << 30,
+                failure_ttl_ms: u64::MAX,
+                ..*log.state.rules().unwrap()
+            };
+            log.state.raised = level - 1;
+            log.state.retention.remembers_ends = true;
+            log.say(Command::Adopt(rules));
+            log.submit(&spec(1, 0), Some(A));
+            log.submit(&spec(2, 0), Some(B));
+            log.submit(&after(3, &[1, 2, 2], false), None);
+            log.complete(1, log.token(1), A, failure());
+            log.complete(2, log.token(2), B, value("x".repeat(10_000).leak()));
+            let failed = log.state.failures.get(TaskId(3)).unwrap();
+            let kept = Vec::from_iter(failed.spec.inputs.iter().map(|input| input.value.is_some()));
+            assert_eq!(kept, [false, is_kept, is_kept]);
+        }
     }
 
     #[test]

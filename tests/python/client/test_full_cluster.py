@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import operator
 import subprocess
 import sys
 import time
@@ -144,3 +145,25 @@ def test_the_suite_of_the_limits_runs():
     line = [sys.executable, str(suite), "--share", "0.01", "tasks"]
     told = subprocess.run(line, capture_output=True, text=True, timeout=200)
     assert told.stdout.startswith("| tasks | 10 000 |"), told.stderr
+
+
+@pytest.mark.parametrize("size", [10, 200_000])
+def test_a_failed_task_is_retried_after_the_outcomes_of_its_inputs_have_expired(tmp_path, size):
+    def has_expired():
+        return not cluster.tasks("succeeded")
+
+    config = hs.Config.ci(limits=hs.Limits(outcome_ttl_s=1))
+    with hs.Cluster.local(3, slots=1, config=config) as cluster:
+        cluster.submit(bytes, 0).result(60)
+        cluster.pause_function("builtins.bytes")
+        brief = cluster.options(keep=1)
+        parts = [brief.submit(Path.read_bytes, tmp_path / "part"), brief.submit(bytes, size)]
+        whole = cluster.submit(operator.add, *parts)
+        assert isinstance(whole.exception(60), FileNotFoundError)
+        cluster.resume_function("builtins.bytes")
+        parts[1].result(60)
+        (tmp_path / "part").write_bytes(b"first")
+        cluster.retry(parts[0])[0].result(60)
+        eventually(has_expired, 60)
+        cluster.kill(cluster.leader)
+        assert cluster.retry(whole)[0].result(60) == b"first" + bytes(size)
