@@ -176,7 +176,7 @@ impl Failures {
     }
 
     /// Keeps the value of a task for the failed tasks that waited for it or for an earlier run of it, since their retry
-    /// may come after its outcome has expired. Stops at half of each bound on bytes, so that it evicts nothing.
+    /// may come after its outcome has expired. Stops at half of each bound on bytes, to leave room for other failures.
     pub(super) fn keep_input(
         &mut self,
         (spec, value): (&TaskSpec, &Payload),
