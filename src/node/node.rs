@@ -212,8 +212,10 @@ impl Node {
             return Err(Error::InvalidPeers { problem: problem.to_owned() });
         }
         self.parts().view.set_voting(votes);
-        *lock(&self.entry) = Some(entry.clone());
-        self.spawn(self.parts().joiner.clone().enter(entry))
+        self.spawn(self.parts().joiner.clone().enter(entry.clone()))?;
+        // Last, since a restart may begin from here on.
+        *lock(&self.entry) = Some(entry);
+        Ok(())
     }
 
     /// Waits until the leader has admitted this node.

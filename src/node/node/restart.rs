@@ -236,6 +236,12 @@ fn entry_after(mut entry: Entry, voters: Vec<String>, voter: bool) -> Entry {
 /// anything.
 async fn end_when_broken(node: Weak<Node>, parts: Arc<Parts>) {
     let end = find_end(&parts).await;
+    // A node with a log may hear from a leader before its owner has said how it enters, which the new parts must know.
+    while matches!(end, End::Restart(Restart::Rejoin(_)))
+        && node.upgrade().is_some_and(|node| lock(&node.entry).is_none())
+    {
+        tokio::time::sleep(super::CHECK_EVERY).await;
+    }
     let lifecycle = &parts.lifecycle;
     let is_leaving = lifecycle.stopping.load(SeqCst) || lifecycle.removed.load(SeqCst);
     let Some(node) = node.upgrade().filter(|_| !is_leaving) else { return };
