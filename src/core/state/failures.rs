@@ -148,6 +148,10 @@ impl Failures {
 
     fn insert(&mut self, task: FailedTask, function_bytes: u64) {
         let place = (task.at_ms(), task.done.finished.task);
+        // Below level 4, an id could fail twice.
+        for stale in self.tasks.get(&place.1).into_iter().flat_map(|it| it.missing_inputs()) {
+            self.missing_inputs.remove(&stale);
+        }
         self.bytes += task.bytes();
         if task.has_arguments {
             self.argument_bytes += task.argument_bytes();
