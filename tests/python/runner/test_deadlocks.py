@@ -64,7 +64,8 @@ def test_a_script_is_told_why_nothing_can_run_the_task_that_it_waits_for(one_slo
     texts = " ".join(str(warning.message) for warning in warned)
     assert "tpu=1" in texts
     assert 'zone="eu"' in texts
-    assert all(future.cancel(kill=True) for future in [direct, *futures])
+    # The input comes last, since its cancellation also ends the task that waits for it.
+    assert all(future.cancel(kill=True) for future in [*futures, direct])
 
 
 @pytest.mark.slow
