@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ..history.events import EventLog
     from .messages import Recording
 
-HEIGHT_PX = 800
+HEIGHT_PX = 900
 """Of the frame in a notebook."""
 
 

@@ -109,6 +109,9 @@ def _behind(row: Row, rows: Sequence[Row], voters: Sequence[str]) -> Iterator[Me
         yield message("heartbeat", "", (subject, node), heard - TYPICAL_US, heard)
     elif kind == "polled":
         stood = _next(rows, "campaigned", node, at)
+        again = _next(rows, "polled", node, at + 1)
+        if stood is not None and again is not None and again["at_us"] <= stood["at_us"]:
+            stood = None  # Only the last poll found a majority.
         half = TYPICAL_US if stood is None else (int(stood["at_us"]) - at) // 2
         for voter in (v for v in voters if v not in (node, subject)):
             yield message("poll", "", (node, voter), at, at + half)

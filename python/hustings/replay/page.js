@@ -9,6 +9,8 @@
   const LEAST_FLIGHT_S = 0.45;
   const FADE_S = 0.9;
   const LOG_CELLS = 12;
+  const LABELS_PX = 62; // the height of a voter's crown and two lines
+  const TALLEST_PX = 1400;
   const SIGNS = { beat: "heartbeat", entries: "log entries", ghost: "a missing heartbeat", ask: "do you suspect it, too?",
     vote: "vote for me", work: "give me work", revoke: "give the task back", task: "the task", yes: "yes", no: "no, or lost" };
 
@@ -64,6 +66,7 @@
     ...SPEEDS.map((value) => make("option", { value, ...(value === 1 ? { selected: "" } : {}) }, `${value}×`)));
   const list = make("ol", { class: "rp-steps" });
   const key = make("ul", { class: "rp-key" });
+  const sides = make("ul", { class: "hst-sides rp-sides", "aria-label": "sides of a partition" });
   const logs = make("table", { class: "rp-logs" });
   const logPanel = make("section", { class: "hst-panel", "aria-label": "the logs" }, logs,
     make("p", { class: "hst-hint" }, "A number is an entry's term. Filled: committed. Dashed: not committed."));
@@ -75,11 +78,13 @@
     const waits = scene.changes.some((change) => change[2] === "wait");
     key.replaceChildren(...Object.entries(SIGNS).filter(([kind]) => used.has(kind)).map(([kind, words]) => item(words, ...sign(kind))),
       ...(waits ? [item("patience left", draw("circle", { r: 8, class: "rp-track" }), draw("path", { d: arc(8, 0.7), class: "rp-arc" }))] : []));
+    if (sides.hidden) return;
+    key.append(item("partition", draw("path", { d: "M-11 0h22", class: "rp-cut" })));
   }
 
   document.getElementById("plain").replaceWith(make("div", { class: "rp-grid" },
     make("section", { class: "hst-panel rp-film" },
-      key, stage, sentence,
+      key, stage, sides, sentence,
       make("div", { class: "rp-time" }, strip, slider),
       make("div", { class: "rp-controls" },
         button("back", "one step back (←)", () => back()), playing,
@@ -175,6 +180,7 @@
     current = -1;
     logPanel.hidden = scene.logs.length === 0;
     logs.dataset.key = "";
+    sides.hidden = scene.sides.every(([, all]) => all.length === 0);
     drawKey();
     place();
     show(0);
@@ -198,8 +204,20 @@
     const most = small ? (count > 5 ? 25 : 30) : (count > 9 ? 28 : count > 5 ? 36 : 41);
     const margin = most + (small ? 56 : 60);
     const across = Math.min(width / 2 - most - (small ? 20 : 60), count > 5 ? 330 : 290);
-    const down = Math.min(across * 1.08, count > 5 ? 195 : 172);
-    const radius = count > 2 ? Math.min(most, Math.min(across, down) * Math.sin(Math.PI / count) - 9) : most;
+    let down = Math.min(across * 1.08, count > 5 ? 195 : 172);
+    const radius = count > 2 ? Math.min(most, across * Math.sin(Math.PI / count) - 9) : most;
+    const offset = (seat) => {
+      const angle = 2 * Math.PI * seat / count - (count === 2 ? 0 : Math.PI / 2);
+      return [across * Math.cos(angle), down * Math.sin(angle)];
+    };
+    // No label is wider than `room`, and the ring grows until each voter has that much for itself.
+    const apart = across * Math.sin(2 * Math.PI / Math.max(count, 4));
+    const room = Math.min(small ? 84 : 136, apart - 4);
+    const crowded = (_, seat) => {
+      const [[ax, ay], [bx, by]] = [offset(seat), offset(seat + 1)];
+      return Math.abs(ax - bx) < room && Math.abs(ay - by) < 2 * radius + LABELS_PX;
+    };
+    while (count > 2 && down < TALLEST_PX / 2 && scene.names.some(crowded)) down += 4;
     const spread = scene.names.map((_, number) => -Math.cos(2 * Math.PI * number / count));
     // An odd ring reaches less far down than up.
     const [top, bottom] = count === 2 ? [0, 0] : [Math.min(...spread), Math.max(...spread)];
@@ -207,11 +225,14 @@
     const middle = margin - top * down;
     stage.setAttribute("viewBox", `0 0 ${width} ${height}`);
     stage.style.height = `${height}px`;
-    const spots = scene.names.map((_, number) => {
-      const angle = 2 * Math.PI * number / count - Math.PI / 2 + (count === 2 ? Math.PI / 2 : 0);
-      return [width / 2 + across * Math.cos(angle), middle + down * Math.sin(angle)];
-    });
-    layout = { width, middle, radius, spots, small };
+    // The voters of a side are neighbours, so that it is one area.
+    const finest = scene.sides.reduce((a, [, b]) => b.length > a.length ? b : a, []);
+    const seats = [...new Set([...finest.flatMap(([members]) => members), ...scene.names])];
+    const point = (seat, far = 1) =>
+      offset(seat).map((by, axis) => [width / 2, middle][axis] + far * by);
+    const spots = scene.names.map((name) => point(seats.indexOf(name)));
+    layout = { width, middle, radius, spots, small, room, seats, point };
+    layout.areas = draw("svg", { width, height }); // clips the sectors
     clock.time.setAttribute("x", width / 2);
     clock.time.setAttribute("y", middle + 6);
     clock.about.setAttribute("x", width / 2);
@@ -220,12 +241,54 @@
     layout.ways = draw("g");
     layout.voters = scene.names.map((name, number) => makeVoter(name, spots[number]));
     layout.signs = draw("g");
-    stage.replaceChildren(clock.time, clock.about, layout.ways, ...layout.voters.map((voter) => voter.group), layout.signs);
-    for (const { name } of layout.voters) {
-      const long = name.getComputedTextLength() / (2 * radius - 8);
-      if (long > 1) name.style.fontSize = `${Math.max(parseFloat(getComputedStyle(name).fontSize) / long, 8)}px`;
-    }
+    stage.replaceChildren(layout.areas, clock.time, clock.about, layout.ways,
+      ...layout.voters.map((voter) => voter.group), layout.signs);
+    for (const { name } of layout.voters) fit(name, 2 * radius - 8);
+    fit(clock.about, 1.7 * across - room);
     drawStrip();
+  }
+
+  /** Makes the font of a label smaller if it is wider than `room`. */
+  function fit(label, room) {
+    // Measuring forces a layout, and all digits are equally wide.
+    const shape = `${room} ${label.textContent.replace(/[0-9]/g, "0")}`;
+    if (label.dataset.fitted === shape) return;
+    label.dataset.fitted = shape;
+    label.style.fontSize = "";
+    const excess = label.getComputedTextLength() / room;
+    const normal = parseFloat(getComputedStyle(label).fontSize);
+    if (excess > 1) label.style.fontSize = `${normal / excess}px`;
+  }
+
+  /** Each side of a partition as a sector of the ring, with a caption in the same colour. */
+  function paintSides(ms, voters) {
+    const all = scene.sides.findLast(([at]) => at <= ms + 1e-6)?.[1] ?? [];
+    const works = (name) => voters[scene.names.indexOf(name)].state === "well";
+    const counts = all.map(([, reached]) => reached.filter(works).length);
+    const shown = JSON.stringify([all, counts]);
+    if (layout.sides === shown) return;
+    layout.sides = shown;
+    const { seats, point, areas } = layout;
+    sides.replaceChildren(...all.map(([members], side) => make("li", { "data-side": side % 4 },
+      ...say(members.flatMap((name) => [", ", [shorten(name, 12)]]).slice(1)),
+      `: ${counts[side]} of ${seats.length} voters${members.every(works) ? "" : " up"}, `,
+      make("b", {}, 2 * counts[side] > seats.length ? "a majority" : "no majority"))));
+    areas.replaceChildren();
+    layout.cuts = [];
+    if (all.length === 0) return sides.append(make("li", {}, "No partition"));
+    const sideOf = (seat) => all.findIndex(([members]) => members.includes(seats.at(seat)));
+    const [centre, outside] = [point(0, 0), (seat) => point(seat, 9)];
+    for (const seat of seats.keys()) {
+      const [side, ray] = [sideOf(seat), `M${centre}L${outside(seat - 0.5)}`];
+      const d = `${ray}L${outside(seat)}L${outside(seat + 0.5)}z`;
+      if (side >= 0) areas.prepend(draw("path", { class: "rp-side", "data-side": side % 4, d }));
+      if (side === sideOf(seat - 1)) continue;
+      areas.append(draw("path", { class: "rp-cut", d: ray }));
+      layout.cuts.push(outside(seat - 0.5).map((far, axis) => far - centre[axis]));
+    }
+    const width = Math.max(clock.about.getComputedTextLength(), layout.small ? 104 : 144) + 12;
+    areas.append(draw("rect", { class: "rp-dial", x: centre[0] - width / 2, y: centre[1] - 26,
+      width, height: 62, rx: 10 }));
   }
 
   function makeVoter(name, [x, y]) {
@@ -233,7 +296,6 @@
     const above = y < middle - 4;
     const first = above ? -radius - (small ? 27 : 30) : radius + (small ? 21 : 24);
     const voter = {
-      halo: draw("circle", { r: radius + 15, class: "rp-halo" }),
       core: draw("circle", { r: radius, class: "rp-core" }),
       track: draw("circle", { r: radius + 6, class: "rp-track" }),
       arc: draw("path", { class: "rp-arc" }),
@@ -246,9 +308,9 @@
       first,
       second: above ? first + 15 : first,
     };
-    const { halo, core, track, arc, crown, ice: frost, name: called, term, status, vote } = voter;
+    const { core, track, arc, crown, ice: frost, name: called, term, status, vote } = voter;
     voter.group = draw("g", { class: "rp-voter", transform: `translate(${x} ${y})`, ...hue(name) },
-      draw("title", {}, name), halo, core, track, arc, frost, crown, called, term, status, vote);
+      draw("title", {}, name), core, track, arc, frost, crown, called, term, status, vote);
     return voter;
   }
   function ice(radius) {
@@ -266,11 +328,10 @@
       && !flight.lost && flight.arrives <= now + 0.005).length;
 
   function paint(voter, state, ms, number) {
-    const { small, radius } = layout;
+    const { radius } = layout;
     const { group } = voter;
     const is = state.state !== "well" ? state.state : state.doubts && state.role === "follower" ? "doubts" : state.role;
     group.setAttribute("data-is", is);
-    if (state.side === null) group.removeAttribute("data-side"); else group.setAttribute("data-side", state.side % 4);
     voter.term.textContent = state.term ? `term ${state.term}` : "";
     const line = state.line === null || state.role === "leader" ? "" : `${PLACES[state.line] ?? `${state.line + 1}th`} in line`;
     let left = null;
@@ -283,7 +344,7 @@
     const word = { dead: "dead", frozen: "frozen" }[state.state]
       ?? (state.role === "leader" ? "leads" : state.role === "candidate" ? stands() : line);
     // In a crowded ring the arc alone tells it.
-    const patience = left && !(small && scene.names.length > 5) ? ` · ${left.toFixed(0)} ms` : "";
+    const patience = left && layout.room > 110 ? ` · ${left.toFixed(0)} ms` : "";
     voter.status.textContent = word + (is === "dead" || is === "frozen" || !word ? "" : patience);
     const vote = state.state === "dead" || state.vote === null ? null : state.vote;
     voter.vote.replaceChildren();
@@ -294,6 +355,7 @@
     if (vote !== null) {
       voter.vote.append("vote: ", draw("tspan", { class: "rp-who", ...hue(vote) }, `\u2068${shorten(vote, 9)}\u2069`));
     }
+    for (const label of [voter.status, voter.vote]) fit(label, layout.room);
   }
 
   /** A message's way: from edge to edge, a little to the right, so that question and answer do not meet. */
@@ -304,6 +366,17 @@
     const gap = layout.radius + 11;
     const [ox, oy] = [-uy * 7, ux * 7];
     return [ax + ux * gap + ox, ay + uy * gap + oy, bx - ux * gap + ox, by - uy * gap + oy];
+  }
+
+  /** The share of its way after which a message is lost: at the first cut, or else halfway. */
+  function lossAt(ax, ay, bx, by) {
+    const [x, y, dx, dy] = [ax - layout.width / 2, ay - layout.middle, bx - ax, by - ay];
+    const shares = layout.cuts.flatMap(([ux, uy]) => {
+      const share = (y * ux - x * uy) / (dx * uy - dy * ux);
+      const meets = share > 0 && share < 1 && (x + share * dx) * ux + (y + share * dy) * uy >= 0;
+      return meets ? [share] : [];
+    });
+    return shares.length > 0 ? Math.min(...shares) : 0.5;
   }
 
   function paintFlight(number, flight) {
@@ -329,7 +402,7 @@
       layout.signs.append(found.sign);
     }
     const [ax, ay, bx, by] = wayOf(flight);
-    const whole = flight.lost ? 0.5 : 1;
+    const whole = flight.lost ? lossAt(ax, ay, bx, by) : 1;
     const gone = whole * Math.min((now - flight.leaves) / Math.max(flight.arrives - flight.leaves, 0.01), 1);
     const [x, y] = [ax + (bx - ax) * gone, ay + (by - ay) * gone];
     const ends = { x1: ax, y1: ay, x2: x, y2: y };
@@ -366,7 +439,9 @@
   function show(second) {
     now = Math.min(Math.max(second, 0), scene.end);
     const ms = momentOf(now);
-    stateAt(ms).forEach((state, number) => paint(layout.voters[number], state, ms, number));
+    const voters = stateAt(ms);
+    paintSides(ms, voters);
+    voters.forEach((state, number) => paint(layout.voters[number], state, ms, number));
     if (scene.logs.length > 0) paintLogs(ms);
     scene.flights.forEach((flight, number) => paintFlight(number, flight));
     const told = scene.steps.findLastIndex((each) => each[1] <= now + 0.005);
@@ -395,7 +470,7 @@
   const GUTTER = 46;
   function drawStrip() {
     const { width } = layout;
-    const row = scene.names.length > 7 ? 11 : 15;
+    const row = scene.names.length > 7 ? 13 : 15;
     const height = row * scene.names.length + 6;
     const x = layout.x = (second) => GUTTER + (width - GUTTER - 8) * second / scene.end;
     const y = (number) => 3 + row * (number + 0.5);

@@ -104,6 +104,7 @@ def _scene(scene: Scene) -> dict[str, Any]:
             [at(log.at_us), numbers[log.node], log.entries[:_LOG_CELLS], log.commit]
             for log in scene.logs
         ],
+        "sides": [[at(us), sides] for us, sides in scene.sides],
         "messages": [message(told) for told in scene.messages],
         "steps": [
             [at(step.at_us), round(mark, 3), step.kind, step.parts]

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,9 @@ from ..history.fields import with_fields
 from ..history.ordering import natural_order
 from .logs import LogTail
 from .messages import OF_TASKS, TYPICAL_US, Message, Recording, Row, find_missing, infer
+from .sides import Side, in_force, sides_at
 from .steps import Part, Step, Teller, ms, say
+from .unwon import KINDS, Unwon, find_unwon
 from .voters import Voters
 
 if TYPE_CHECKING:
@@ -42,6 +45,7 @@ BEAT_US = 2_000
 """Of heartbeats that follow one another faster only the first is drawn."""
 FOLLOWED_WITHIN_US = 150_000
 """A voter that follows the new leader so much later than the one before is left out."""
+_ANSWERS = ("poll_lost", "voted", "vote_refused")
 _PART = ("suspected", "polled", "campaigned", "voted", "became_leader", "handover_started")
 
 
@@ -49,7 +53,7 @@ _PART = ("suspected", "polled", "campaigned", "voted", "became_leader", "handove
 class Scene:
     """One election or steal, ready to be played."""
 
-    election: Election | None
+    election: Election | Unwon | None
     title: list[Part]
     since: list[Part]
     """What happened at time zero."""
@@ -68,6 +72,8 @@ class Scene:
     """The second of each step."""
     logs: Sequence[LogTail] = ()
     """Only a simulation records them."""
+    sides: Sequence[tuple[int, list[Side]]] = ()
+    """The sides of the network, each time from these microseconds on."""
 
 
 @dataclass(frozen=True)
@@ -96,33 +102,72 @@ class Span:
         return any(since <= at_us <= until for since, until in self.parts)
 
 
-def choose(log: EventLog, term: int | None) -> tuple[list[Election], int, int]:
+def choose(log: EventLog, term: int | None) -> tuple[list[Election | Unwon], int, int]:
     """The elections of a page, the place of the one that it opens with, and how many there are."""
-    found = list(log.elections())
+    won = list(log.elections())
+    found: list[Election | Unwon] = list(won)
+    rows = [{**row, "node_name": log.name_of(row.get("node"))} for row in log.filter(*KINDS)]
+    for unwon in find_unwon(rows, won, log.faults(), cache(lambda e: _shown_since_us(log, e))):
+        # The others stay in order of term, which needs no clock.
+        insort(found, unwon, key=lambda election: election.at_us)
     if not found:
         raise ValueError("there was no election yet: nothing to replay")
     if term is None:
         place = next((i for i, e in enumerate(found) if e.cause != "founding"), 0)
     else:
-        place = next((i for i, e in enumerate(found) if e.term == term), -1)
-        if place < 0:
-            terms = ", ".join(str(e.term) for e in found[:20]) + (", ..." if found[20:] else "")
-            raise ConfigError(f"term={term!r}: nobody was elected in it; there are {terms}")
+        matches: list[Election | Unwon] = [e for e in won if e.term == term]
+        matches += (e for e in found if isinstance(e, Unwon) and term in e.campaigns)
+        if not matches:
+            terms = ", ".join(str(e.term) for e in won[:20]) + (", ..." if won[20:] else "")
+            raise ConfigError(
+                f"term={term!r}: nobody was elected in it; there are {terms or 'none'}"
+            )
+        place = found.index(matches[0])
     first = max(0, min(place - MOST_SCENES // 2, len(found) - MOST_SCENES))
     return found[first : first + MOST_SCENES], place - first, len(found)
 
 
-def spans_of(log: EventLog, elections: Sequence[Election]) -> list[Span]:
+def spans_of(log: EventLog, elections: Sequence[Election | Unwon]) -> list[Span]:
     """Which parts of the history each election is shown in."""
     every = list(log.elections())
-    starts = [e.at_us - round((e.duration_s or 0.0) * 1e6) for e in every]
-    ends = dict(zip(every, [*starts[1:], int(log[-1]["at_us"])], strict=True))
-    return [_span_of(log, election, ends[election]) for election in elections]
+    starts = [*map(_lost_us, every), int(log[-1]["at_us"])]
+    ends = dict(zip(every, starts[1:], strict=True))
+    return [
+        _unwon_span(log, e) if isinstance(e, Unwon) else _span_of(log, e, ends[e])
+        for e in elections
+    ]
+
+
+def _lost_us(election: Election) -> int:
+    return election.at_us - round((election.duration_s or 0.0) * 1e6)
+
+
+def _shown_since_us(log: EventLog, election: Election) -> int:
+    won, lost = election.at_us, _lost_us(election)
+    if election.cause == "founding":
+        return max(int(log[0]["at_us"]), won - LONGEST_US)
+    is_busy = election.terms > FEW_TERMS or log.filter("polled", since_us=lost, until_us=won)
+    return max(lost, won - (LONGEST_US if is_busy else LONGEST_WAIT_US)) - BEFORE_US
+
+
+def _unwon_span(log: EventLog, election: Unwon) -> Span:
+    until = election.shown_until_us
+    # The answers to the last attempt belong to it.
+    for row in log.filter("polled", "campaigned", *_ANSWERS, since_us=until + 1):
+        if row["kind"] not in _ANSWERS or row["at_us"] > election.shown_until_us + LONGEST_US:
+            break
+        until = int(row["at_us"])
+    # A repair or a win within the scene would contradict its last sentence.
+    wins = [won.at_us for won in log.elections()]
+    since = max(0, election.at_us - BEFORE_US, *(at + 1 for at in wins if at < election.tried_us))
+    ends = [fault.until_us for fault in in_force(log.faults(), election.at_us)]
+    ends += [election.ended_us, *wins]
+    until = min([until + AFTER_US, *(at - 1 for at in ends if at and at > election.tried_us)])
+    return Span(since, until, election.at_us)
 
 
 def _span_of(log: EventLog, election: Election, next_us: int) -> Span:
     won = election.at_us
-    lost = won if election.duration_s is None else won - round(election.duration_s * 1e6)
     until, back = won, None
     for row in log.filter("followed", term=election.term, since_us=won, until_us=next_us):
         at = int(row["at_us"])
@@ -131,11 +176,7 @@ def _span_of(log: EventLog, election: Election, next_us: int) -> Span:
         elif row["node_name"] == election.previous:
             back = _return_of(log, election, until + AFTER_US, at)
             break
-    is_busy = election.terms > FEW_TERMS or log.filter("polled", since_us=lost, until_us=won)
-    since = max(lost, won - (LONGEST_US if is_busy else LONGEST_WAIT_US)) - BEFORE_US
-    if election.cause == "founding":
-        since = max(int(log[0]["at_us"]), won - LONGEST_US)
-    return Span(since, until + AFTER_US, lost, back)
+    return Span(_shown_since_us(log, election), until + AFTER_US, _lost_us(election), back)
 
 
 def _return_of(log: EventLog, election: Election, since_us: int, at_us: int) -> tuple[int, int]:
@@ -149,7 +190,7 @@ def _return_of(log: EventLog, election: Election, since_us: int, at_us: int) -> 
 
 def film(
     log: EventLog,
-    elections: Sequence[Election],
+    elections: Sequence[Election | Unwon],
     recording: Recording | None = None,
     spans: Sequence[Span] | None = None,
 ) -> list[Scene]:
@@ -173,13 +214,14 @@ def film(
     scenes, faults = [], log.faults()
     for election, span in zip(elections, spans, strict=True):
         part = rows[bisect_left(times, span.since_us) : bisect_right(times, span.end_us)]
-        there = [f for f in faults if f.at_us < span.since_us < (f.until_us or span.until_us)]
+        there = [f for f in faults if f.at_us <= span.end_us]
+        there = [f for f in there if f.until_us is None or f.until_us > span.since_us]
         scenes.append(_film_one(election, span, part, begins[span.since_us], recording, there))
     return scenes
 
 
 def _film_one(
-    election: Election,
+    election: Election | Unwon,
     span: Span,
     rows: list[Row],
     begin: Voters,
@@ -190,6 +232,8 @@ def _film_one(
     shown = [row for row in rows if span.covers(int(row["at_us"]))]
     heard = infer(shown, names) if recording is None else recording.within(span.parts)
     among = [m for m in heard.messages if {m.sender, m.receiver} <= {*names}]
+    if heard.inferred:
+        among = [replace(m, fate="lost") if _is_cut(m, faults) else m for m in among]
     messages = _tidy([m for m in among if m.kind not in OF_TASKS], rows, begin)
     rows = _complete(rows, messages)
     suspicions = {
@@ -218,6 +262,8 @@ def _film_one(
             changes.append((wait.at_us, numbers[wait.node], "wait", about))
     changes.sort(key=lambda change: change[0])
     clock, marks = film_clock(steps, heard.messages, span.zero_us)
+    cuts = {at for f in faults if f.groups for at in (f.at_us, f.until_us) if at is not None}
+    moments = sorted({max(at, span.since_us) for at in cuts if at <= span.end_us})
     return Scene(
         election=election,
         title=_title(election),
@@ -231,12 +277,20 @@ def _film_one(
         clock=clock,
         marks=marks,
         logs=[log for log in heard.logs if log.node in numbers],
+        sides=[(at, sides_at(faults, names, at)) for at in moments],
     )
 
 
-def _cast(election: Election, rows: Iterable[Row], begin: Voters) -> list[str]:
+def _is_cut(message: Message, faults: Sequence[Fault]) -> bool:
+    """Whether a partition stopped an inferred poll. Other inferred messages are known to arrive."""
+    cuts = in_force(faults, message.sent_us) if message.kind == "poll" else ()
+    return any(cut.separates(message.sender, message.receiver) for cut in cuts)
+
+
+def _cast(election: Election | Unwon, rows: Iterable[Row], begin: Voters) -> list[str]:
     """The voters of an election: who was ranked, voted, stood or suspected."""
-    cast = {*begin.ranked, election.leader, election.previous or election.leader}
+    cast = {*begin.ranked, election.previous or ""}
+    cast.update(election.candidates if isinstance(election, Unwon) else [election.leader])
     for row in rows:
         if row["kind"] in _PART:
             cast |= {str(row["node_name"]), str(row["subject_name"])}
@@ -300,8 +354,14 @@ def _at(known: tuple[int, str]) -> int:
     return known[0]
 
 
-def _title(election: Election) -> list[Part]:
+def _title(election: Election | Unwon) -> list[Part]:
     old, term = election.previous, election.term
+    if isinstance(election, Unwon):
+        who = election.candidates
+        words = f"After term {term}: no winner" if term else "No first leader"
+        if len(who) > 3:
+            return [f"{words}, {len(who)} voters find no majority"]
+        return say(f"{words}, {{}} {'find' if who[1:] else 'finds'} no majority", who)
     if election.cause == "founding" or old is None:
         return say(f"Term {term}: {{}} is the first leader", election.leader)
     took = "" if election.duration_s is None else f", {ms(election.duration_s * 1e6)}"
@@ -312,7 +372,12 @@ def _title(election: Election) -> list[Part]:
     return say(f"Term {term}: {{}} is lost, {{}} takes over{took}", old, election.leader)
 
 
-def _since(election: Election) -> list[Part]:
+def _since(election: Election | Unwon) -> list[Part]:
+    if isinstance(election, Unwon):
+        if election.cause == "fault":
+            return ["since the fault"]
+        old = election.previous
+        return say("since {} was heard", old) if old else ["since the first attempt"]
     if election.previous is None or election.duration_s is None:
         return say("since {} leads", election.leader)
     if election.cause == "handover":

@@ -12,6 +12,8 @@ from ..history.faults import Fault, fault_word
 from ..history.ordering import natural_order
 from .logs import find_appended, find_overwritten
 from .messages import Recording
+from .sides import in_force, sides_at
+from .unwon import Unwon
 from .voters import Voters
 
 Row = dict[str, Any]
@@ -118,13 +120,13 @@ class Teller:
 
     def __init__(
         self,
-        election: Election,
+        election: Election | Unwon,
         begin: Voters,
         names: Sequence[str],
         recording: Recording,
         faults: Sequence[Fault] = (),
     ) -> None:
-        """``faults`` are there already at the beginning."""
+        """``faults`` are in force at some time of the election."""
         self._election = election
         self._names = names
         self._recording = recording
@@ -151,8 +153,9 @@ class Teller:
         now = [event for event in happened if event.at_us <= until]
         later = [event for event in happened if event.at_us > until]
         waiting = deque(sorted(rows, key=lambda row: int(row["at_us"])))
-        steps = [Step(since, "before", self._before()), *self._go_on(now, waiting, until)]
-        steps.append(Step(until, "after", self._after()))
+        before = [*self._before(since), *self._obstacles(since)]
+        steps = [Step(since, "before", before), *self._go_on(now, waiting, until)]
+        steps.append(Step(until, "after", self._after(until)))
         if parts[1:]:
             end = parts[1][1]
             steps += self._go_on(later, waiting, end)
@@ -212,8 +215,10 @@ class Teller:
 
     # --- sentences
 
-    def _before(self) -> list[Part]:
-        leader = self._begin.leader
+    def _before(self, at_us: int) -> list[Part]:
+        leader, faults = self._begin.leader, in_force(self._faults, at_us)
+        if leader is None and self._lost:
+            return say("{} was the last to lead.", self._lost)
         if self._election.cause == "founding" or leader is None:
             known = " Each voter knows the others and how good they are."
             return [f"Nobody leads yet.{known if len(self._names) > 1 else ''}"]
@@ -224,16 +229,74 @@ class Teller:
         words = "{} leads in term {}. Its heartbeats tell the others that it is there."
         parts = say(words, leader, int(voter["term"]))
         for what, spoils in _SPOILS.items():
-            deaf = [f.listener for f in self._faults if (f.what, f.node) == (what, leader)]
+            deaf = [f.listener for f in faults if (f.what, f.node) == (what, leader)]
             if deaf:
                 parts += say(f" {spoils}", deaf)
-        mute = [f.node for f in self._faults if (f.what, f.listener) == ("cut", leader)]
+        mute = [f.node for f in faults if (f.what, f.listener) == ("cut", leader)]
         if mute:
             parts += say(" But it cannot hear {}.", mute)
         return parts
 
-    def _after(self) -> list[Part]:
+    @property
+    def _majority(self) -> int:
+        return len(self._names) // 2 + 1
+
+    def _working(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if self._now.of(name)["state"] == "well"]
+
+    def _obstacles(self, at_us: int) -> list[Part]:
+        """Who is down, and how the network is divided."""
+        down = sorted({*self._names} - {*self._working(self._names)})
+        parts = say(f" {{}} {'are' if down[1:] else 'is'} down.", down) if down else []
+        cut = self._partition(at_us)
+        return [*parts, " ", *cut] if cut else parts
+
+    def _partition(self, at_us: int) -> list[Part]:
+        sides = sides_at(self._faults, self._names, at_us)
+        if not sides:
+            return []
+        groups = [side.members for side in sides]
+        if len(sides) == 2:
+            verb = "hear" if groups[0][1:] else "hears"
+            parts = say(f"The network is cut: {{}} no longer {verb} {{}}.", *groups)
+        else:
+            listed = "; ".join(["{}"] * len(sides))
+            parts = say(f"The network is cut into {len(sides)} sides: {listed}.", *groups)
+        able = [s.members for s in sides if len(self._working(s.reached)) >= self._majority]
+        need = f"the {self._majority} of {len(self._names)} voters that a leader needs."
+        if not able:
+            return [*parts, f" No side has {need}"]
+        return parts if able[1:] else [*parts, *say(f" Only the side of {{}} has {need}", able[0])]
+
+    def _why_unwon(self, election: Unwon, at_us: int) -> list[Part]:
+        sides = sides_at(self._faults, self._names, at_us)
+        reached = {name: side.reached for side in sides for name in side.members}
+        who = election.candidates
+        most = max(len(self._working(reached.get(name, self._names))) for name in who)
+        # Only a leader's table lists all voters, and it may have been lost with the leader.
+        need = f"{self._majority} of {len(self._names)} votes" if self._now.ranked else "a majority"
+        parts: list[Part] = [f"Nobody wins: it takes {need}, and "]
+        if most < self._majority and self._now.ranked:
+            return [*parts, *say("no candidate can get more than {}.", most)]
+        for term, stood in sorted(self._stood.items(), reverse=True):
+            if stood[1:]:
+                return [*parts, *say(f"{{}} split the votes of term {term}.", stood)]
+        return [*parts, "too few voters have agreed."]
+
+    def _after(self, at_us: int) -> list[Part]:
         election = self._election
+        if isinstance(election, Unwon):
+            parts, leader = self._why_unwon(election, at_us), self._now.leader
+            cut = [s for s in sides_at(self._faults, self._names, at_us) if leader in s.members]
+            working = self._working(cut[0].reached if cut else self._names)
+            loyal = [name for name in working if not self._now.of(name)["doubts"]]
+            if leader in loyal and len(loyal) >= self._majority:
+                parts += say(" {} keeps its majority and still leads.", leader)
+            elif leader in loyal:
+                parts += say(" {} has no majority either, so it can commit nothing.", leader)
+            if election.ended_us is None:
+                return [*parts, " The record ends during the search."]
+            return [*parts, f" The search ends at {ms(election.ended_us - election.at_us)}."]
         parts = say("{} leads in term {}.", election.leader, election.term)
         if election.duration_s is not None:
             lasted = ms(election.duration_s * 1e6)
@@ -255,20 +318,9 @@ class Teller:
     def _say_fault(self, event: _Event) -> list[Part]:
         word, where = event.about
         if word == "partitioned":
-            sides = [[self._name(name) for name in side] for side in where]
-            sides = [[name for name in side if name in self._names] for side in sides]
-            told = [side for side in sides if side]
-            if len(told) < 2:
-                return []
-            rest = [name for side in told[1:] for name in side]
-            if len(told) > 2:
-                return say(
-                    "The network falls into {} parts that do not hear each other.", len(told)
-                )
-            verb = "hear" if len(told[0]) > 1 else "hears"
-            return say(f"The network is cut: {{}} no longer {verb} {{}}.", told[0], rest)
+            return self._partition(event.at_us)
         if word == "healed":
-            return say("The network is whole again.")
+            return self._partition(event.at_us) or say("The network is whole again.")
         if word == "cut":
             verb = "hear" if len(event.who) > 1 else "hears"
             return say(f"{{}} no longer {verb} {{}}.", event.who, str(where))
@@ -280,9 +332,6 @@ class Teller:
             one = one.replace("{}", "{}, the leader,", 1)
         words = several if len(event.who) > 1 else one
         return say(words, event.who) if words else []
-
-    def _name(self, told: str) -> str:
-        return self._now._name_of(told)
 
     def _say_missed(self, event: _Event) -> list[Part]:
         least, most = ms(min(event.values)), ms(max(event.values))

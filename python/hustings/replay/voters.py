@@ -20,7 +20,6 @@ NEW: Mapping[str, Any] = {
     "line": None,  # its place among those that could follow the leader; 0 is the first
     "state": "well",  # or "dead", "frozen"
     "doubts": False,  # it suspects its leader
-    "side": None,  # of a partition
 }
 _ROLES = ("follower", "candidate")
 _DEAD = ("killed", "power", "disk")
@@ -37,12 +36,16 @@ class Voters:
         self._name_of = name_of
         self._ranks: dict[str, int] = {}
         self._term = 0
+        self._started_us: dict[str, int] = {}
+        self._refusing: set[str] = set()
+        """Nodes that count as dead only because their ports refused a connection."""
 
     def copy(self) -> Voters:
         """The same state, which goes its own way from now on."""
         twin = Voters(self._name_of, self._has_ranks)
         twin.all = {name: dict(voter) for name, voter in self.all.items()}
         twin.ranked, twin._ranks, twin._term = list(self.ranked), dict(self._ranks), self._term
+        twin._refusing, twin._started_us = set(self._refusing), dict(self._started_us)
         return twin
 
     def of(self, name: str) -> Voter:
@@ -69,6 +72,7 @@ class Voters:
         kind, term = row["kind"], int(row.get("term") or 0)
         name = self._name_of(row.get("node"))
         subject = str(row.get("subject_name") or "")
+        yield from self._infer_state(row, name, subject)
         if kind == "scored":
             yield from self._rank(subject, int(row["rank"]), term)
         elif kind == "fault":
@@ -103,6 +107,20 @@ class Voters:
             yield name, "role", "follower"
             yield name, "leader", None
 
+    def _infer_state(self, row: Row, name: str, subject: str) -> Iterator[Change]:
+        """A crash that nobody injected lasts from a refused connection to the node's next row."""
+        if name in self._refusing and row["kind"] != "fault":
+            self._refusing.remove(name)
+            yield name, "state", "well"
+        if row["kind"] == "node_started":
+            self._started_us[name] = int(row["at_us"])
+        elif row["kind"] in ("suspected", "member_lost") and row["cause"] == "refused":
+            heard_us = row["at_us"] - float(row.get("value") or 0.0) * 1e6
+            is_back = self._started_us.get(subject, 0) > heard_us
+            if not is_back and self.of(subject)["state"] == "well":
+                self._refusing.add(subject)
+                yield subject, "state", "dead"
+
     def _rank(self, subject: str, rank: int, term: int) -> Iterator[Change]:
         if term < self._term or not subject:
             return
@@ -120,12 +138,8 @@ class Voters:
 
     def _break(self, row: Row, name: str) -> Iterator[Change]:
         word = fault_word(row)
-        if word == "partitioned":
-            for side, group in enumerate(row["groups"]):
-                yield from ((self._name_of(member), "side", side) for member in group)
-        elif word == "healed":
-            yield from [(member, "side", None) for member in self.all]
-        elif word in _DEAD and row["cause"] != "disk_mended":
+        self._refusing.discard(name)
+        if word in _DEAD and row["cause"] != "disk_mended":
             yield name, "state", "dead"
         elif word in ("frozen", "resumed"):
             yield name, "state", "frozen" if word == "frozen" else "well"

@@ -102,6 +102,77 @@ def test_a_split_vote_is_told_with_its_reason() -> None:
     pytest.fail("no split vote in 40 runs")
 
 
+MINORITY = [(1, "partition", ["n1", "n3", "n4"], ["n2", "n5"]), (1.6, "heal")]
+MAJORITY_KILLED = [(1, "kill", name) for name in ("n1", "n2", "n3")]
+
+
+def simulate(script: list[Any], heal: bool = False) -> hs.Run:
+    return hs.Simulation(5, seed=1, loads=LOADS, script=script, heal=heal).run(seconds=5)
+
+
+@pytest.mark.parametrize(
+    ("script", "fault", "end"),
+    [
+        (MAJORITY_KILLED, "n1, n2 and n3 are killed", "The record ends during the search"),
+        (MINORITY, "Only the side of n1, n3 and n4 has", "still leads. The search ends at 6"),
+        ([(1, "kill", f"n{i}") for i in (2, 3, 4)], "are killed", "n1 has no majority either"),
+        (
+            [(1, "partition", ["n1", "n2"], ["n3", "n4"], ["n5"])],
+            "3 sides: n1 and n2; n3 and n4; n5. No side has the 3 of 5 voters",
+            "The record ends during the search",
+        ),
+    ],
+)
+def test_an_election_without_a_winner_is_played(script: list[Any], fault: str, end: str) -> None:
+    made = simulate(script)
+    why = "Nobody wins: it takes 3 of 5 votes, and no candidate can get more than 2."
+    for page in (made.replay(), made.events.replay()):
+        _, unwon = scenes(page.text)
+        assert in_order(unwon, "After term 1: no winner", fault, "finds no majority", why, end)
+
+
+def test_a_long_search_is_played_before_the_election_that_ends_it() -> None:
+    _, unwon, won = scenes(simulate(MAJORITY_KILLED, heal=True).replay().text)
+    assert in_order(unwon, "are killed", "Nobody wins", "The search ends at 4")
+    assert in_order(won, "n1, n2 and n3 are down", "leads in term 2")
+
+
+def test_crashes_that_nobody_injected_count_until_the_node_is_back() -> None:
+    rows = Rows()
+    rows.add(0.0, "n1", "became_leader", "n1", term=1)
+    rows.table(0.1, "n1", 1, *list(IDS)[:5])
+    rows.add(1.9, "n4", "node_started")
+    for name in ("n2", "n3", "n4", "n5"):
+        rows.add(2, "n1", "member_lost", name, value=1, detail=f"{name}: its port answers no more")
+    rows.add(3.0, "n5", "followed", "n1", term=1)
+    rows.add(5.0, "n4", "suspected", "n1", term=1, value=0.02, detail="connection refused")
+    rows.add(5.1, "n4", "polled", "n1", term=1)
+    assert in_order(EventLog(rows).replay().text, "n2 and n3 are down", "more than 2")
+
+
+@pytest.mark.slow
+def test_a_split_vote_at_the_end_is_played_and_found_by_its_term() -> None:
+    events = hs.scenes.split_vote().run.events
+    early = events.filter(until_us=events.filter(term=3)[0]["at_us"] - 1)
+    assert in_order(early.replay(2).text, "no winner", "split the votes of term 2")
+
+
+def test_a_late_heartbeat_is_no_election() -> None:
+    rows = make_elections(2)
+    for at, kind in enumerate(("suspected", "polled", "poll_lost", "false_suspicion")):
+        rows.add(5 + at / 100, "n3", kind, "n2", term=2)
+    assert "no winner" not in EventLog(rows).replay().text
+
+
+def test_partitions_add_up() -> None:
+    rows = make_elections(2)
+    rows.add(5.0, "n1", "fault", None, detail="partitioned: n1 | n2 n3")
+    rows.add(6.0, "n1", "fault", None, detail="partitioned: n3 | n1 n2")
+    rows.add(6.1, "n3", "suspected", "n2", term=2, value=0.1)
+    rows.add(6.2, "n3", "polled", "n2", term=2)
+    assert in_order(EventLog(rows).replay().text, "n1 no longer hears", "3 sides: n1; n2; n3.")
+
+
 def test_what_cannot_be_replayed_is_refused() -> None:
     log = EventLog(make_elections(60))
     with pytest.raises(hs.ConfigError, match="term=99: nobody was elected in it"):
@@ -207,6 +278,24 @@ def test_every_election_fits_its_window(browser: Any, file: Path, width: int) ->
         }).map((text) => text.textContent)"""
         assert tab.page.evaluate(cut) == []
     assert tab.faults == []
+
+
+@pytest.mark.slow
+def test_the_sides_of_a_partition_are_drawn_and_explained(browser: Any, tmp_path: Path) -> None:
+    made = simulate(MINORITY)
+    for page in (made.replay(), made.events.replay()):
+        tab = Tab(browser, page.save(tmp_path / "sides.html"), reduced_motion="reduce")
+        captions, cuts = map(tab.page.locator, (".rp-sides li", ".rp-stage .rp-cut"))
+        assert (captions.all_inner_texts(), cuts.count()) == (["No partition"], 0)
+        tab.page.keyboard.press("End")
+        assert captions.all_inner_texts() == [
+            "n1, n3, n4: 3 of 5 voters, a majority",
+            "n2, n5: 2 of 5 voters, no majority",
+        ]
+        assert cuts.count() == 2, "the voters of a side are neighbours"
+        assert tab.page.locator(".rp-way.rp-m-ask[data-lost]").count() > 0
+        assert "partition" in tab.page.inner_text(".rp-key")
+        assert tab.faults == []
 
 
 def test_odd_names_stay_text(browser: Any, tmp_path: Path) -> None:
