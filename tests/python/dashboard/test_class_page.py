@@ -68,6 +68,12 @@ def test_tasks_in_the_queues_of_nodes_count_as_waiting(browser: Any) -> None:  #
     status["members"][1]["queued"] = 3
     view.tell(Rows(), status, 2.0)
     view.wait_text(".hst-now", "5 tasks wait")
+    assert view.text("[data-counter=waiting] strong") == "5"
+    status["counters"] = {"pending": 10, "delayed": 4}
+    view.tell(Rows(), status, 3.0)
+    view.wait_text(".hst-now", "9 tasks wait")
+    assert view.text("[data-counter=waiting] strong") == "9"
+    assert view.text("[data-counter=waiting] small") == "3 queued on nodes; 4 more not due"
 
 
 @pytest.mark.slow

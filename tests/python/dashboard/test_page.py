@@ -105,6 +105,20 @@ def test_a_leader_that_lost_its_majority_leads_no_more(browser: Any) -> None:
     assert view.complaints == []
 
 
+def test_a_failed_callback_is_listed_and_events_for_plots_are_not(browser: Any) -> None:
+    rows = Rows()
+    rows.add(0.0, "n1", "callback_failed", detail=MARKUP)
+    # More than the page keeps: they must not evict the line.
+    for kind in ("peer_down", "peer_up", "peer_stopping", "runner_ready", "events_dropped") * 90:
+        rows.add(1.0, "n1", kind, "n2")
+    view = Told(browser)
+    view.tell(rows, make_status("n1", 1), 2.0)
+    view.wait_text(".hst-happened", "a callback failed")
+    lines = view.page.locator(".hst-events li span").all_inner_texts()
+    assert lines == [f"n1: a callback failed: {MARKUP}"]
+    assert view.complaints == []
+
+
 def test_a_leader_that_died_before_the_page_was_opened_is_on_it(browser: Any) -> None:
     rows = Rows()
     rows.add(0.1, "n2", "followed", "n1", term=1)

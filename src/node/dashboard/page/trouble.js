@@ -295,9 +295,7 @@ function troubles(source) {
       setText(line.next, more[index].next);
       line.command.set(more[index].command);
     });
-    const counters = model.status?.counters;
-    const onNodes = sum([...model.members.values()].map((member) => member.queued ?? 0));
-    const waits = Math.max(0, (counters?.pending ?? 0) - (counters?.delayed ?? 0)) + onNodes;
+    const waits = model.waiting.count;
     const oldest = seen.told?.waiting.oldest_s;
     const queue = waits === 0 ? "Nothing waits" : `${plural(waits, "task")} ${waits === 1 ? "waits" : "wait"}${
       oldest ? `, the oldest for ${ago(oldest)}` : ""}`;

@@ -26,6 +26,11 @@ const LAPSE_US = 1e6; // a leader that has no majority for less leads on: an ele
 const DOWN = new Map([["killed", true], ["frozen", true], ["restarted", false], ["resumed", false]]);
 const MOST_ARROWS = 80;
 const MOST_IN_RING = 12;
+// The room of a node with its crown and labels at size 1; `top` is the part above its centre.
+const CELL = { width: 94, height: 140, top: 58 };
+const SIZES = [1.3, 1.2, 1.1, 1, 0.9, 0.8, 0.7];
+const CROWDED_SIZE = 0.8;
+const TALLEST_MAP = 1020;
 const AROUND_MAP = 320; // pixels of the first screen for the head, the sides of a partition, and the diagnosis
 const MANY = new Set(["stolen", "copied", "retried", "reassigned", "task_failed", "late_completion"]);
 const ELECTION = new Set(["suspected", "false_suspicion", "polled", "poll_lost", "campaigned", "voted",
@@ -36,6 +41,9 @@ const DOUBT = new Set(["suspected", "false_suspicion"]);
 const REPEATED_US = 6e7;
 const MARKS = new Set(["became_leader", "suspected", "false_suspicion", "handover_started", "stepped_down",
   "followed", "member_joined", "member_lost", "fault"]);
+// These serve the plots. In the list they would repeat other lines, once for each node.
+const UNLISTED = new Set(["peer_down", "peer_up", "peer_stopping", "runner_ready",
+  "events_dropped"]);
 const STATES = ["assigned", "pending", "succeeded", "failed", "cancelled", "quarantined", "expired"];
 
 // --- building ------------------------------------------------------------------------------------------------------
@@ -106,6 +114,19 @@ function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Sets the text of a label in a picture, in a smaller font if it is wider than `room`. */
+function setLabel(label, text, room) {
+  setText(label, text);
+  // Measuring forces a layout, and all digits are equally wide.
+  const shape = text.replace(/[0-9]/g, "0");
+  if (!text || label.dataset.fitted === shape) return;
+  label.style.fontSize = "";
+  const excess = label.getComputedTextLength() / room;
+  const normal = parseFloat(getComputedStyle(label).fontSize);
+  if (excess > 1) label.style.fontSize = `${normal / excess}px`;
+  label.dataset.fitted = excess > 0 ? shape : ""; // a hidden label has no length yet
+}
+
 // --- words ---------------------------------------------------------------------------------------------------------
 
 const whole = new Intl.NumberFormat("en-GB", { maximumFractionDigits: 0 });
@@ -150,6 +171,7 @@ function sentence(row, name, change) {
     handover_started: () => say`${by} hands over to ${about}: ${detail}`,
     score_corrected: () => say`${about} told an impossible score (${detail})`,
     storage_failed: () => say`${by}: storage failed: ${detail}`,
+    callback_failed: () => say`${by}: a callback failed: ${detail}`,
     member_joined: () => say`${row.name ? named : about} joined`,
     member_lost: () => (refuses(row) ? say`${about} is gone, last heard ${duration(row.value)} before`
       : say`${about} has not been heard for ${duration(row.value)}`),
@@ -203,7 +225,7 @@ export class Model {
     if (message.first) Object.assign(this, new Model());
     const apart = String(this.controls?.apart);
     if (message.controls) this.controls = message.controls;
-    const rows = message.rows ?? [];
+    const rows = (message.rows ?? []).filter((row) => !UNLISTED.has(row.kind));
     const fresh = [];
     for (const row of rows) fresh.push(this.addRow(row));
     fresh.sort((a, b) => a.at_us - b.at_us); // they come node by node
@@ -507,6 +529,13 @@ export class Model {
     return this.status ? this.members.get(this.status.leader_node) ?? null : null;
   }
 
+  /** The tasks that are due and have not started, at the leader or in the queue of a node. */
+  get waiting() {
+    const { pending = 0, delayed = 0 } = this.status?.counters ?? {};
+    const queued = sum([...this.members.values()].map((member) => member.queued ?? 0));
+    return { count: Math.max(0, pending - delayed) + queued, queued, delayed };
+  }
+
   /** True if the load of some node is given, not measured. */
   get synthetic() {
     return [...this.members.values()].some((member) => member.synthetic);
@@ -660,44 +689,68 @@ function ribbon() {
 
 /** One unit of the map is one pixel, so that its text has the normal size at any width. */
 function frameOf(width) {
-  const narrow = width < 560;
   const height = Math.round(Math.max(300, Math.min(520, width * 0.56, innerHeight - AROUND_MAP)));
-  return { width, height, narrow, margin: narrow ? 64 : 92, size: narrow ? 0.8 : 1 };
+  return { width, height };
 }
 
-function placeAll(members, frame) {
-  const places = new Map();
-  const xs = members.map((member) => member.x);
-  const ys = members.map((member) => member.y);
-  const [left, right, low, high] = [Math.min(...xs), Math.max(...xs), Math.min(...ys), Math.max(...ys)];
-  const standing = new Set(members.map((member) => `${member.x},${member.y}`));
-  const [cx, cy] = [frame.width / 2, frame.height / 2];
-  const crowded = frame.size * (members.length > 24 ? 0.62 : members.length > 12 ? 0.8
-    : members.length > 5 || frame.narrow ? 1 : 1.3);
-  if (standing.size < members.length && members.length > MOST_IN_RING) {
-    const [cell, size] = frame.narrow ? [84, 0.76] : members.length > 30 ? [98, 0.8] : [112, 1];
-    const columns = Math.max(1, Math.floor(frame.width / cell));
-    const row = cell * 1.16;
-    members.forEach((member, index) => places.set(member.id, { x: ((index % columns) + 0.5) * (frame.width / columns),
-      y: (Math.floor(index / columns) + 0.5) * row, size }));
-    return { places, order: "in rows", height: Math.ceil(Math.ceil(members.length / columns) * row) };
-  }
-  if (standing.size < members.length) {
-    // Nodes at the same position are drawn in a ring. Without given positions, that is all of them.
-    members.forEach((member, index) => {
-      const angle = (2 * Math.PI * index) / members.length - Math.PI / 2;
-      const [rx, ry] = members.length === 1 ? [0, 0] : [cx - frame.margin * 1.5, cy - frame.margin];
-      places.set(member.id, { x: cx + rx * Math.cos(angle), y: cy + ry * Math.sin(angle), size: crowded });
+/** The centres of cells of this size, at the members' positions or else in a ring. */
+function spread(members, positioned, width, height, size) {
+  const [across, down] = [width - CELL.width * size, height - CELL.height * size];
+  if (!positioned) {
+    const radius = members.length > 1 ? 0.5 : 0;
+    return members.map((_, index) => {
+      const angle = (2 * Math.PI * index) / members.length;
+      return { x: width / 2 + radius * Math.min(across, 2.2 * down) * Math.sin(angle),
+        y: height / 2 - radius * down * Math.cos(angle) };
     });
-    return { places, order: "in a ring", height: frame.height };
   }
-  const scale = Math.min((frame.width - 2 * frame.margin) / (right - left || 1),
-    (frame.height - 2 * frame.margin) / (high - low || 1));
-  for (const member of members) {
-    places.set(member.id, { x: cx + scale * (member.x - (left + right) / 2),
-      y: cy - scale * (member.y - (low + high) / 2), size: crowded });
+  const range = (values) => [Math.min(...values), Math.max(...values)];
+  const [left, right] = range(members.map(({ x }) => x));
+  const [low, high] = range(members.map(({ y }) => y));
+  const scale = Math.min(across / (right - left), down / (high - low));
+  return members.map(({ x, y }) => ({ x: width / 2 + scale * (x - (left + right) / 2),
+    y: height / 2 - scale * (y - (low + high) / 2) }));
+}
+
+const near = (a, b, across, down) => Math.abs(a.x - b.x) < across && Math.abs(a.y - b.y) < down;
+
+/**
+ * Gives each node a cell that overlaps no other. To that end the nodes shrink, then the map grows
+ * taller, and as a last resort each node takes the nearest free cell of a grid.
+ */
+function placeAll(members, { width, height: usual }) {
+  const positioned = members.some(({ x, y }) => x !== members[0].x || y !== members[0].y);
+  const placed = (cells, size, height, hint) => ({ height, hint,
+    places: new Map(cells.map(({ x, y }, index) =>
+      [members[index].id, { x, y: y + (CELL.top - CELL.height / 2) * size, size }])) });
+  const tries = SIZES.map((size) => [size, usual]);
+  for (let height = usual + 10; height <= TALLEST_MAP; height += 10) {
+    tries.push([CROWDED_SIZE, height]);
   }
-  return { places, order: null, height: frame.height };
+  for (const [size, height] of positioned || members.length <= MOST_IN_RING ? tries : []) {
+    const cells = spread(members, positioned, width, height, size);
+    const overlap = (a, b) => a !== b && near(a, b, CELL.width * size, CELL.height * size);
+    if (cells.some((a) => cells.some((b) => overlap(a, b)))) continue;
+    const hint = positioned ? "where they stand" : "in a ring: all have the same position";
+    return placed(cells, size, height, hint);
+  }
+  const columns = Math.max(1, Math.floor(width / (CELL.width * CROWDED_SIZE)));
+  const pitch = CELL.height * CROWDED_SIZE;
+  // Without spare cells, the last nodes would be far from their positions.
+  const rows = !positioned ? Math.ceil(members.length / columns)
+    : Math.max(Math.ceil((1.1 * members.length) / columns), Math.min(members.length, 7));
+  const free = Array.from({ length: rows * columns }, (_, index) => ({
+    x: ((index % columns) + 0.5) * (width / columns),
+    y: (Math.floor(index / columns) + 0.5) * pitch }));
+  const takeNearest = ({ x, y }) => {
+    const distances = free.map((cell) => Math.round(Math.hypot(cell.x - x, cell.y - y)));
+    return free.splice(distances.indexOf(Math.min(...distances)), 1)[0];
+  };
+  const cells = positioned
+    ? spread(members, true, width, rows * pitch, CROWDED_SIZE).map(takeNearest)
+    : free.slice(0, members.length);
+  return placed(cells, CROWDED_SIZE, rows * pitch,
+    positioned ? "near their positions, moved apart" : "in rows: all have the same position");
 }
 
 const stateOf = (member, standing) => (BROKEN.has(standing) ? "gone" : standing === "leader" ? "leads" : "well");
@@ -709,15 +762,18 @@ function nodeFigure(member) {
   const name = draw("text", { class: "hst-name", y: 5, text: member.name });
   const crown = draw("path", { class: "hst-crown", d: "M-15 -39 -17 -53 -7 -46 0 -56 7 -46 17 -53 15 -39Z" });
   const slots = draw("rect", { class: "hst-slots", x: -26, y: 40, height: 6, width: 0, rx: 3 });
-  const figures = draw("text", { class: "hst-figures", y: 62 });
+  const figures = draw("text", { class: "hst-figures", y: 61 });
+  const queue = draw("text", { class: "hst-figures", y: 78 });
   const title = draw("title");
-  const group = draw("g", { class: "hst-node" }, title, draw("circle", { r: 48, class: "hst-halo" }),
+  const group = draw("g", { class: "hst-node" }, title,
+    draw("circle", { r: 46, class: "hst-halo" }),
     draw("circle", { r: 42, class: "hst-pulse" }), draw("circle", { r: 24, class: "hst-core" }),
     draw("circle", { r, class: "hst-track" }), score, crown, name,
-    draw("rect", { class: "hst-slot-track", x: -26, y: 40, height: 6, width: 52, rx: 3 }), slots, figures);
+    draw("rect", { class: "hst-slot-track", x: -26, y: 40, height: 6, width: 52, rx: 3 }), slots,
+    figures, queue);
   return {
     group,
-    update(now, place, standing, side, narrow) {
+    update(now, place, standing, side) {
       group.setAttribute("transform", `translate(${place.x.toFixed(1)} ${place.y.toFixed(1)}) scale(${place.size})`);
       paint(group, now.name);
       group.dataset.state = stateOf(now, standing);
@@ -727,11 +783,12 @@ function nodeFigure(member) {
       group.dataset.seat = now.voter ? "voter" : "worker";
       const ratio = Math.max(0, Math.min(1, now.score));
       score.setAttribute("stroke-dasharray", `${(ratio * turn).toFixed(1)} ${turn.toFixed(1)}`);
-      setText(name, shorten(now.name, NAME_ROOM));
+      setLabel(name, shorten(now.name, NAME_ROOM), 45);
       const busy = Math.min(1, now.running / Math.max(1, now.slots));
       slots.setAttribute("width", (52 * busy).toFixed(1));
-      const queue = now.queued > 0 ? ` + ${whole.format(now.queued)}${narrow ? "" : " queued"}` : "";
-      setText(figures, !BROKEN.has(standing) ? `${now.running}/${now.slots}${narrow ? "" : " running"}${queue}` : standing);
+      const [works, room] = [!BROKEN.has(standing), CELL.width - 8];
+      setLabel(figures, works ? `${now.running}/${now.slots} running` : standing, room);
+      setLabel(queue, works && now.queued > 0 ? `${whole.format(now.queued)} queued` : "", room);
       setText(title, `${standing}, ${now.synthetic ? "synthetic " : ""}score ${now.score.toFixed(2)}, ${now.address}: ${now.name}`);
     },
     flash(kind) {
@@ -756,7 +813,7 @@ function map() {
   const ring = make("span", { text: "ring: score" });
   const key = make("ul", { class: "hst-key" },
     make("li", {}, make("i", { class: "hst-k-ring" }), ring),
-    make("li", {}, make("i", { class: "hst-k-bar" }), "bar: slots in use, and queued"),
+    make("li", {}, make("i", { class: "hst-k-bar" }), "bar: slots in use"),
     make("li", {}, make("i", { class: "hst-k-assign" }), "assignment"),
     make("li", {}, make("i", { class: "hst-k-steal" }), "steal"),
     make("li", {}, make("i", { class: "hst-k-vote" }), "vote"),
@@ -775,6 +832,23 @@ function map() {
     if (latest) panel.update(latest);
   }).observe(element);
 
+  /** Writes `text` on an arrow, outside of all cells and other such texts, or else not at all. */
+  function labelArrow(group, path, text) {
+    const half = (words) => 6.5 * words.length;
+    const taken = [
+      ...[...places.values()].map(({ x, y, size }) => ({ x, across: (CELL.width * size) / 2,
+        y: y + (CELL.height / 2 - CELL.top) * size, down: (CELL.height * size) / 2 })),
+      ...[...arrows.querySelectorAll("text")].map((other) => ({ x: Number(other.getAttribute("x")),
+        y: Number(other.getAttribute("y")), across: half(other.textContent), down: 11 }))];
+    const { width, height } = picture.viewBox.baseVal;
+    const centre = { x: width / 2, y: height / 2 };
+    const spot = [0.5, 0.6, 0.4, 0.7, 0.3, 0.8, 0.2]
+      .map((share) => path.getPointAtLength(share * path.getTotalLength()))
+      .filter((at) => near(at, centre, centre.x - half(text), centre.y - 11))
+      .find((at) => !taken.some((box) => near(at, box, box.across + half(text), box.down + 11)));
+    if (spot) group.append(draw("text", { x: spot.x, y: spot.y, dy: 6, text }));
+  }
+
   /** One arrow for each direction; a repeated event uses it again. */
   function arrow(kind, from, to, count) {
     const [a, b] = [places.get(from), places.get(to)];
@@ -782,19 +856,29 @@ function map() {
     const [dx, dy] = [b.x - a.x, b.y - a.y];
     const length = Math.hypot(dx, dy) || 1;
     const [ux, uy] = [dx / length, dy / length];
-    const bend = kind === "steal" ? 0.18 : kind === "hand" ? -0.14 : kind === "assign" ? 0 : 0.06;
-    const room = 36 * a.size;
-    const [x1, y1, x2, y2] = [a.x + ux * room, a.y + uy * room, b.x - ux * (room + 6), b.y - uy * (room + 6)];
-    const [mx, my] = [(x1 + x2) / 2 - uy * length * bend, (y1 + y2) / 2 + ux * length * bend];
+    const blocked = [...places.values()].some(({ x, y }) => {
+      const [along, aside] = [(x - a.x) * ux + (y - a.y) * uy, (y - a.y) * ux - (x - a.x) * uy];
+      return along > 1 && along < length - 1 && Math.abs(aside) < 36 * a.size;
+    });
+    const usual = length * { steal: 0.18, hand: -0.14, assign: 0, vote: 0.06 }[kind];
+    // An arrow through a third node would seem to begin there. If there is room, it passes above,
+    // where no labels are.
+    const detour = 0.45 * length;
+    const above = a.y + b.y > detour + 40;
+    const bend = blocked ? ((ux > 0) === above ? -detour : detour) + usual / 4 : usual;
+    const [mx, my] = [(a.x + b.x) / 2 - uy * bend, (a.y + b.y) / 2 + ux * bend];
+    const edge = ({ x, y }, room) => {
+      const share = room / Math.hypot(mx - x, my - y);
+      return [x + (mx - x) * share, y + (my - y) * share];
+    };
+    const [[x1, y1], [x2, y2]] = [edge(a, 36 * a.size), edge(b, 36 * a.size + 6)];
     const path = draw("path", { class: "hst-way", d: `M${x1} ${y1}Q${mx} ${my} ${x2} ${y2}`, pathLength: 100,
       "marker-end": `url(#hst-tip-${kind})` });
     const group = draw("g", { class: `hst-arrow hst-a-${kind}` }, path);
-    if (count) {
-      group.append(draw("text", { x: (x1 + 2 * mx + x2) / 4, y: (y1 + 2 * my + y2) / 4 - 4, text: whole.format(count) }));
-    }
     const way = `${kind} ${from} ${to}`;
     if (ways.has(way)) group.classList.add("hst-again");
     ways.get(way)?.remove();
+    if (count) labelArrow(group, path, whole.format(count));
     ways.set(way, group);
     arrows.append(group);
     while (arrows.childElementCount > MOST_ARROWS) arrows.firstElementChild.remove();
@@ -824,10 +908,9 @@ function map() {
       latest = model;
       const placed = placeAll(members, frame);
       places = placed.places;
-      setText(hint, placed.order ? `${placed.order}: some share a position` : "where they stand");
+      setText(hint, placed.hint);
       const box = `0 0 ${frame.width} ${placed.height}`;
       if (picture.getAttribute("viewBox") !== box) picture.setAttribute("viewBox", box);
-      const brief = frame.narrow || placed.order === "in rows";
       for (const member of members) {
         if (!figures.has(member.id)) {
           figures.set(member.id, nodeFigure(member));
@@ -835,7 +918,7 @@ function map() {
         }
         const side = model.sideOf(member.id);
         figures.get(member.id).update(member, places.get(member.id), model.standing(member),
-          side >= 0 && isMost(model.sides[side], model.sides) ? -1 : side, brief);
+          side >= 0 && isMost(model.sides[side], model.sides) ? -1 : side);
       }
       for (const [id, figure] of figures) {
         if (!model.members.has(id)) {
@@ -865,7 +948,7 @@ function map() {
 
 function numbers() {
   const wanted = [
-    ["pending", "waiting", "without a node", null], ["assigned", "assigned", "running or queued", null],
+    ["waiting", "waiting", "", null], ["assigned", "assigned", "running or queued", null],
     ["succeeded", "succeeded", "per second", "succeeded"], ["steals", "stolen", "per second", "steals"],
     ["retries", "retries", "per second", "retries"], ["failed", "failed", "per second", "failed"],
     ["reassigned", "reassigned", "from lost nodes", null], ["late_completions", "late, refused", "never counted", null],
@@ -876,7 +959,12 @@ function numbers() {
     const cell = make("div", { class: "hst-figure", "data-counter": counter }, make("span", { text: title }), value,
       note);
     return { cell, update(model) {
-      const count = model.status?.counters?.[counter] ?? 0;
+      const waiting = counter === "waiting" ? model.waiting : null;
+      const count = waiting?.count ?? model.status?.counters?.[counter] ?? 0;
+      if (waiting) {
+        const later = waiting.delayed > 0 ? `; ${whole.format(waiting.delayed)} more not due` : "";
+        setText(note, `${whole.format(waiting.queued)} queued on nodes${later}`);
+      }
       setText(value, whole.format(count));
       if (rate) setText(note, `${rateText(model.rate(rate))} per second`);
       cell.dataset.some = count > 0 ? "yes" : "no";
