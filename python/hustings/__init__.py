@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from .history.elections import Election, Failover, Handover, LeadershipPeriod, Reign
     from .history.events import EventLog, ScoreHistory, Steal
     from .history.faults import Fault
+    from .history.gaps import Gap
     from .history.members import Leader, Member, Snapshot, StealCounts
     from .history.summary import LeadershipStats, Steadiness, Summary
     from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
@@ -96,6 +97,7 @@ _HOMES = {
     "UnfinishedElection": "simulation",
     "Violation": "simulation",
     "Fault": "history.faults",
+    "Gap": "history.gaps",
     "as_completed": "future",
     "gather": "future",
     "wait": "future",
@@ -292,6 +294,7 @@ __all__ = [
     "Failover",
     "Fault",
     "Future",
+    "Gap",
     "Handover",
     "Leader",
     "LeaderChange",

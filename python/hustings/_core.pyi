@@ -466,6 +466,18 @@ class Node:
     @property
     def leadership(self) -> int | None:
         """The token of the leadership that the node holds right now."""
+    def resign(self, token: int) -> None:
+        """Ends the leadership with this token, and hands over once the callbacks have returned."""
+    def retire_leadership(self) -> None:
+        """The node is about to stop: it goes on leading, but holds no leadership again."""
+    def begin_callbacks(self, token: int) -> bool:
+        """Returns True if the node holds ``token``. A planned change of leader then waits."""
+    def end_callbacks(self) -> None:
+        """Ends that wait."""
+    def note_callback_error(self, text: str) -> None:
+        """Shows the exception of a callback in the status and in the history."""
+    def note_fault(self, row: dict[str, Any]) -> None:
+        """Adds the row of a fault that this process has injected into this node or another one."""
     def expire_leadership(self) -> None:
         """Ends the current leadership, if any. The node goes on leading, and claims a new one."""
     def watch_leadership(self, known: int | None, timeout: float) -> None:
@@ -476,7 +488,7 @@ class Node:
     @property
     def is_stopped(self) -> bool:
         """True if it has been bound and has ended."""
-    def bind(self) -> str:
+    def bind(self, earlier: Node | None = None) -> str:
         """Starts to listen, opens its data directory and returns the address.
 
         Blocks for milliseconds, or as long as reading the data directory takes. Raises
@@ -838,8 +850,10 @@ class Client:
         ``quiet``; ``note`` becomes one for all. Raises ``FaultInjectionDisabledError``,
         ``ConfigError``, ``WaitTimeoutError``.
         """
+    def note_fault(self, row: dict[str, Any], witnesses: list[str]) -> None:
+        """Adds the row of an injected fault to its records, and to those of ``witnesses``."""
     def records(
-        self, after: int = 0, limit: int = 100_000, condensed: bool = False
+        self, after: int = 0, limit: int = 100_000, condensed: bool = False, wait: bool = True
     ) -> tuple[int, list[dict[str, Any]]]:
         """Records of all nodes as received so far, from position ``after``; returns the next
         position and the rows. ``condensed``: as a view takes them, without those that every status

@@ -8,6 +8,7 @@ from __future__ import annotations
 import builtins
 import json
 import math
+import re
 import sys
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -491,6 +492,16 @@ def check_names(given: Mapping[str, Any]) -> None:
             raise TypeError(f"task: unknown option {option!r}{hint}")
 
 
+_TEXT_IDS = uuid.UUID("8d2232dd-bfbb-576f-b9dc-8a9f5adf64fe")
+"""The namespace of ids that are given as text. Stored tasks depend on it."""
+
+
+def suffix_of(value: object) -> str | None:
+    """Return the digits of text that is the end of a task's id, 4 or more, but not a whole id."""
+    digits = value.lower().replace("-", "") if isinstance(value, str) else ""
+    return digits if re.fullmatch("[0-9a-f]{4,31}", digits) else None
+
+
 def task_id_bytes(value: uuid.UUID | str | bytes) -> bytes:
     """The 16 bytes of a task id. Raises ``InvalidTaskIdError``."""
     if isinstance(value, uuid.UUID):
@@ -503,11 +514,13 @@ def task_id_bytes(value: uuid.UUID | str | bytes) -> bytes:
         try:
             return uuid.UUID(value).bytes
         except ValueError:
-            shown = ascii(value[:60])
+            if value.strip() and not suffix_of(value):
+                return uuid.uuid5(_TEXT_IDS, value.encode(errors="backslashreplace").decode()).bytes
+            why = "lookups read it as the end of an id" if value.strip() else "it is empty"
             raise InvalidTaskIdError(
-                f"task_id={shown}: not a UUID; uuid.uuid4() makes one"
+                f"task_id={value!a}: not a UUID, and {why}; give one, or text such as 'task-1'"
             ) from None
-    raise InvalidTaskIdError(f"task_id={value!r}: give a uuid.UUID, its text or its 16 bytes")
+    raise InvalidTaskIdError(f"task_id={value!r}: give text, a uuid.UUID or its 16 bytes")
 
 
 # --- labels and resources -------------------------------------------------------------------------

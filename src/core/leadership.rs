@@ -18,8 +18,8 @@ use crate::proto as pb;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Leaderships never overlap while the rate of each clock is off by at most this share.
-pub const MAX_DRIFT: f64 = 0.01;
+/// Leaderships never overlap while the rate of each clock is off by at most this share. chrony slews by up to 8.3 %.
+pub const MAX_DRIFT: f64 = 0.1;
 /// Renewals within one length of the lease.
 const RENEWALS: u32 = 8;
 /// A claim that is not in the log after this time counts as lost. It is far longer than a slow disk takes.
@@ -113,12 +113,24 @@ pub struct Leadership {
     highest_term: Term,
     last_token: u64,
     is_stopped: bool,
+    /// Planned changes of leader that are under way. Meanwhile nothing is held or claimed.
+    pauses: u32,
+    /// The script's callbacks run.
+    is_busy: bool,
     tenure: Option<Tenure>,
 }
 
 impl Leadership {
     pub fn new(me: NodeId) -> Self {
-        Leadership { me, highest_term: 0, last_token: 0, is_stopped: false, tenure: None }
+        Leadership {
+            me,
+            highest_term: 0,
+            last_token: 0,
+            is_stopped: false,
+            pauses: 0,
+            is_busy: false,
+            tenure: None,
+        }
     }
 
     /// The term with which this voter must answer a leader.
@@ -169,6 +181,37 @@ impl Leadership {
     /// Ends the leadership as if its lease had run out. A node that still leads gets a new one.
     pub fn expire(&mut self) {
         self.held(MonotonicTime(u64::MAX));
+    }
+
+    /// A change of leader is planned: ends the leadership, and claims none until [`Leadership::resume`].
+    pub fn pause(&mut self) {
+        self.pauses += 1;
+        if let Some(tenure) = self.tenure.as_mut().filter(|it| !matches!(it.phase, Phase::Released))
+        {
+            tenure.phase = Phase::Waiting;
+        }
+    }
+
+    pub fn resume(&mut self) {
+        self.pauses = self.pauses.saturating_sub(1);
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.pauses > 0
+    }
+
+    /// Returns true if callbacks may begin with `token`. A planned change then waits for [`Leadership::end_callbacks`].
+    pub fn begin_callbacks(&mut self, now: MonotonicTime, token: u64) -> bool {
+        self.is_busy = self.held(now) == Some(token);
+        self.is_busy
+    }
+
+    pub fn end_callbacks(&mut self) {
+        self.is_busy = false;
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
     }
 
     /// The claim was not accepted for the log.
@@ -222,7 +265,7 @@ impl Leadership {
                 let free_at = tenure.since.after(earlier.wait());
                 if now < free_at && !tenure.has_claimed {
                     actions.next = actions.next.min(free_at.since(now));
-                } else if end(situation.length).is_some() {
+                } else if end(situation.length).is_some() && self.pauses == 0 {
                     self.last_token = situation.wall_ms.max(earlier.token.max(self.last_token) + 1);
                     let length_ms = situation.length.as_millis() as u64;
                     let record = LeaseRecord { token: self.last_token, length_ms };
@@ -302,9 +345,9 @@ mod tests {
     fn a_successor_waits_for_the_length_in_the_log_and_not_for_its_own() {
         let mut node = elected();
         node.on_answer(NodeId(2), TERM, at(2_000), TERM);
-        assert_eq!(tick(&mut node, 2_040, EARLIER), None);
+        assert_eq!(tick(&mut node, 2_444, EARLIER), None);
         let claim = LeaseRecord { token: 9_001, length_ms: 800 };
-        assert_eq!(tick(&mut node, 2_041, EARLIER), Some(claim));
+        assert_eq!(tick(&mut node, 2_445, EARLIER), Some(claim));
     }
 
     #[test]
@@ -365,6 +408,18 @@ mod tests {
         node.on_answer(NodeId(2), TERM, at(130), TERM);
         assert_eq!((tick(&mut node, 2_000, claim), node.held(at(140))), (None, None));
         assert_eq!(node.highest_term(), TERM + 1);
+    }
+
+    #[test]
+    fn during_a_planned_change_nothing_is_held_claimed_or_begun() {
+        let (mut node, claim) = holder();
+        node.pause();
+        assert!(!node.begin_callbacks(at(121), claim.token));
+        assert_eq!(tick(&mut node, 122, claim), None);
+        node.resume();
+        let next = tick(&mut node, 123, claim).unwrap();
+        node.pause();
+        assert_eq!((tick(&mut node, 124, next), node.held(at(124))), (None, None));
     }
 
     #[test]

@@ -110,6 +110,11 @@ pub enum Event {
     RegistryChanged,
     /// A runner calls the function of this attempt. Sent only for tasks with a rate limit.
     AttemptStarted(FencingToken),
+    /// This attempt has waited for a runner to start, and begins.
+    RunnerReady {
+        task: TaskId,
+        attempt: u32,
+    },
     /// An attempt ended in a runner of this node.
     AttemptEnded(Ended),
     /// An attempt started or stopped waiting for tasks that it submitted. While it waits, it takes no slot.

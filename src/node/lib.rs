@@ -30,6 +30,7 @@ pub mod net;
 mod node;
 mod options;
 mod outcome_kinds;
+mod peer_watch;
 pub mod platform;
 pub mod proto;
 pub mod raft;

@@ -1,5 +1,6 @@
 //! A running node: its start, its requests from the owning process, and its stop.
 
+mod leadership;
 mod restart;
 
 use crate::dashboard;
@@ -43,7 +44,7 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, MAX_THREADS)
 }
 
-// The body of an `async fn` is compiled in each crate that awaits it, with all that it awaits. These two functions are
+// The body of an `async fn` is compiled in each crate that awaits it, with all that it awaits. These functions are
 // not async, so that the node is compiled once, here.
 
 fn start_on(
@@ -56,6 +57,12 @@ fn start_on(
 
 fn drain_on(runtime: &Handle, shutdown: Arc<Shutdown>, grace: Duration) -> JoinHandle<bool> {
     spawn_on(runtime, async move { shutdown.drain(grace).await })
+}
+
+fn stop_on(runtime: &Handle, parts: Arc<Parts>, grace: Duration) -> JoinHandle<bool> {
+    spawn_on(runtime, async move {
+        tokio::join!(parts.shutdown.drain(grace), parts.joiner.announce_stop()).0
+    })
 }
 
 /// The parts of a node from a start to its end, or to a restart within the process.
@@ -282,12 +289,9 @@ impl Node {
             return true;
         }
         parts.lifecycle.stopping.store(true, SeqCst);
-        let shutdown = self.parts().shutdown.clone();
+
         let drained = match self.handle() {
-            Some(handle) => {
-                let draining = drain_on(&handle, shutdown, grace);
-                draining.await.unwrap_or(false)
-            }
+            Some(handle) => stop_on(&handle, parts.clone(), grace).await.unwrap_or(false),
             None => true,
         };
         self.parts().history.push(Record::new(RecordKind::NodeStopped));
@@ -384,39 +388,6 @@ impl Node {
         self.parts().status.faults.apply(request)
     }
 
-    /// From now on, this node claims a leadership whenever it leads.
-    pub fn want_leadership(&self) {
-        self.wants_leadership.store(true, SeqCst);
-        let life = self.life();
-        if let (Some(consensus), Some(handle)) = (&life.parts.view.consensus, life.handle()) {
-            let _in_runtime = handle.enter();
-            consensus.want_leadership();
-        }
-    }
-
-    /// Ends the current leadership, if any. This node goes on leading, and claims a new one.
-    pub fn expire_leadership(&self) {
-        self.parts().view.consensus.iter().for_each(|consensus| consensus.expire_leadership());
-    }
-
-    /// The token of the leadership that this node holds right now.
-    pub fn held_leadership(&self) -> Option<u64> {
-        self.parts().view.consensus.as_ref()?.held_leadership()
-    }
-
-    /// Waits until [`Node::held_leadership`] differs from `known`, for at most `timeout`.
-    pub async fn leadership_change(&self, known: Option<u64>, timeout: Duration) {
-        let changed = async {
-            while self.held_leadership() == known {
-                match self.parts().view.consensus.clone() {
-                    Some(consensus) => consensus.leadership_change(known).await,
-                    None => std::future::pending().await,
-                }
-            }
-        };
-        let _ = tokio::time::timeout(timeout, changed).await;
-    }
-
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
         let shutdown = self.settled().await.shutdown.clone();
@@ -477,6 +448,10 @@ impl Node {
     pub fn set_contacts(&self, addresses: &[String]) -> Result<()> {
         *lock(&self.parts().joiner.contacts) = address::check_all(addresses)?;
         Ok(())
+    }
+
+    pub fn history(&self) -> Arc<history::History> {
+        self.parts().history.clone()
     }
 
     /// History records after `seq`, oldest first, at most [`history::MAX_READ`].

@@ -2,6 +2,7 @@
 
 use crate::dashboard;
 use crate::load::{LoadSource, OwnScore};
+use crate::log::history::History;
 use crate::runner::thread_slot::Threads;
 use crate::services::enrolment::Enrolment;
 use crate::storage::disk::Disk;
@@ -55,6 +56,8 @@ pub struct NodeOptions {
     pub endpoints: dashboard::Endpoints,
     /// The OTLP collector for spans of traced tasks; `None`: the one that the environment names, if any.
     pub otlp: Option<String>,
+    /// The history of the node that this one replaces in its process.
+    pub earlier_history: Option<Arc<History>>,
 }
 
 /// A listener for clients only.

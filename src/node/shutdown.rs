@@ -51,7 +51,7 @@ impl Shutdown {
             // With a score of 0, no voter prefers a node that is leaving.
             consensus.set_score(0.0, Load::default());
         }
-        self.hand_over().await;
+        let grace = self.hand_over(grace).await;
         if self.lifecycle.stopping.load(Ordering::Acquire) {
             // Clients that still send tasks here are told to use another node.
             self.lifecycle.refusing.store(true, Ordering::Release);
@@ -120,12 +120,16 @@ impl Shutdown {
         }
     }
 
-    /// Transfers leadership to the best other voter, if there is one.
-    async fn hand_over(&self) {
-        let Some(consensus) = &self.consensus else { return };
-        let alone = consensus.voters().len() < 2;
+    /// Transfers leadership to the best other voter, if there is one. Returns what the callbacks left of `grace`.
+    async fn hand_over(&self, grace: Duration) -> Duration {
+        let Some(consensus) = self.consensus.as_ref().filter(|it| it.voters().len() > 1) else {
+            return grace;
+        };
+        let (pause, end) = (consensus.pause_leadership(), self.clock.now().after(grace));
+        pause.wait(grace).await;
+        let left = end.since(self.clock.now());
         let handed = async {
-            while self.leader.leads() && !alone {
+            while self.leader.leads() {
                 // Retried, because the chosen voter may fail to take over.
                 let _ = consensus.transfer_leader(None, HandoverReason::Drain).await;
                 tokio::time::sleep(ROUND).await;
@@ -133,5 +137,6 @@ impl Shutdown {
         };
         // Without a transfer in time, the other voters elect a leader when this node is gone.
         let _ = tokio::time::timeout(HANDOVER, handed).await;
+        left
     }
 }

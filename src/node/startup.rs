@@ -31,6 +31,7 @@ use crate::net::local_socket::{NODE_VARIABLE, SOCKET_VARIABLE};
 use crate::net::peer_message_bytes;
 use crate::net::worker_transport::GrpcWorkerTransport;
 use crate::options::NodeOptions;
+use crate::peer_watch;
 use crate::platform::measurements::usable_memory;
 use crate::platform::random::random_u64;
 use crate::platform::spawn;
@@ -134,6 +135,8 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     }
     let has_fixed_address = !options.listen.ends_with(":0");
     listeners.pin(&mut options);
+    let earlier =
+        options.earlier_history.take().or(inherited.as_ref().map(|it| it.history.clone()));
     let pinned = options.clone();
     let spans = spans::open(options.otlp.as_deref(), &options.name)?;
     let (storage, stores) = open_storage(options.disk.clone()).await?;
@@ -151,9 +154,9 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     };
     let (config, allow_pickle) = (Arc::new(options.config), options.allow_pickle);
     let history = Arc::new(History::new(me.id, &me.name, config.limits.events));
+    earlier.iter().for_each(|earlier| history.inherit(earlier));
     let functions = match inherited {
         Some(inherited) => {
-            history.inherit(&inherited.history);
             me.ends_ms = inherited.ends_ms;
             inherited.functions
         }
@@ -273,6 +276,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
             values: values.clone(),
             faults,
             refusals: Arc::default(),
+            callback_error: Default::default(),
         }),
         shutdown: Arc::new(Shutdown {
             me: me.id,
@@ -435,8 +439,18 @@ fn spawn_upkeep(
     let Parts { config, driver, leader, pool, .. } = parts;
     spawn(leader.clone().follow(driver.clone()));
     if let Some(consensus) = parts.view.consensus.clone() {
+        spawn(peer_watch::record_ends(
+            consensus.clone(),
+            parts.view.clone(),
+            parts.history.clone(),
+        ));
         spawn(crate::loop_watch::run(consensus, driver.clone(), clock.clone()));
     }
+    spawn(peer_watch::warn_without_leader(
+        parts.view.clone(),
+        leader.clone(),
+        parts.lifecycle.clone(),
+    ));
     if let Some(storage) = parts.view.storage.clone() {
         let history = parts.history.clone();
         let watch = DiskWatch {

@@ -716,18 +716,33 @@ impl Client {
         )
     }
 
+    /// Adds the row of a fault that this script has injected to its records, and to the histories of `witnesses`.
+    fn note_fault(
+        &self,
+        py: Python<'_>,
+        row: faults::FaultRow,
+        witnesses: Vec<String>,
+    ) -> PyResult<()> {
+        let row = row.into_record()?;
+        self.ask(py, |home| async move {
+            home.client.note_fault(row, &witnesses);
+            Ok(())
+        })
+    }
+
     /// The records of all nodes received so far, from position `after` on. Returns the next position and the rows.
-    /// Position 0 waits for the history of each node that answers.
-    #[pyo3(signature = (after=0, limit=100_000, condensed=false))]
+    /// With `wait`, position 0 waits for the history of each node that answers.
+    #[pyo3(signature = (after=0, limit=100_000, condensed=false, wait=true))]
     fn records<'py>(
         &self,
         py: Python<'py>,
         after: u64,
         limit: usize,
         condensed: bool,
+        wait: bool,
     ) -> PyResult<(u64, Vec<Bound<'py, PyDict>>)> {
         self.check(py)?;
-        if after == 0 {
+        if after == 0 && wait {
             self.ask(py, |home| async move {
                 home.client.await_records().await;
                 Ok(())

@@ -1,6 +1,7 @@
 //! Builds fault requests from Python arguments.
 
 use super::arguments::parse_node;
+use hustings_core::proto::{NodeNames, Record, RecordFields};
 use hustings_node::client::messages::{InjectFaultsRequest, LinkFault};
 use pyo3::prelude::*;
 
@@ -21,4 +22,36 @@ pub(super) fn request(py: Python<'_>, links: Vec<Link>) -> PyResult<InjectFaults
     };
     let links = links.into_iter().map(link).collect::<PyResult<_>>()?;
     Ok(InjectFaultsRequest { links, ..Default::default() })
+}
+
+/// A script's row about a node that it has broken or repaired.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(super) struct FaultRow {
+    at_us: u64,
+    node: String,
+    node_name: String,
+    kind: String,
+    detail: String,
+    cause: String,
+    groups: Vec<Vec<String>>,
+}
+
+impl FaultRow {
+    pub(super) fn into_record(self) -> PyResult<Record> {
+        let FaultRow { at_us, node, node_name, kind, detail, cause, groups } = self;
+        let node = u64::from_str_radix(&node, 16)?;
+        let groups = groups.into_iter().map(|names| NodeNames { names }).collect();
+        let fields = Some(RecordFields { cause, groups, name: String::new() });
+        Ok(Record {
+            at_us,
+            node,
+            node_name,
+            kind,
+            subject: node,
+            detail,
+            fields,
+            ..Record::default()
+        })
+    }
 }

@@ -63,6 +63,11 @@ impl Live for Running {
 }
 
 impl Node {
+    /// `None` before `bind`, and in a forked child.
+    fn own(&self) -> Option<&hustings_node::Node> {
+        Some(&self.running.get().filter(|_| self.generation == generation())?.node)
+    }
+
     fn running(&self, py: Python<'_>) -> PyResult<&Arc<Running>> {
         check_fork(py, self.generation, "node")?;
         self.running.get().ok_or_else(|| {
@@ -161,6 +166,7 @@ impl Node {
                 page_start: http_start,
             },
             otlp,
+            earlier_history: None,
         };
         Ok(Node::of(name, options))
     }
@@ -271,14 +277,45 @@ impl Node {
     /// The token of the leadership that the node holds right now. In a forked child there is none.
     #[getter]
     fn leadership(&self) -> Option<u64> {
-        self.running.get().filter(|_| self.generation == generation())?.node.held_leadership()
+        self.own()?.held_leadership()
     }
 
     /// Ends the current leadership, if any. The node goes on leading, and claims a new one.
     fn expire_leadership(&self) {
-        if let Some(running) = self.running.get().filter(|_| self.generation == generation()) {
-            running.node.expire_leadership();
-        }
+        self.own().inspect(|node| node.expire_leadership());
+    }
+
+    /// Ends the leadership with this token, and hands over once the callbacks have returned.
+    fn resign(&self, token: u64) {
+        self.own().inspect(|node| node.resign(token));
+    }
+
+    /// The node is about to stop: it goes on leading, but holds no leadership again.
+    fn retire_leadership(&self) {
+        self.own().inspect(|node| node.retire_leadership());
+    }
+
+    /// Returns True if the node holds `token`. A planned change of leader then waits for `end_callbacks`.
+    fn begin_callbacks(&self, token: u64) -> bool {
+        self.own().is_some_and(|node| node.begin_callbacks(token))
+    }
+
+    fn end_callbacks(&self) {
+        self.own().inspect(|node| node.end_callbacks());
+    }
+
+    /// Shows the exception of a callback in the status and in the history.
+    fn note_callback_error(&self, text: &str) {
+        self.own().inspect(|node| node.note_callback_error(text.to_owned()));
+    }
+
+    /// Adds the row of a fault that this process has injected into this node or another one.
+    fn note_fault(&self, py: Python<'_>, row: faults::FaultRow) -> PyResult<()> {
+        let request =
+            InjectFaultsRequest { records: vec![row.into_record()?], ..Default::default() };
+        self.own()
+            .map_or(Ok(()), |node| node.inject_faults(request))
+            .map_err(|error| errors::raise(py, error))
     }
 
     /// Has the node claim leaderships, and blocks until `leadership` differs from `known`, or for `timeout` seconds.
@@ -302,13 +339,15 @@ impl Node {
         self.running.get().is_some_and(|running| running.node.is_stopped())
     }
 
-    /// Starts to listen and returns the address.
-    fn bind(&self, py: Python<'_>) -> PyResult<String> {
+    /// Starts to listen and returns the address. The node continues the history of `earlier`.
+    #[pyo3(signature = (earlier=None))]
+    fn bind(&self, py: Python<'_>, earlier: Option<&Node>) -> PyResult<String> {
         check_fork(py, self.generation, "node")?;
-        let Some(options) = hustings_node::platform::lock(&self.options).take() else {
+        let Some(mut options) = hustings_node::platform::lock(&self.options).take() else {
             let what = format!("node {} was started before and", self.name);
             return Err(errors::raise(py, Error::Stopped { what }));
         };
+        options.earlier_history = earlier.and_then(Node::own).map(|node| node.history());
         let process = process(py)?;
         let node = process.block_on(py, hustings_node::Node::bind(options))?;
         for (name, source, own) in std::mem::take(&mut *hustings_node::platform::lock(&self.early))
@@ -480,6 +519,7 @@ impl Node {
         {
             rows.extend(more);
         }
+        rows.retain(|row| row.node_name == self.name);
         record_dicts(py, &rows, false)
     }
 

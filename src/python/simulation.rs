@@ -223,6 +223,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     let bug: Option<String> = spec.get_item("bug")?.extract()?;
     let bug = bug.map(|name| Bug::parse(&name)).transpose().map_err(|e| errors::raise(py, e))?;
     Ok(Spec {
+        job_step: std::time::Duration::ZERO,
         nodes: spec.get_item("nodes")?.extract()?,
         seed: spec.get_item("seed")?.extract()?,
         duration: seconds(spec, "seconds")?,

@@ -53,6 +53,8 @@ pub enum Bug {
     SilenceRenews,
     /// A leadership is measured by a clock that stops while its node is frozen.
     LeaseClockStops,
+    /// A planned change of leader does not wait for the script's callbacks.
+    CallbacksIgnored,
     /// A cluster is continued from its oldest log.
     OlderLogContinued,
     /// A voter that has lost confirmed entries stays under its id.

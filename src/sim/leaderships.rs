@@ -15,8 +15,8 @@ const READ_EVERY: Duration = Duration::from_millis(2);
 
 /// Tells the invariants who holds a leadership, until a clock drifts by more than the promise allows. The scripts of
 /// frozen nodes read too, as other threads of a process can.
-pub(super) async fn watch(world: Arc<World>) {
-    let (mut last_read, mut newest) = (BTreeMap::new(), 0);
+pub(super) async fn watch(world: Arc<World>, job_step: Duration) {
+    let (mut last_read, mut newest) = (BTreeMap::<_, (Option<u64>, _)>::new(), 0);
     loop {
         world.clock.sleep(READ_EVERY).await;
         let mut holders = Vec::new();
@@ -26,9 +26,18 @@ pub(super) async fn watch(world: Arc<World>) {
             }
             post.consensus.want_leadership();
             raise_level(&world, &post).await;
-            let token = last_read.entry(post.id).or_default();
+            let (token, until) = last_read.entry(post.id).or_default();
             if world.bug != Some(Bug::LeaseClockStops) || !post.life.is_frozen() {
-                *token = post.consensus.held_leadership();
+                let (held, now) = (post.consensus.held_leadership(), world.clock.now());
+                if held != *token && (token.is_none() || now >= *until) {
+                    post.consensus.end_callbacks();
+                    let is_ignored = world.bug == Some(Bug::CallbacksIgnored);
+                    *token =
+                        held.filter(|held| is_ignored || post.consensus.begin_callbacks(*held));
+                }
+                if held == *token {
+                    *until = now.after(job_step);
+                }
             }
             holders.extend(token.map(|token| (post.id, token)));
         }

@@ -130,6 +130,8 @@ pub struct Spec {
     pub positions: BTreeMap<String, Position>,
     /// True if a script on each voter asks for the leadership.
     pub leaderships: bool,
+    /// How long that script goes on as a holder after each leadership. Only planned changes of leader allow for that.
+    pub job_step: Duration,
     pub interrupt: Interrupt,
 }
 
@@ -161,6 +163,7 @@ impl Default for Spec {
             recorded: Vec::new(),
             positions: BTreeMap::new(),
             leaderships: false,
+            job_step: Duration::ZERO,
             interrupt: Interrupt::default(),
         }
     }
@@ -355,7 +358,7 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         spawn(timetable::keep(world.clone(), crowd.clone()));
     }
     if spec.leaderships {
-        spawn(leaderships::watch(world.clone()));
+        spawn(leaderships::watch(world.clone(), spec.job_step));
     }
     if is_in_memory {
         spawn(recovery::operate(nodes.clone(), ledger.clone()));

@@ -12,6 +12,7 @@ use hustings_node::net::faults::LinkFault;
 use hustings_node::platform::lock;
 use hustings_node::platform::random::random_u64;
 use hustings_node::platform::spawn;
+use hustings_node::raft::planned::CALLBACKS_TIMEOUT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -382,7 +383,10 @@ impl Director {
         if let Some(leader) = leader {
             spawn(async move {
                 // The next leader shows whether the transfer succeeded.
-                let _ = leader.consensus.transfer_leader(to, HandoverReason::Requested).await;
+                let _ = leader
+                    .consensus
+                    .hand_over(to, HandoverReason::Requested, CALLBACKS_TIMEOUT)
+                    .await;
             });
         }
     }

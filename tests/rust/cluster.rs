@@ -25,6 +25,7 @@ pub fn options(name: &str, cpu: f64) -> NodeOptions {
     let load =
         Load { cpu_available: cpu, memory_available: 1.0, synthetic: true, ..Load::default() };
     NodeOptions {
+        earlier_history: None,
         name: name.to_owned(),
         listen: free_place(),
         advertise: None,

@@ -154,6 +154,13 @@ impl PeerService for Service {
         Err(Status::unimplemented("meet"))
     }
 
+    async fn leave(
+        &self,
+        _: Request<proto::LeaveRequest>,
+    ) -> Result<Response<proto::LeaveResponse>, Status> {
+        Err(Status::unimplemented("leave"))
+    }
+
     async fn renew(
         &self,
         _: Request<proto::RenewRequest>,

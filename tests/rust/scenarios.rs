@@ -206,6 +206,7 @@ impl World {
             ElectionEffect::AdoptTerm(_) => {
                 unreachable!("no scenario reports the terms of answers")
             }
+            ElectionEffect::PlanHandover => unreachable!("no scenario has a script"),
             ElectionEffect::Reclaim => {
                 self.node(id).term += 1;
                 self.campaign(id);

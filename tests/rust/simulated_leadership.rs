@@ -18,7 +18,7 @@ fn hunt(seed: u64, bug: Option<Bug>) -> Spec {
         failures.mtbf = secs(4.0);
     }
     let drift = |n: usize| {
-        let rate = [0.99, 1.01][(n + seed as usize) % 2];
+        let rate = [0.9, 1.1][(n + seed as usize) % 2];
         Step { at: secs(0.5), action: Action::ClockRate(Who::Named(format!("n{n}").into()), rate) }
     };
     spec.script = (1..=nodes).map(drift).collect();
@@ -51,6 +51,19 @@ fn every_bug_planted_in_leaderships_is_seen() {
     }
 }
 
+#[test]
+fn a_planned_change_waits_for_the_step_of_a_job() {
+    let run = |bug| {
+        let handover = |n| Step { at: secs(2.0 * f64::from(n)), action: Action::Handover(None) };
+        let (script, duration, job_step) = ((1..=3).map(handover).collect(), secs(8.0), secs(1.5));
+        simulate(Spec { script, duration, job_step, leaderships: true, bug, ..Spec::default() })
+            .unwrap()
+    };
+    let sound = run(None);
+    assert_eq!((sound.violations.len(), sound.leaderships), (0, 4), "{:#?}", sound.violations);
+    assert!(run(Some(Bug::CallbacksIgnored)).violations.iter().any(|it| it.promise == "G22"));
+}
+
 /// The number of leaderships, if `action` comes after 3 s and the run ends `later` seconds after it.
 fn leaderships(action: Action, later: f64) -> u64 {
     let script = vec![Step { at: secs(3.0), action }];
@@ -64,7 +77,7 @@ fn leaderships(action: Action, later: f64) -> u64 {
 
 #[test]
 fn a_successor_waits_out_the_lease_of_a_dead_leader_and_not_a_released_one() {
-    assert_eq!(leaderships(Action::Kill(Who::Leader), 0.8), 1);
-    assert_eq!(leaderships(Action::Kill(Who::Leader), 0.9), 2);
+    assert_eq!(leaderships(Action::Kill(Who::Leader), 0.97), 1);
+    assert_eq!(leaderships(Action::Kill(Who::Leader), 1.07), 2);
     assert_eq!(leaderships(Action::Handover(None), 0.1), 2);
 }

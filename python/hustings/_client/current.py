@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
+from .. import _core
 from ..errors import NoClusterError
 from . import parent
 
@@ -27,6 +28,16 @@ entered: ContextVar[tuple[Cluster, ...]] = ContextVar("hustings_entered", defaul
 """Clusters whose ``with`` block this context is in, innermost last."""
 
 
+leading_node: ContextVar[_core.Node | None] = ContextVar("hustings_leading", default=None)
+"""The node whose callback is the calling code. Coroutines inherit it."""
+
+
+def exempt_callback() -> None:
+    """A change of leader that a callback waits for must not wait for that callback."""
+    if (node := leading_node.get()) is not None:
+        node.end_callbacks()
+
+
 def _no_cluster() -> None:
     return None
 
@@ -39,7 +50,7 @@ def current_cluster() -> Cluster:
     """Return the cluster of the innermost ``with`` block, or else the newest open cluster.
 
     In a task that has not opened a cluster, return the cluster that runs the task. Where none is
-    open, return that of the newest group of nodes (``Node.start_all``) that runs.
+    open, return that of the newest group (``Node.start_all``) that runs, or else the newest node's.
 
     A thread does not inherit the ``with`` block in which it was started, unless it comes from
     ``asyncio.to_thread``. If several clusters are open, it gets the one that is inside a ``with``

@@ -11,6 +11,7 @@ from typing import Any
 from .. import _core
 from ..errors import ConfigError, HustingsWarning, TaskNotFoundError, did_you_mean
 from ..history.tasks import TaskEvent, build_history
+from ..options import task_id_bytes
 
 MAX_KEPT = 5_000
 """Tasks that are kept, the latest ones."""
@@ -55,4 +56,4 @@ class KeptTasks:
 
     def history(self, task_id: str) -> list[TaskEvent]:
         """Return the events of a task."""
-        return build_history(self.explain(uuid.UUID(task_id).bytes))
+        return build_history(self.explain(task_id_bytes(task_id)))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import uuid
 from collections.abc import Sequence
 
@@ -12,15 +11,8 @@ from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
 
 MAX_LISTED = 100_000
 """Tasks in one list, and in one cancellation."""
-SUFFIX_DIGITS = 4
-_SUFFIX = re.compile(rf"[0-9a-f]{{{SUFFIX_DIGITS},31}}")
+
 _SHOWN = 5
-
-
-def suffix_of(value: object) -> str | None:
-    """Return the digits of text that is the end of a task's id, 4 or more, but not a whole id."""
-    digits = value.lower().replace("-", "") if isinstance(value, str) else ""
-    return digits if _SUFFIX.fullmatch(digits) else None
 
 
 def complete_id(client: _core.Client, suffix: str, timeout: float = 10.0) -> str:

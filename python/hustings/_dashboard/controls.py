@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from typing import Any
 
+from .._local.controller import ALIVE
 from .._local.nodes import LocalNode
 from ..errors import ConfigError, HustingsError
 from .source import DashboardSource
@@ -19,19 +20,23 @@ class Controls:
 
     def __init__(self, cluster: DashboardSource) -> None:
         self._cluster = cluster
+        self._killed = "stopped" if cluster._local is None else "killed"
+        """The state of a node after the button. That of a group's node is "stopped"."""
         self._places = threading.BoundedSemaphore(MAX_WAITING + 1)
         self._turn = threading.Lock()
         """Serializes actions, because a node may still be starting."""
 
     @classmethod
     def of(cls, cluster: DashboardSource) -> Controls | None:
-        """Return the controls of a local cluster, or ``None`` for a connection."""
-        return None if cluster._local is None else cls(cluster)
+        """Return the controls of a local cluster or a group, or ``None`` for a connection."""
+        return None if cluster._faults.own is None else cls(cluster)
 
     def state(self) -> dict[str, Any]:
         """The nodes by name, and which of them are cut off."""
         return {
-            "nodes": {node.name: node.state for node in self._nodes()},
+            "nodes": {
+                x.name: "killed" if x.state == self._killed else x.state for x in self._nodes()
+            },
             "apart": self._cluster._faults.links.apart(),
         }
 
@@ -59,7 +64,7 @@ class Controls:
         node = self._find(name)
         if action == "heal":
             return f"{node.name} {self._heal(node) or 'is well'}"
-        if not node.alive:
+        if node.state not in ALIVE:
             raise ConfigError(f"{node.name} is {node.state}; heal it first")
         if action == "kill":
             self._cluster.kill(node)
@@ -73,7 +78,7 @@ class Controls:
         return f"{node.name} is cut off from all others"
 
     def _nodes(self) -> list[LocalNode]:
-        local = self._cluster._local
+        local = self._cluster._faults.own
         return [] if local is None else list(local.nodes)
 
     def _find(self, name: object) -> LocalNode:
@@ -89,7 +94,7 @@ class Controls:
         if node.state == "frozen":
             self._cluster.resume(node)
             done.append("goes on")
-        elif node.state == "killed":
+        elif node.state == self._killed:
             self._cluster.restart(node)
             done.append("was started again")
         if node.name in self._cluster._faults.links.apart():
@@ -100,7 +105,7 @@ class Controls:
     def _heal_all(self) -> str:
         healed, problems = [], []
         for node in self._nodes():
-            if node.state in ("frozen", "killed"):
+            if node.state in ("frozen", self._killed):
                 try:
                     self._heal(node)
                     healed.append(node.name)

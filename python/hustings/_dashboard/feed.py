@@ -68,7 +68,6 @@ class Feed:
         self.controls = controls
         self._kept = KeptRows()
         self._after = 0
-        self._last_fault_row: Message | None = None
         self._reading = threading.Lock()
 
     def read(self) -> None:
@@ -81,7 +80,6 @@ class Feed:
                 self._after, rows = self.cluster._client.records(before, READ_ROWS, True)
                 self._kept.add(rows)
                 full = self._after - before >= READ_ROWS
-            self._kept.add([{**row, "count": 1} for row in self._new_fault_rows()])
 
     def news(self, position: int | None) -> tuple[int, Message]:
         """Return the next position and the update for a view that is at ``position``."""
@@ -112,12 +110,6 @@ class Feed:
             tasks = self.cluster.tasks(state, MAX_LISTED)
             return {"tasks": tasks, "total": len(tasks)}
         return self.cluster._explain(str(parameters.get("task")))
-
-    def _new_fault_rows(self) -> list[Message]:
-        rows = list(self.cluster._fault_rows)
-        known = next((i for i, row in enumerate(rows) if row is self._last_fault_row), -1)
-        self._last_fault_row = rows[-1] if rows else None
-        return rows[known + 1 :]
 
     def _status(self) -> Message:
         try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from typing import Any, Protocol
 
 from .. import _core
@@ -17,7 +16,6 @@ class DashboardSource(Protocol):
     _client: _core.Client
     _local: LocalNodes | None
     _faults: FaultController[LocalNode]
-    _fault_rows: deque[dict[str, Any]]
     _open: bool
 
     def snapshot(self) -> Snapshot: ...

@@ -112,3 +112,15 @@ def check_voters(voters: object, most: int) -> int:
             stacklevel=4,
         )
     return voters
+
+
+class FixedIdle:
+    """Refuses ``node.idle = ...``, which would have no effect."""
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name == "idle":
+            raise AttributeError(
+                "idle is fixed when a node is made. For a load that changes, give it a source of "
+                "hustings.loads as idle=, or a score_fn that reads your variable"
+            )
+        super().__setattr__(name, value)

@@ -27,7 +27,7 @@ from ..errors import (
 )
 from ..history.missing import describe_clusters
 from ..options import check_labels, check_resources
-from .arguments import MAX_VOTERS, Position, check_position, check_voters, per_node
+from .arguments import MAX_VOTERS, FixedIdle, Position, check_position, check_voters, per_node
 from .arguments import PerNode as PerNode
 from .recovery import KnownNode, Recovery
 from .release import IN_USE, bind_when_released
@@ -154,7 +154,7 @@ def refuse_incomplete(client: _core.Client, names: set[str], workers: Container[
         )
 
 
-class LocalNode:
+class LocalNode(FixedIdle):
     """One node of a local cluster, as the script that started it sees it."""
 
     def __init__(self, options: dict[str, Any], voter: bool) -> None:

@@ -24,7 +24,7 @@ from .._client.selection import MAX_LISTED
 from .._local.resolver import resolve_member
 from .._serialization.names import in_one_line
 from ..cluster import Cluster
-from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
+from ..errors import ConfigError, TaskNotFoundError
 from ..future import wait
 from ..history.events import KINDS, EventLog
 from ..history.members import Member, Snapshot
@@ -37,7 +37,7 @@ from ..history.tasks import (
     parse_when,
     show_time,
 )
-from ..options import task_id_bytes
+from ..options import suffix_of, task_id_bytes
 from . import recovery, table, terminal
 from .certificates import show_date
 from .terminal import escape
@@ -53,8 +53,16 @@ MAX_DOWNLOADED_BYTES = 64 << 10
 NAME_COLUMNS = 12
 PIPED_COLUMNS = 80
 """Where text is wrapped if the output is no terminal."""
-STEADY = ("scored", "score_corrected", "loaded")
-"""What is written several times a second; shown where it is asked for."""
+STEADY = (
+    "scored",
+    "score_corrected",
+    "loaded",
+    "runner_ready",
+    "peer_down",
+    "peer_up",
+    "peer_stopping",
+)
+"""What is written several times a second, or by every voter; shown where it is asked for."""
 
 
 def check(run: str, arguments: Namespace) -> None:
@@ -81,16 +89,14 @@ def check(run: str, arguments: Namespace) -> None:
 
 def check_id(text: str) -> None:
     """Refuses what is neither the id of a task nor the end of one."""
-    if 0 < len(text) < selection.SUFFIX_DIGITS:
-        raise InvalidTaskIdError(f"task_id={text!r}: not a UUID, nor its last 4 or more digits")
-    if not selection.suffix_of(text):
+    if not suffix_of(text):
         task_id_bytes(text)
 
 
 def complete_ids(cluster: Cluster, arguments: Namespace) -> None:
     """Replaces the ends of ids by whole ids."""
     for at, task in enumerate(getattr(arguments, "task_ids", ())):
-        if suffix := selection.suffix_of(task):
+        if suffix := suffix_of(task):
             arguments.task_ids[at] = selection.complete_id(
                 cluster._client, suffix, arguments.timeout
             )
@@ -158,8 +164,8 @@ def _pick(log: EventLog, arguments: Namespace) -> EventLog:
     return log.filter(*kinds, node=arguments.node)
 
 
-def _key(row: dict[str, Any]) -> tuple[Any, Any]:
-    return row["node"], row["seq"]
+def _key(row: dict[str, Any]) -> tuple[Any, ...]:
+    return row["node"], row["seq"], row["at_us"]
 
 
 def _print_rows(rows: list[dict[str, Any]], log: EventLog, as_json: bool) -> None:
@@ -266,7 +272,11 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
             else "no failed tasks"
         )
     known = {task.task_id for task in found}
-    unknown = [task for task in arguments.task_ids if str(uuid.UUID(task)) not in known]
+    unknown = [
+        task
+        for task in arguments.task_ids
+        if str(uuid.UUID(bytes=task_id_bytes(task))) not in known
+    ]
     for task in unknown:
         terminal.report(f"no failed task {task} is kept; see: hustings why {task}", "red")
     return 1 if unknown else 0
@@ -570,6 +580,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(
             _wrap("missing", f"{name}: {count} waiting, and no node with slots has this function")
         )
+    if status["callback_error"]:
+        print(_wrap("job", f"{status['me']['name']}: {in_one_line(status['callback_error'])}"))
     for one in status["avoided_nodes"]:
         how = "cannot load" if one["cannot_load"] else "keeps failing"
         print(_wrap("avoided", f"{one['node']} {how} {one['function']}: {one['error']}"))

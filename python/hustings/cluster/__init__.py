@@ -70,7 +70,7 @@ from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
 from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
 from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
-from ..options import check_labels, check_resources, task_id_bytes
+from ..options import check_labels, check_resources, suffix_of, task_id_bytes
 from . import connections
 from .deployment import Deployment, LaunchedDeployment
 from .events import MAX_EVENTS as MAX_EVENTS
@@ -111,7 +111,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     :meth:`connect`."""
 
     if not TYPE_CHECKING:
-        _client, _events, _deployment, _faults, _fault_rows, _shutdown = (
+        _client, _events, _deployment, _faults, _shutdown = (
             connections.Reconnecting() for _ in connections.PER_PROCESS
         )
 
@@ -135,13 +135,13 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._allow_pickle = allow_pickle
         self._events = EventBuffer(client)
         if local is not None:
-            _deployment = LocalDeployment(client, local, self._events, data_dir, isolated=isolated)
+            _deployment = LocalDeployment(client, local, data_dir, isolated=isolated)
         elif launched is not None:
             _deployment = LaunchedDeployment(launched)
         self._deployment = _deployment or Deployment(client, data_dir=data_dir)
         self._faults = self._deployment.faults
         self._shutdown = Shutdown(self, self._deployment, on_exit, close_timeout)
-        self._local, self._fault_rows = local, self._events.fault_rows  # for dashboards
+        self._local = local  # for dashboards
         self._is_local = local is not None
         self._open = True
         self._serial, self._close_timeout = next(_serials), close_timeout
@@ -167,7 +167,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             EventBuffer(client),
             Deployment(client),
         )
-        self._faults, self._fault_rows = self._deployment.faults, self._events.fault_rows
+        self._faults = self._deployment.faults
         self._shutdown = Shutdown(self, self._deployment, "finish", self._close_timeout)
         close_with_process()
 
@@ -665,7 +665,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """The history of all nodes so far. Unfetched events of dead nodes are missing. In a cluster
         of more than 16 members, those of workers and the loads are fetched from the first call on.
         """
-        return self._events.read(self._deployment.local_nodes(), is_open=self._open)
+        return self._events.read(self._deployment.local_nodes(), self._status)
 
     def members(self) -> list[Member]:
         """Every node as the leader knows it, voters that are gone with ``alive=False``: they keep
@@ -779,7 +779,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
         """Overrides the one that takes only whole ids."""
-        suffix = selection.suffix_of(task)
+        suffix = suffix_of(task)
         return super()._id_bytes(selection.complete_id(self._client, suffix) if suffix else task)
 
     def wait_leader(self, timeout: Duration = 30.0) -> Leader:
@@ -984,7 +984,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         return sum(self._client.restart_runners(member.address) for member in living)
 
     def handover(self, to: AnyNode | None = None, timeout: Duration = 5.0) -> str:
-        """Moves leadership to ``to``, or to the best other voter; returns the new leader's id."""
+        """Moves leadership to ``to``, or to the best other voter; returns the new leader's id. The
+        leader first waits for the callbacks of its leadership, for ``timeout`` less a second."""
+        current.exempt_callback()
         target = None if to is None else resolve_member(to, self.members()).id
         return self._client.handover(target, _seconds(timeout))
 

@@ -19,7 +19,6 @@ from .._local.seats import wait_seat
 from ..errors import ConfigError, HustingsError, HustingsWarning, StoppedError, WaitTimeoutError
 from ..history.members import Member, Snapshot
 from .deployment import STATUS_TIMEOUT_S, Deployment
-from .events import EventBuffer
 
 if TYPE_CHECKING:
     pass
@@ -48,13 +47,12 @@ class LocalDeployment(Deployment):
         self,
         client: _core.Client,
         local: LocalNodes,
-        events: EventBuffer,
         data_dir: str | None,
         *,
         isolated: bool,
     ) -> None:
         super().__init__(client, FaultController(client, local, self._note_fault), data_dir)
-        self._local, self._events, self._isolated = local, events, isolated
+        self._local, self._isolated = local, isolated
         local.on_new_id = self.faults.links.reapply
 
     @property
@@ -156,7 +154,8 @@ class LocalDeployment(Deployment):
         return Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
 
     def _note_fault(self, node: LocalNode, what: str) -> None:
-        self._events.add_fault(fault_row(node.id, node.name, what))
+        witnesses = [x.address for x in self._local.nodes if x.voter and x.state == "running"]
+        self._client.note_fault(fault_row(node.id, node.name, what), witnesses)
         if what == "restarted":
             # A client follows a cluster that was founded anew only at given addresses.
             self._client.set_addresses([x.address for x in self._local.nodes])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 import warnings
 from collections import defaultdict
@@ -29,7 +30,7 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     """Return the ``started`` and ``ended`` rows of the tasks that a cluster still knows.
 
     The log says when a node was given an attempt and when that ended, but not when it started. It
-    counts as started once the node had it and a slot was free.
+    counts as started once the node had it, a slot was free, and the runner had started.
     """
     kept = getattr(cluster, "_kept_tasks", None)
     source, now = (cluster, time.time()) if kept is None else (kept, kept.read_at)
@@ -38,11 +39,21 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
         text = f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn"
         warnings.warn(text, HustingsWarning, stacklevel=2)
     # A leader has only the id of a node that left before it was elected.
-    name_of = cluster.events.name_of
+    events = cluster.events
+    name_of = events.name_of
+    ready = {(x["task_id"], x["attempt"]): x["at_us"] / 1e6 for x in events.filter("runner_ready")}
+    losses: dict[str, list[tuple[float, float]]] = defaultdict(list)
+    for fault in events.faults():
+        if fault.what in ("killed", "crashed"):
+            losses[fault.node].append((fault.at_us / 1e6, (fault.until_us or math.inf) / 1e6))
     stays: dict[str, list[_Stay]] = defaultdict(list)
     for task in sorted(tasks, key=lambda task: task["submitted_at"] or 0.0)[-MAX_TASKS:]:
         for node, stay in _stays(task["task_id"], source.history(task["task_id"]), now):
-            stays[name_of(node)].append(stay)
+            # The leader notices a loss later.
+            ends = (
+                at for at, back in losses[name_of(node)] if stay.is_lost and stay.given_s < back
+            )
+            stays[name_of(node)].append(stay._replace(ended_s=min([stay.ended_s, *ends])))
     slots = {member.name: member.slots for member in cluster.members()}
     rows = []
     for node, found in stays.items():
@@ -50,12 +61,16 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
         for stay in sorted(found, key=lambda stay: (stay.ended_s, stay.given_s)):
             # Of the slots that were free in time, the one that was used last.
             slot = max((at for at in free_at if at <= stay.given_s), default=free_at[0])
-            if stay.is_lost and slot >= stay.ended_s:
+            if stay.is_lost and max(slot, stay.given_s) >= stay.ended_s:
                 continue
             free_at.remove(slot)
             free_at.append(stay.ended_s)
             row = {"task": stay.task, "node": node, "token": stay.attempt}
-            for kind, at in (("started", max(slot, stay.given_s)), ("ended", stay.ended_s)):
+            ready_s = min(ready.get((stay.task, stay.attempt), 0.0), stay.ended_s)
+            for kind, at in (
+                ("started", max(slot, stay.given_s, ready_s)),
+                ("ended", stay.ended_s),
+            ):
                 rows.append({"at_us": round(at * 1e6), "kind": kind, **row})
     return rows
 

@@ -3,12 +3,17 @@ made a data frame."""
 
 from __future__ import annotations
 
+import itertools
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
 from ..errors import ConfigError, did_you_mean
+from .cells import from_cells, to_cells
+from .crashes import read_crashes
 from .elections import (
     Election,
     ElectionHistory,
@@ -20,7 +25,10 @@ from .elections import (
 from .elections import Reign as Reign
 from .faults import Fault, read_faults
 from .fields import with_fields
+from .files import read_table, write_table
 from .foundings import split_by_cluster
+from .gaps import Gap, find_gaps
+from .layout import Layout
 from .ordering import natural_order
 from .summary import LeadershipStats, Summary, is_electing, summarise
 from .summary import Steadiness as Steadiness
@@ -63,6 +71,12 @@ KINDS = (
     "node_recovered",
     "member_lost",
     "member_moved",
+    "peer_down",
+    "peer_up",
+    "peer_stopping",
+    "runner_ready",
+    "callback_failed",
+    "events_dropped",
     "stolen",
     "copied",
     "retried",
@@ -135,30 +149,74 @@ def _current_scores(rows: Iterable[Row]) -> Iterator[Row]:
             yield row
 
 
+def _as_rows(given: Any) -> tuple[list[Row], bool]:
+    """Return the rows of a data frame or of any iterable, and whether they come from a table."""
+    if isinstance(given, (str, os.PathLike)):
+        raise TypeError(f"{given!r}: give rows or a data frame; EventLog.load(path) reads a file")
+    if hasattr(given, "notna"):
+        return given.astype(object).where(given.notna(), None).to_dict("records"), True
+    if hasattr(given, "columns"):
+        return given.to_pylist() if hasattr(given, "to_pylist") else given.to_dicts(), True
+    rows = list(given)
+    return rows, bool(rows) and ("time" in rows[0] or "layout" in rows[0])
+
+
 class EventLog(Sequence[Row]):
     """Rows of history in order of time; frozen.
 
     Each row carries the wall clock of the node that wrote it (``at_us``, microseconds since 1970).
     On one machine, and in simulation, that is one clock; rows of several machines are ordered as
     well as their clocks agree. Elections are read in order of term, which needs no clock.
+
+    ``rows`` may also be a data frame, such as ``pandas.read_csv`` makes of a saved history.
     """
+
+    _layout = Layout()
+    _whole: EventLog | None = None
+    """The history that this one is a part of."""
 
     def __init__(
         self, rows: Iterable[Mapping[str, Any]], names: Mapping[str, str] | None = None
     ) -> None:
+        rows, is_table = _as_rows(rows)
+        if is_table:
+            rows, self._layout = from_cells(rows)
         self._rows = sorted(
             map(with_fields, rows),
             key=lambda r: (r.get("at_us", 0), r.get("node") or "", r.get("seq", 0)),
         )
         self._names = {str(k): v for k, v in (names or {}).items()}
-        for row in self._rows:
-            if row.get("node_name"):
-                self._names.setdefault(str(row["node"]), row["node_name"])
-            # Of a node whose own rows are lost, the leaders still know the name.
-            if row.get("kind") in ("member_joined", "member_lost") and row["name"]:
-                self._names.setdefault(str(row["subject"]), row["name"])
+        # Of a node whose own rows are lost, others know the name. Theirs is still text in a table.
+        named = (
+            x for x in self._rows if x.get("kind") in ("member_joined", "member_lost", "peer_down")
+        )
+        for node, name in itertools.chain(
+            ((row["subject"], row["name"]) for row in named),
+            ((row.get("node"), row.get("node_name")) for row in self._rows),
+            ((row.get("subject"), row.get("subject_name")) for row in self._rows),
+        ):
+            if name:
+                self._names.setdefault(str(node), name)
         for row in self._rows:
             row["subject_name"] = self.name_of(row.get("subject"))
+            if is_table:
+                row["node_name"] = self.name_of(row["node"])
+
+    def _with_layout(self, layout: Layout) -> EventLog:
+        self._layout = layout
+        return self
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Write the rows and the positions to a ``.csv``, ``.jsonl`` or ``.parquet`` file. Parquet
+        needs pyarrow."""
+        write_table(Path(path).expanduser(), to_cells(self._rows, self._layout))
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str]) -> EventLog:
+        """Read a file of :meth:`save` or of ``hustings events --json``. Raises ``ConfigError`` if
+        it has no events, or a spreadsheet has changed one."""
+        rows, layout = from_cells(read_table(Path(path).expanduser()))
+        return cls(rows)._with_layout(layout)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         # Rows in the pickles of earlier releases have no typed fields.
@@ -167,8 +225,8 @@ class EventLog(Sequence[Row]):
     def _part(self, rows: list[Row]) -> EventLog:
         """Some of these rows, which stay in order and are not copied."""
         part = EventLog((), self._names)
-        part._rows = rows
-        return part
+        part._rows, part._whole = rows, self._whole or self
+        return part._with_layout(self._layout)
 
     def name_of(self, node: object) -> str:
         """The name of a node by its id; the id itself where no name is known, empty for none."""
@@ -220,6 +278,20 @@ class EventLog(Sequence[Row]):
         return read_faults(self._rows, self.name_of)
 
     @cached_property
+    def _all_faults(self) -> list[Fault]:
+        # A part may lack the row that explains a loss.
+        if self._whole is None:
+            crashes = read_crashes(self._rows, self.name_of, self._faults)
+        else:
+            whole = self._whole._all_faults
+            crashes = [x for x in whole if not x.is_injected and self._covers(x.at_us, x.at_us)]
+        return sorted([*self._faults, *crashes], key=lambda fault: fault.at_us)
+
+    def _covers(self, since_us: int, until_us: int) -> bool:
+        rows = self._rows
+        return bool(rows) and rows[0]["at_us"] <= until_us and since_us <= rows[-1]["at_us"]
+
+    @cached_property
     def _history(self) -> ElectionHistory:
         history = ElectionHistory()
         for rows in self._rows_by_cluster:
@@ -254,8 +326,20 @@ class EventLog(Sequence[Row]):
         return Listing("reigns", self._history.reigns)
 
     def faults(self) -> Listing[Fault]:
-        """What was broken on purpose, and until when."""
-        return Listing("faults", self._faults)
+        """What was broken on purpose, the crashes that other nodes saw, and until when."""
+        return Listing("faults", self._all_faults)
+
+    def gaps(self, *what: str) -> Listing[Gap]:
+        """The times for which events are missing: of these kinds of ``Gap``, or of all."""
+        parts = (self._whole or self)._rows_by_cluster
+        found = (gap for rows in parts for gap in find_gaps(rows, self.name_of))
+        wanted = (gap for gap in found if not what or gap.what in what)
+        return Listing("gaps", (x for x in wanted if self._covers(x.since_us, x.until_us)))
+
+    @property
+    def positions(self) -> dict[str, tuple[float, float]]:
+        """Where each node stands, or stood before it was lost."""
+        return dict(self._layout.positions)
 
     def scores(self) -> dict[str, ScoreHistory]:
         """The scores and ranks of every node, by name, as the leaders saw them.
@@ -285,7 +369,7 @@ class EventLog(Sequence[Row]):
 
     def summary(self) -> Summary:
         """The history in a few figures."""
-        return summarise(self._rows, self.nodes, self._history, self._faults)
+        return summarise(self._rows, self.nodes, self._history, self._all_faults)
 
     def steals(self) -> Listing[Steal]:
         """The tasks that idle nodes took over."""
@@ -311,7 +395,7 @@ class EventLog(Sequence[Row]):
         messages are worked out from what the nodes wrote down; a simulated ``Run`` knows them all.
 
         Raises:
-            ConfigError: Nobody was elected in that term.
+            ConfigError: The replay has no election of that term, with or without a winner.
             ValueError: There was no election.
         """
         from ..replay import replay

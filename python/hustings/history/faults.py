@@ -19,11 +19,12 @@ LINK_FAULTS = ("cut", "delayed", "lossy")
 
 @dataclass(frozen=True)
 class Fault:
-    """Something that was broken on purpose, and until when."""
+    """Something that was broken, and until when."""
 
     what: str
     """``"killed"``, ``"frozen"``, ``"partitioned"``, ``"cut"``, ``"delayed"``, ``"lossy"``,
-    ``"clock"`` or the first word of another ``cause``."""
+    ``"clock"`` or the first word of another ``cause``. If nobody injected it: ``"crashed"`` (its
+    port refused connections) or ``"unreachable"`` (it fell silent)."""
     node: str
     """Whom it hit; for a link, who speaks; empty for a partition."""
     at_us: int
@@ -35,6 +36,11 @@ class Fault:
     """For a partition: who can still hear whom."""
     value: float = 0.0
     """Seconds of delay, share of losses, rate of a clock."""
+
+    @property
+    def is_injected(self) -> bool:
+        """False if only the other nodes noticed it."""
+        return self.what not in ("crashed", "unreachable")
 
     def separates(self, one: str, other: str) -> bool:
         """Whether this is a partition with the two nodes on different sides."""

@@ -64,7 +64,7 @@ class Leader:
 @dataclass(frozen=True)
 class Member:
     """A node as the leader sees it. An unreachable voter remains a member until it returns, is
-    replaced or is removed; only its id, name and address are known."""
+    replaced or is removed; only its id, name, address and position are known."""
 
     id: str
     name: str
@@ -230,6 +230,8 @@ class Snapshot:
     succession: tuple[str, ...] = ()
     """Names of the living voters that would lead next, the first one first, as the leader told all
     voters beforehand."""
+    callback_error: str | None = None
+    """The last exception of that node's ``on_elected`` or ``on_deposed``, with its time."""
 
     def role_of(self, member: Member) -> str:
         """``"leader"``, ``"voter"`` or ``"worker"``."""
@@ -269,6 +271,7 @@ class Snapshot:
             problem=status.get("problem") or None,
             refusals=dict(status.get("refusals") or {}),
             steals=StealCounts.from_row(status.get("steals")),
+            callback_error=status.get("callback_error"),
             seats=int(status.get("voters") or 0),
             succession=tuple(
                 names[row["node"]]

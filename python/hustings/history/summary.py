@@ -68,6 +68,8 @@ class Summary:
     steadiness: LeadershipStats
     is_electing: bool = False
     """True if the rows end in an election that nobody has won yet."""
+    crashes: int = 0
+    """Losses of nodes that nobody injected."""
 
     def lines(self) -> list[tuple[str, str]]:
         """What there is to say, as (name, text)."""
@@ -89,6 +91,8 @@ class Summary:
             lines.append(("best-ranked won", f"{won} of {known} failovers"))
         lines.append(("false suspicions", str(self.false_suspicions)))
         lines.append(("faults on purpose", str(self.faults)))
+        if self.crashes:
+            lines.append(("crashes", str(self.crashes)))
         return lines
 
     def __repr__(self) -> str:
@@ -120,7 +124,8 @@ def summarise(
         term=0 if last is None else last.term,
         elections=len(elections),
         causes=Counter(e.cause for e in elections),
-        faults=len(faults),
+        faults=sum(fault.is_injected for fault in faults),
+        crashes=sum(not fault.is_injected for fault in faults),
         false_suspicions=wrong,
         best_won=(sum(known), len(known)),
         failover_s=_spread([e.duration_s for e in failovers if e.duration_s is not None]),

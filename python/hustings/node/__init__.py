@@ -12,18 +12,21 @@ import time
 import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .. import _core, certs
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
+from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, own_options
 from .._local.arguments import MAX_SLOTS as MAX_SLOTS
 from .._local.arguments import MAX_VOTERS as MAX_VOTERS
+from .._local.arguments import FixedIdle
 from .._local.arguments import Position as Position
 from .._local.arguments import check_data_dir as check_data_dir
 from .._local.arguments import check_position as check_position
@@ -38,16 +41,21 @@ from .._platform import require_processes
 from .._serialization.portable import refuse_import
 from ..config import Config
 from ..errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
+from ..future import Results
 from ..history.members import Leader, Member, Snapshot, html_table, score_text
 from ..loads import LoadSource, choose_load, source_of
 from ..options import check_labels, check_resources
 from ..tasks import Task, as_task, task
-from .group import NodeGroup
-from .leadership import Callback, Callbacks, LeadershipRequest
+from .blocking import call_blocking
+from .callbacks import Callbacks
+from .group import NodeGroup, started_alone
+from .leadership import Callback, LeadershipRequest
 from .leadership import Leadership as Leadership
-from .single import DOWN, ENDED, NAMES, SingleNode
+from .loops import running_loop
+from .single import DOWN, ENDED, SingleNode
 
 if TYPE_CHECKING:
+    from ..cluster import Cluster
     from ..history.events import EventLog
 
 C = TypeVar("C", bound=Callback)
@@ -127,7 +135,7 @@ def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) ->
     return source_of("idle", load).for_name(name)
 
 
-class Node:
+class Node(FixedIdle):
     """A node of a cluster in this process; its elections, network and task queue run natively.
 
     Founding voters are all given the same list: ``Node("a", listen="10.0.0.1:7400", voters=3,
@@ -249,7 +257,7 @@ class Node:
         options = dict(
             name=name,
             listen=listen,
-            advertise=advertise,
+            advertise=_as_listed(listen, self._founders) if advertise is None else advertise,
             clients=_check_clients(listen_clients, advertise_clients),
             position=check_position(_own_position(name, position)),
             slots=places,
@@ -279,8 +287,7 @@ class Node:
         )
         self._single = SingleNode(options, score_fn, config.faults, self._join)
         weakref.finalize(self, self._single.release)
-        self._has_replaced = self._is_started_alone = False
-        self._members: list[Member] = []
+        self._has_replaced = self._is_started_alone = self._is_starting = False
         self._callbacks = Callbacks(self._single)
         self._registrations: dict[str, Registration] = {}
         for function, reference in functions.items():
@@ -335,13 +342,38 @@ class Node:
         else:
             self.register(made.name, made)
 
+    @cached_property
+    def _group(self) -> NodeGroup:
+        return NodeGroup([self])
+
+    @property
+    def cluster(self) -> Cluster:
+        """This node's connection to its cluster, which ends with :meth:`stop`. ``task.submit`` uses
+        it while there is no other cluster or group."""
+        if self._state == "new":
+            raise StoppedError(f"node {self.name!r} is new; start() it first")
+        return self._group.cluster
+
+    def submit(
+        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
+    ) -> _core.Future[Any]:
+        """``Cluster.submit`` for a registered function or its name; for any function with
+        ``allow_pickle=True``."""
+        return self.cluster.submit(fn, *args, **kwargs)
+
+    def map(
+        self, fn: Callable[..., Any] | str, *iterables: Iterable[Any], **how: Any
+    ) -> Results[Any]:
+        """``Cluster.map``, for the same functions as :meth:`submit`."""
+        return self.cluster.map(fn, *iterables, **how)
+
     def on_elected(self, fn: C) -> C:
         """``@node.on_elected``: call ``fn(lead)`` when this node gains a :class:`Leadership`, or at
         once if it holds one.
 
         ``fn`` has a thread of its own. Callbacks of :meth:`on_deposed` wait until it has returned,
-        so a long job runs ``while lead.held``. An exception is logged. A callback may be late, and
-        never holds up the node.
+        so a long job runs ``while lead.held``. After an exception the node begins a new leadership,
+        so that the job runs again. A planned change of leader waits for the callbacks.
 
         Raises:
             ConfigError: The node has no vote, so it never leads.
@@ -393,7 +425,8 @@ class Node:
         With ``wait=False`` it returns at once, and the node runs until it is stopped. Founders need
         that, or :meth:`start_all`, if one thread starts them: nobody leads before all are there.
 
-        Raises ``WaitTimeoutError``, and whatever :meth:`bind` raises.
+        Raises whatever :meth:`bind` raises. After a ``WaitTimeoutError`` the node goes on looking
+        for its cluster, and another call waits again.
         """
         self._single.may_defer = not wait
         self._begin()
@@ -402,6 +435,7 @@ class Node:
                 self.wait_ready(timeout)
         else:
             self._single.keep()
+        self._is_starting = False
         return self
 
     async def start_async(self, timeout: float = 30.0) -> Node:
@@ -410,6 +444,7 @@ class Node:
         with self._ending_if_refused(), self._advice():
             await self._node.wait_ready_async(timeout)
         await asyncio.to_thread(self._wait_seat, timeout)
+        self._is_starting = False
         return self
 
     @staticmethod
@@ -473,6 +508,8 @@ class Node:
             raise
 
     def _begin(self) -> None:
+        if self._is_starting and self._state in ("running", *DOWN) and self.failure is None:
+            return
         is_new = self._state == "new"
         address = self.bind()
         if is_new and self._alone and not self._node.founded:
@@ -483,7 +520,11 @@ class Node:
                 stacklevel=3,
             )
         self.enter()
-        self._is_started_alone = True
+        self._is_started_alone = self._is_starting = True
+        started_alone[:] = [
+            *(x for x in started_alone if x() not in (None, self)),
+            weakref.ref(self),
+        ]
         self._keep_for_jobs()
 
     def bind(self) -> str:
@@ -512,10 +553,10 @@ class Node:
         elif self._founders and address not in self._founders:
             raise InvalidPeersError(
                 f"join: {address} is not among {', '.join(self._founders)}; a founder's own listen "
-                "address must be "
-                "in the list, the same list on every founder. To be listed under a host name, give "
-                "that as advertise="
+                "address must be in the list, the same list on every founder. If the others reach "
+                "it at another one, give that as advertise="
             )
+        self._callbacks.loops.of_start = running_loop() or self._callbacks.loops.of_start
         has_replaced, self._has_replaced = self._has_replaced, False
         self._single.enter(
             has_replaced=has_replaced,
@@ -537,30 +578,40 @@ class Node:
             wait_seat(self.name, self._single.awaits_seat, timeout)
 
     def stop(self, grace: float = 30.0) -> bool:
-        """Waits up to 5 s for the callbacks of its leadership, hands over, finishes running tasks
-        for up to ``grace`` seconds and ends. True: no task was cut off."""
-        return self._stop(grace, callbacks_s=grace)
-
-    def _stop(self, grace: float, callbacks_s: float, is_last: bool = False) -> bool:
-        is_member = self._leave()
+        """Waits for the callbacks of its leadership, hands over, finishes running tasks and ends,
+        within ``grace`` seconds. True: no callback and no task was cut off."""
+        grace = as_seconds("grace", grace)
         try:
-            self._callbacks.finish(self._node, callbacks_s)
+            is_whole, left = self._finish_script(grace)
         except BaseException:  # interrupted: nobody would finish it
-            self._node.abort()
+            self.abort()
             raise
+        return self._stop(left) and is_whole
+
+    def _finish_script(self, grace: float) -> tuple[bool, float]:
+        """Return whether the callbacks have returned, and what is left of ``grace``."""
+        end = time.monotonic() + grace
+        is_whole = self._callbacks.finish(self._node, grace)
+        if "_group" in vars(self):
+            self._group._disconnect(max(0.0, end - time.monotonic()))
+        return is_whole, max(0.0, end - time.monotonic())
+
+    def _stop(self, grace: float, is_last: bool = False) -> bool:
+        is_member = self._leave()
         if is_member and is_last:
             self._single.end_last()
             return True
-        return self._node.stop(grace) if is_member else True
+        return call_blocking(self._node.stop, grace) if is_member else True
 
     async def stop_async(self, grace: float = 30.0) -> bool:
         """:meth:`stop` for a coroutine. Cancelled, it ends the node at once."""
-        if not self._leave():
-            return True
+        grace = as_seconds("grace", grace)
         try:
-            await asyncio.to_thread(self._callbacks.finish, self._node, grace)
-            return await self._node.stop_async(grace)
+            is_whole, left = await asyncio.to_thread(self._finish_script, grace)
+            return (not self._leave() or await self._node.stop_async(left)) and is_whole
         except BaseException:  # cancelled: nobody would finish it
+            self._callbacks.hurry()
+            self.abort()
             self._node.abort()
             raise
 
@@ -574,6 +625,7 @@ class Node:
     def hurry(self) -> None:
         """Ends the grace of a :meth:`stop` that is under way in another thread: what runs is handed
         back now."""
+        self._callbacks.hurry()
         self._node.hurry()
 
     def abort(self) -> None:
@@ -583,7 +635,8 @@ class Node:
     def drain(self, timeout: float | None = None) -> bool:
         """Hands leadership and unstarted work over and finishes what runs; the node stays up,
         idle."""
-        return self._node.drain(30.0 if timeout is None else timeout)
+        current.exempt_callback()
+        return call_blocking(self._node.drain, 30.0 if timeout is None else timeout)
 
     def run_forever(self) -> None:
         """Starts the node and blocks until Ctrl-C, SIGTERM, or ``stop()`` from another thread.
@@ -601,6 +654,7 @@ class Node:
             is_ready = self._state != "new"
             if not is_ready:
                 self._begin()
+                self._is_starting = False
             while self._state in ("running", *DOWN) and not gone.wait(0.5 if is_ready else 0):
                 if self.failure is not None:
                     raise self.failure
@@ -701,14 +755,7 @@ class Node:
     @property
     def events(self) -> EventLog:
         """What happened on this node."""
-        from ..history.events import EventLog
-
-        return EventLog(self._single.rows(), NAMES | {m.id: m.name for m in self._known_members()})
-
-    def _known_members(self) -> list[Member]:
-        with contextlib.suppress(StoppedError):
-            self._members = self.members()
-        return self._members
+        return NodeGroup([self]).events
 
     @property
     def _kept_tasks(self) -> KeptTasks:
@@ -786,3 +833,20 @@ def check_founders(join: Sequence[str], voters: int | None) -> list[str]:
             "themselves included"
         )
     return sorted(join)
+
+
+def _as_listed(listen: str, founders: Sequence[str]) -> str | None:
+    """Return the entry of ``founders`` that means ``listen``, by a host name or an IP address."""
+    if not founders or not isinstance(listen, str):
+        return None
+    if listen in founders:
+        return listen
+    port = listen.rpartition(":")[2]
+    same = [x for x in founders if x.endswith(f":{port}") and _resolve(x) & _resolve(listen)]
+    return same[0] if len(same) == 1 else None
+
+
+def _resolve(address: str) -> set[object]:
+    with contextlib.suppress(OSError, UnicodeError):
+        return {x[4][0] for x in socket.getaddrinfo(address.rpartition(":")[0].strip("[]"), None)}
+    return set()

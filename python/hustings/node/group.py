@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
+import gc
 import itertools
+import logging
 import threading
 import time
 import uuid
@@ -23,13 +26,21 @@ from .._local.controller import FaultController, FaultMethods
 from .._local.faults import LinkFaults
 from .._local.resolver import AnyNode
 from .._local.seats import wait_seat
-from ..errors import ConfigError, HustingsWarning, StoppedError, WaitTimeoutError
+from ..errors import (
+    ConfigError,
+    HustingsError,
+    HustingsWarning,
+    StoppedError,
+    UnacceptedError,
+    WaitTimeoutError,
+)
 from ..future import Deadline, Results
+from ..history.layout import Layout, all_members
 from ..history.members import Leader, Member, Snapshot, html_table, score_text
 from ..history.tasks import TaskEvent
 from ..tasks import Task, task
 from .group_access import GroupAccess
-from .single import NAMES
+from .single import DOWN, NAMES, count_running
 
 if TYPE_CHECKING:
     from ..cluster import Cluster
@@ -41,6 +52,8 @@ _NO_MAJORITY = ". Too many voters are down; restart() them"
 
 _started: list[weakref.ref[NodeGroup]] = []
 """The groups of ``Node.start_all``, oldest first."""
+started_alone: list[weakref.ref[Node]] = []
+"""The nodes of ``Node.start``, oldest first."""
 
 
 class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
@@ -108,13 +121,25 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         """The history of all nodes, also of those that have ended."""
         from ..history.events import EventLog
 
-        return EventLog((row for node in self._nodes for row in node._single.rows()), NAMES)
+        status: dict[str, Any] = {}
+        with contextlib.suppress(HustingsError):  # no node has run
+            status = self._status()
+        rows = [row for node in self._nodes for row in node._single.rows()]
+        names = NAMES | {x["id"]: x["name"] for x in all_members(status)}
+        return EventLog(rows, names)._with_layout(Layout.from_status(status, rows))
 
     def snapshot(self) -> Snapshot:
         """The cluster as its leader or best informed node sees it; after the end, as it was."""
+        return Snapshot.from_status(self._status())
+
+    def _status(self) -> dict[str, Any]:
         if self._last_status is not None and not self._access.running():
-            return Snapshot.from_status(self._last_status)
-        return Snapshot.from_status(self._access.status(None))
+            return self._last_status
+        return self._access.status(None)
+
+    def watch(self, interval: float = 0.4, *, buttons: bool = True) -> Any:
+        """``Cluster.watch``: the live view in a notebook, with buttons that break these nodes."""
+        return self.cluster.watch(interval, buttons=buttons)
 
     def members(self) -> list[Member]:
         """The members of :meth:`snapshot`."""
@@ -166,10 +191,14 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
 
         with self._connecting:
             if self._connection is None or not self._connection._open:
-                if not self._access.running():
+                if not self._is_alive():
                     raise StoppedError(f"no node runs: {self!r}; start them again")
                 self._connection = GroupConnection(self._access, self._faults)
             return self._connection
+
+    def _is_alive(self) -> bool:
+        """A node that has failed at random comes back, and its connection waits for that."""
+        return any(x.state in ("running", *DOWN) and x.failure is None for x in self._nodes)
 
     def submit(
         self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
@@ -192,6 +221,10 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         for node in self._nodes:
             _keep_faults(faults.links, node)
         return faults
+
+    def handover(self, to: AnyNode | None = None, timeout: Duration = 5.0) -> str:
+        """``Cluster.handover``: moves the leadership, and returns the new leader's id."""
+        return self.cluster.handover(to, timeout)
 
     def restart(self, node: AnyNode | None) -> Node:
         """Start a killed or stopped node again. Without a data directory it starts empty, under a
@@ -251,17 +284,24 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     # --- the end
 
     def stop(self, grace: float = 30.0) -> None:
-        """Wait up to ``grace`` seconds for the tasks, and stop all nodes, the leader last."""
+        """Wait up to ``grace`` seconds for callbacks, and again for tasks. Then stop all nodes, the
+        leader last."""
         # What the group's own connection has not finished is cancelled, and no node waits for it.
         connection = self._connection
         is_own = connection is not None and connection._deployment.owns_nodes
+        deadline = Deadline(grace)
         try:
+            # The last step of a job may need the majority and the connection.
+            for node in self._nodes:
+                node._node.retire_leadership()
+            for node in self._nodes:
+                node._callbacks.finish(node._node, deadline.left() or 0.0)
             if connection is not None and is_own and connection._open:
                 connection._shutdown.finish(grace)
         finally:
-            self._stop_nodes(0.0 if is_own else grace, callbacks_s=grace)
+            self._stop_nodes(0.0 if is_own else grace)
 
-    def _stop_nodes(self, grace: float, callbacks_s: float) -> None:
+    def _stop_nodes(self, grace: float) -> None:
         if "_faults" in vars(self):
             self._faults.stop()
         self._access.recovery.stop()
@@ -275,8 +315,21 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         finally:
             *others, last = sorted(self._nodes, key=lambda x: bool(leader and x.id == leader.id))
             for node in others:
-                node._stop(grace, callbacks_s)
-            last._stop(grace, callbacks_s, self._may_end_at_once(grace))
+                node._stop(grace)
+            last._stop(grace, self._may_end_at_once(grace))
+
+    def _disconnect(self, grace: float) -> None:
+        """Close the connection of a single node that stops."""
+        connection, self._connection = self._connection, None
+        if connection is not None and connection._open:
+            try:
+                if connection._deployment.owns_nodes:
+                    connection._shutdown.finish(grace)
+            finally:
+                try:
+                    connection.close(grace)
+                except UnacceptedError as error:  # the node still stops in order
+                    logging.getLogger("hustings").error("%s", error)
 
     def _may_end_at_once(self, grace: float) -> bool:
         """Whether the last node has neither a voter to hand over to nor a task to wait for."""
@@ -301,6 +354,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
                         HustingsWarning,
                         stacklevel=3,
                     )
+        _warn_of_leftovers(names)
         _started[:] = [*(group for group in _started if group() is not None), weakref.ref(self)]
 
     def __getitem__(self, index: Any) -> Any:
@@ -340,6 +394,20 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         return html_table(f"{len(self)} nodes", ("node", "role", "term", "score", "address"), rows)
 
 
+def _warn_of_leftovers(names: set[str]) -> None:
+    """One earlier group may run, since it ends when its variable gets the new one."""
+    if min(map(count_running, names)) > 2:
+        gc.collect()
+    if (earlier := min(map(count_running, names)) - 1) > 1:
+        warnings.warn(
+            f"{earlier} earlier groups of the nodes {', '.join(sorted(names))} still run, since "
+            "something refers to them, such as a cell's output; stop() a group before you start it "
+            "anew",
+            HustingsWarning,
+            stacklevel=4,
+        )
+
+
 def _keep_faults(links: LinkFaults, node: Node) -> None:
     """Have the faults of a node's links set again whenever it starts, in whichever way."""
 
@@ -355,9 +423,16 @@ def _groups() -> list[NodeGroup]:
     return [group for known in _started if (group := known()) is not None]
 
 
+def _lone_nodes() -> list[Node]:
+    return [node for known in started_alone if (node := known()) is not None]
+
+
 def _find_cluster() -> Cluster | None:
     groups = (x for x in reversed(_groups()) if not x._is_superseded)
-    return next((x.cluster for x in groups if x._access.running()), None)
+    found = next((x for x in groups if x._access.running()), None)
+    alive = (x._group for x in reversed(_lone_nodes()) if x.state != "stopped" and not x.failure)
+    found = found or next(alive, None)
+    return None if found is None else found.cluster
 
 
 current.find_group_cluster = _find_cluster
@@ -365,7 +440,7 @@ current.find_group_cluster = _find_cluster
 
 @atexit.register
 def _end_with_script() -> None:
-    for group in _groups():
+    for group in [*_groups(), *(node._group for node in _lone_nodes())]:
         if group._connection is not None:
             group._connection._end_with_script()
         group._access.recovery.stop()

@@ -19,6 +19,9 @@ class GroupConnection(Cluster):
         options = [node._single.options for node in group.nodes]
         allow_pickle = all(x["allow_pickle"] for x in options)
         addresses = [str(node.client_address) for node in group.nodes]
+        if len(group.nodes) == 1:  # it may be down at the moment
+            members = group.status(None).get("members", ())
+            addresses += [x["address"] for x in members if x["voter"] and x["address"]]
         client = _core.Client(addresses, allow_pickle=allow_pickle, tls=options[0]["tls"])
         folders = [os.path.abspath(x["data_dir"]) for x in options if x["data_dir"] is not None]
         data_dir = os.path.commonpath(folders) if folders else None

@@ -6,7 +6,6 @@ import contextlib
 import threading
 import time
 import weakref
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -18,6 +17,7 @@ from .._local.release import IN_USE, bind_when_released
 from .._local.scoring import ScoreFn, keep_scoring
 from ..errors import HustingsError, StoppedError, WaitTimeoutError
 from ..history.members import Snapshot
+from .blocking import call_blocking
 
 RELEASE_TIMEOUT_S = 5.0
 """How long a node of this process may take to release its port and its data directory."""
@@ -44,6 +44,12 @@ _kept: set[SingleNode] = set()
 """Nodes that run on although nothing else refers to them."""
 
 
+def count_running(name: str) -> int:
+    """Return how many nodes of this name run in this process."""
+    with _lock:
+        return sum(x.core.name == name and x.state == "running" for x in _nodes)
+
+
 class SingleNode:
     """The native nodes that have run under one name, one after another."""
 
@@ -60,8 +66,6 @@ class SingleNode:
         """Identifies a node that listens at any free port."""
         self._setup: dict[object, Callable[[_core.Node], object]] = {}
         self._entry: dict[str, Any] = {}
-        self._rows: deque[dict[str, Any]] = deque(maxlen=int(options["config"]["limits.events"]))
-        """The events of earlier lives, and the faults."""
         self._status: dict[str, Any] = {}
         self._injector: FailureInjector | None = None
         self._is_cut_off = self._has_entered = self._has_met_old = False
@@ -173,7 +177,7 @@ class SingleNode:
         end = time.monotonic() + timeout
         while True:
             try:
-                return self.core.wait_ready(min(timeout, _SLICE_S))
+                return call_blocking(self.core.wait_ready, min(timeout, _SLICE_S))
             except WaitTimeoutError as error:
                 if time.monotonic() >= end:
                     what = str(error).partition(" waiting ")[2]
@@ -223,7 +227,7 @@ class SingleNode:
         """End the last node of its cluster after :meth:`leave`. Nobody is left to hand over to."""
         self.core.close_runners()
         row = fault_row(self.core.id, self.core.name, "stopped", ())
-        self._rows.append({**row, "kind": "node_stopped", "cause": "", "detail": ""})
+        self.core.note_fault({**row, "kind": "node_stopped", "cause": "", "detail": ""})
         self.core.abort()
 
     def freeze(self) -> None:
@@ -275,8 +279,7 @@ class SingleNode:
     def rows(self) -> list[dict[str, Any]]:
         """Return the events of all its lives."""
         with _lock:
-            has_run = self.core.address is not None
-            return [*self._rows, *(self.core.records() if has_run else ())]
+            return [] if self.core.address is None else self.core.records()
 
     # --- restarts
 
@@ -286,17 +289,19 @@ class SingleNode:
             action(core)
         return core
 
-    def _try_bind(self) -> str:
+    def _try_bind(self, earlier: _core.Node | None) -> str:
         try:
-            return self.core.bind()
+            return self.core.bind(earlier)
         except IN_USE:
             self.core = self._create()  # so that the start can be tried again
             raise
 
-    def _bind(self) -> str:
+    def _bind(self, earlier: _core.Node | None = None) -> str:
         was_here = _names.get(self._options["listen"]) == self.core.name
         try:
-            address = bind_when_released(self._try_bind, RELEASE_TIMEOUT_S if was_here else 0.0)
+            address = bind_when_released(
+                lambda: self._try_bind(earlier), RELEASE_TIMEOUT_S if was_here else 0.0
+            )
         except IN_USE as error:
             error.args = (f"{error}{self._holder()}",)
             raise
@@ -324,13 +329,12 @@ class SingleNode:
         """Replace the native node that has ended by one that listens, and return its address."""
         old, self.core = self.core, self._create()
         try:
-            address = self._bind()
+            address = self._bind(old)
         except BaseException:
             self.core = old
             raise
         self._is_cut_off = self._has_entered = False
         if old.address is not None:
-            self._rows += old.records()
             self._note("restarted")
         for other in _nodes:
             if other._is_cut_off and other.state == "running":
@@ -422,4 +426,7 @@ class SingleNode:
         return found
 
     def _note(self, what: str, *groups: list[str]) -> None:
-        self._rows.append(fault_row(self.core.id, self.core.name, what, groups))
+        """The other founders in this process report it too, since this node may never return."""
+        row = fault_row(self.core.id, self.core.name, what, groups)
+        for node in (self, *self._cofounders()):
+            node.core.note_fault(row)

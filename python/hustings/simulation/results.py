@@ -11,6 +11,7 @@ from .. import _core
 from .._local.scoring import SimulatedScore
 from ..errors import HustingsError
 from ..history.events import EventLog
+from ..history.layout import Layout
 from ..history.members import html_table
 
 if TYPE_CHECKING:
@@ -162,6 +163,9 @@ class Run(SimulationResult):
     _spec: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     """The arguments that repeat the run."""
 
+    def __post_init__(self) -> None:
+        self.events._with_layout(Layout(self.positions, self.reach))
+
     def replay(self, term: int | None = None) -> Replay:
         """A page that plays the elections in slow motion, message by message; in a notebook it
         shows itself, and ``.save("election.html")`` writes it.
@@ -170,7 +174,7 @@ class Run(SimulationResult):
         run is repeated for it, since no run records messages that nobody may ask for.
 
         Raises:
-            ConfigError: Nobody was elected in that term.
+            ConfigError: The replay has no election of that term, with or without a winner.
             HustingsError: The run could not be repeated.
             ValueError: There was no election.
         """

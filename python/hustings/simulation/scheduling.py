@@ -15,6 +15,7 @@ from .._base.numbers import plain
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
+from ..history.layout import Layout
 from ..history.members import html_table
 from ..node import Position, check_position, cores
 from .workloads import Workload, number, whole
@@ -89,6 +90,9 @@ class TaskRun:
     """What the leaders wrote down."""
     task_rows: Sequence[Mapping[str, Any]] = field(default=(), repr=False)
     """What the client and the workers saw of tasks, as a checker of histories wants it."""
+
+    def __post_init__(self) -> None:
+        self.events._with_layout(Layout(self.positions, self.reach, began_s=self.began_s))
 
     @property
     def over_bound(self) -> float:

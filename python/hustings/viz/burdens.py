@@ -1,4 +1,4 @@
-"""How much work each node held: lines for a few nodes, shades for many."""
+"""How much work each node held: a lane each for a few nodes, shades for many."""
 
 from __future__ import annotations
 
@@ -6,13 +6,17 @@ from bisect import bisect_right
 from typing import TYPE_CHECKING, Any
 
 from . import style
-from .story import log_of, natural_order
+from .gaps import mark_gaps
+from .story import Story, log_of, natural_order, story_of_faults
+from .troubles import Troubles
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-FEW = 8
-"""Up to so many nodes are drawn as lines."""
+FEW = 12
+"""Up to so many nodes have a lane with a curve."""
+HEIGHT = 0.8
+"""Of the highest curve, as a part of its lane."""
 MAX_NODES = 512
 """Nodes drawn; more would be unreadable."""
 COLUMNS = 400
@@ -22,8 +26,8 @@ Series = dict[str, list[tuple[float, float]]]
 
 
 def load(obj: Any, ax: Axes | None = None) -> Axes:
-    """How many tasks every node held, queued and running, as the leader saw it: a line for each of
-    up to eight nodes; for more a row of shades each.
+    """How many tasks every node held, queued and running, as the leader saw it: a lane for each of
+    up to twelve nodes, all at one scale; for more a row of shades each.
 
     Args:
         obj: a cluster, its events, a simulated run, a list of rows or a data frame of them.
@@ -35,21 +39,25 @@ def load(obj: Any, ax: Axes | None = None) -> Axes:
     log = log_of(obj)
     if not len(log):
         raise ValueError("there are no events yet: nothing to draw")
-    # An imagined cluster comes together before its work begins.
-    start = max(log[0]["at_us"], int(getattr(obj, "began_s", 0.0) * 1e6))
+    # A simulated cluster comes together before its work begins.
+    start = max(log[0]["at_us"], int(log._layout.began_s * 1e6))
     end = max((log[-1]["at_us"] - start) / 1e6, 1e-3)
     found: Series = {}
     for row in log.filter("loaded"):
         point = (max(0.0, (row["at_us"] - start) / 1e6), float(row["value"]))
         found.setdefault(row["subject_name"], []).append(point)
-    for idle in set(log.nodes) - set(found):
+    for idle in {*log.nodes, *(fault.node for fault in log.faults())} - {"", *found}:
         found[idle] = [(0.0, 0.0), (end, 0.0)]
+    story = story_of_faults(log, sorted(found, key=natural_order), start, end)
+    _end_at_losses(found, story)
     series = {name: found[name] for name in sorted(found, key=natural_order)}
     if len(series) > MAX_NODES:
         raise ValueError(f"{len(series)} nodes: at most {MAX_NODES} can be drawn; filter the rows")
     many = len(series) > FEW
     if ax is None:
-        ax = style.new_axes(max(3.2, min(8.0, 1.4 + 0.11 * len(series))) if many else 3.2)
+        ax = style.new_axes(
+            max(3.2, min(8.0, 1.4 + 0.11 * len(series))) if many else 1.7 + 0.42 * len(series)
+        )
     time = style.TimeAxis(end)
     style.plain(ax)
     style.title(ax, "Work held by each node")
@@ -57,33 +65,40 @@ def load(obj: Any, ax: Axes | None = None) -> Axes:
     if many:
         _draw_shades(ax, time, series, end)
     else:
-        _draw_lines(ax, time, series)
-    if not any(value for points in series.values() for _, value in points):
+        _draw_lanes(ax, time, series, story)
+    gaps = log.gaps("leader")
+    mark_gaps(ax, gaps, lambda us: time.x(story.at(us)))
+    if not gaps and not any(value > 0 for points in series.values() for _, value in points):
         style.say_why_empty(ax, "no node held a task in this time")
     return ax
 
 
-def _draw_lines(ax: Axes, time: style.TimeAxis, series: Series) -> None:
+def _end_at_losses(series: Series, story: Story) -> None:
+    """The last sample of a node does not hold while the node is down, or samples are missing."""
+    gaps = [story.at(gap.since_us) for gap in story.log.gaps("leader")]
     for name, points in series.items():
-        times, values = zip(*points, strict=True)
-        ax.step(
-            [time.x(at) for at in times],
-            values,
-            where="post",
-            color=style.colour_of(name),
-            linewidth=1.4,
-            label=name,
+        down = [story.span(x) for x in story.faults_of("killed", "crashed") if x.node == name]
+        for since, until in [*down, *zip(gaps, gaps, strict=True)]:
+            first, last = (bisect_right(points, at, key=lambda x: x[0]) for at in (since, until))
+            points[first:last] = [(since, 0.0)]
+
+
+def _draw_lanes(ax: Axes, time: style.TimeAxis, series: Series, story: Story) -> None:
+    most = max([1.0, *(value for points in series.values() for _, value in points)])
+    for name, points in series.items():
+        y, colour = story.lanes[name].y, style.colour_of(name)
+        xs = [time.x(at) for at, _ in points]
+        ys = [y + HEIGHT * value / most for _, value in points]
+        ax.fill_between(xs, y, ys, step="post", color=colour, linewidth=0, label=name, zorder=1.5)
+        peak = max(value for _, value in points)
+        look: style.Look = {"fontsize": style.SMALL, "color": style.SOFT, "va": "center"}
+        ax.text(
+            1.005, y, f"peak {peak:g}" if peak else "", transform=ax.get_yaxis_transform(), **look
         )
-    ax.grid(axis="y", color=style.GRID)
-    ax.set_ylim(0.0, max(1.0, ax.get_ylim()[1]))
+    ax.set_yticks([story.lanes[name].y for name in series], list(map(style.literal, series)))
+    ax.set_ylim(-0.5, len(series) - 0.1)
     ax.set_ylabel("tasks queued and running", fontsize=style.TEXT)
-    if series:
-        look: style.Look = {"frameon": False, "fontsize": style.TEXT, "labelcolor": style.INK}
-        lines = ax.get_lines()[-len(series) :]
-        legend = ax.legend(
-            lines, ["node"] * len(lines), loc="center left", bbox_to_anchor=(1.0, 0.5), **look
-        )
-        style.name_legend(legend, list(series))
+    style.legend_below(ax, Troubles(story, ax, time.x, style.points_wide(ax), 20.0).draw())
 
 
 def _draw_shades(ax: Axes, time: style.TimeAxis, series: Series, end: float) -> None:

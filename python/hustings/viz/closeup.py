@@ -105,7 +105,7 @@ def _span(
 
 
 def _draw_outages(story: Story, ax: Axes, x: Any, low: float, high: float) -> None:
-    for fault in story.faults_of("killed", "frozen"):
+    for fault in story.faults_of("killed", "crashed", "frozen"):
         lane = story.lanes.get(fault.node)
         since, until = (x(moment) for moment in story.span(fault))
         if lane is None or since > high or until < low:

@@ -11,7 +11,9 @@ from ..history.attempts import task_rows
 from ..history.events import EventLog
 from ..history.ordering import natural_order
 from . import style
-from .story import as_group
+from .gaps import mark_gaps
+from .story import as_group, story_of_faults
+from .troubles import Troubles
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -27,23 +29,25 @@ IDLE = "#F4F4F4"
 
 def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     """A bar for each attempt on the line of the node that ran it, the darker the longer it took;
-    orange edges mark tasks that were stolen, red ones those that ran before.
+    orange edges mark tasks that were stolen, red ones those that ran before. Faults are marked.
 
     Args:
         obj: a cluster, nodes, a simulated run, or rows of a history of tasks: mappings with
             ``at_us``, ``kind`` (``"started"``, ``"ended"``), ``task``, ``node`` and ``token``. On a
-            live cluster a bar begins when its node had the task and a free slot.
+            live cluster a bar begins when its node had the task, a free slot and a runner.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
         TypeError: ``obj`` is neither.
         ValueError: nothing began, or there are too many nodes.
     """
-    attempts = read_attempts(obj := as_group(obj))
+    rows = _rows_of(obj := as_group(obj))
+    log = _log(obj)
+    attempts = _attempts_in(rows, log)
     names = sorted(_known(obj) | {attempt.node for attempt in attempts}, key=natural_order)
     if len(names) > MAX_LANES:
         raise ValueError(f"{len(names)} nodes: at most {MAX_LANES} can be drawn; choose some rows")
-    stolen = _stolen(obj)
+    stolen = {steal.task_id for steal in log.steals()}
     end = max(attempt.until_s for attempt in attempts)
     begin = min(attempt.since_s for attempt in attempts)
     if ax is None:
@@ -67,7 +71,12 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
         f"{share:.2f} of them at once per node on average"
     )
     style.title(ax, f"Who ran what: {last}")
-    _legend(ax, attempts, stolen)
+    start_us = min(int(row["at_us"]) for row in rows) + round(begin * 1e6)
+    story = story_of_faults(log, names, start_us, end - begin)
+    faults = Troubles(story, ax, time.x, style.points_wide(ax), 20.0).draw() if story.faults else []
+    _legend(ax, attempts, stolen, faults)
+    if log._layout.missing_steals:
+        mark_gaps(ax, log.gaps())
     return ax
 
 
@@ -78,11 +87,9 @@ def _known(obj: Any) -> set[str]:
     return set(getattr(obj, "positions", None) or ())
 
 
-def _stolen(obj: Any) -> set[str]:
+def _log(obj: Any) -> EventLog:
     events = getattr(obj, "events", None)
-    if not isinstance(events, EventLog):
-        return set()
-    return {steal.task_id for steal in events.steals()}
+    return events if isinstance(events, EventLog) else EventLog(())
 
 
 def _draw(
@@ -128,7 +135,7 @@ def _edge(attempt: Attempt, stolen: set[str]) -> str:
     return style.ORANGE if attempt.task in stolen else "white"
 
 
-def _legend(ax: Axes, attempts: list[Attempt], stolen: set[str]) -> None:
+def _legend(ax: Axes, attempts: list[Attempt], stolen: set[str], faults: list[Any]) -> None:
     from matplotlib.patches import Patch
 
     handles = [
@@ -139,7 +146,7 @@ def _legend(ax: Axes, attempts: list[Attempt], stolen: set[str]) -> None:
         handles.append(Patch(facecolor=SHORT, edgecolor=style.ORANGE, label="stolen"))
     if any(attempt.again for attempt in attempts):
         handles.append(Patch(facecolor=SHORT, edgecolor=style.RED, label="ran before"))
-    style.legend_below(ax, handles)
+    style.legend_below(ax, handles + faults)
 
 
 # --- the attempts in a history --------------------------------------------------------------------
@@ -171,7 +178,10 @@ def read_attempts(obj: Any) -> list[Attempt]:
         TypeError: it is neither.
         ValueError: nothing began.
     """
-    rows = _rows_of(obj)
+    return _attempts_in(_rows_of(obj), _log(obj))
+
+
+def _attempts_in(rows: Sequence[Mapping[str, Any]], log: EventLog) -> list[Attempt]:
     if not rows:
         raise ValueError("no task began: nothing to draw")
     first = min(int(row["at_us"]) for row in rows)
@@ -191,18 +201,17 @@ def read_attempts(obj: Any) -> list[Attempt]:
             began[key] = int(row["at_us"])
         elif key in began:
             add(key, began.pop(key), int(row["at_us"]), True)
-    losses = _losses(obj) if began else {}
+    losses = _losses(log) if began else {}
     for key, since in began.items():
         add(key, since, next((at for at in losses.get(key[1], ()) if at >= since), last), False)
     found.sort(key=lambda attempt: attempt.since_s)
     return [_mark(attempt, seen) for attempt in found]
 
 
-def _losses(obj: Any) -> dict[str, list[int]]:
+def _losses(log: EventLog) -> dict[str, list[int]]:
     """Return the times at which each node was killed or given up, in order."""
     found: dict[str, list[int]] = {}
-    events = getattr(obj, "events", None)
-    for row in events if isinstance(events, EventLog) else ():
+    for row in log.filter("member_lost", "fault"):
         if row["kind"] == "member_lost" or (row["kind"], row["cause"]) == ("fault", "killed"):
             found.setdefault(row["subject_name"], []).append(int(row["at_us"]))
     return found
@@ -219,6 +228,10 @@ def _mark(attempt: Attempt, seen: set[str]) -> Attempt:
 
 
 def _rows_of(obj: Any) -> Sequence[Mapping[str, Any]]:
+    if isinstance(obj, EventLog):
+        raise TypeError(
+            "events have no attempts of tasks: give the cluster, nodes or simulated run"
+        )
     is_live = hasattr(obj, "history") or hasattr(obj, "_kept_tasks")
     rows = task_rows(obj) if is_live else getattr(obj, "task_rows", obj)
     wrong = TypeError(

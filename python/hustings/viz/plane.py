@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ..history.events import EventLog, Steal
+from ..history.events import EventLog
 from ..history.ordering import natural_order
 from . import style
-from .story import as_group
+from .gaps import mark_gaps
+from .story import as_group, log_of
+from .troubles import DOWN
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
+    from matplotlib.patches import Circle
 
 Place = tuple[float, float]
 
@@ -38,23 +41,25 @@ def map(obj: Any, ax: Axes | None = None) -> Axes:
     leader has a ring, and circles show how far it assigns and thieves steal.
 
     Args:
-        obj: a simulated run, a cluster, or nodes.
+        obj: a simulated run, a cluster, nodes, or their events.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
         TypeError: ``obj`` has no positions.
         ValueError: there is no node, or there are too many.
     """
-    places = _places(obj := as_group(obj))
-    ax = _axes(ax, places)
+    log = _log(obj := as_group(obj))
+    places = _places(obj, log)
+    is_true_to_scale = places == log.positions
+    circles = _circles(log, places) if is_true_to_scale else []
+    ax = _axes(ax, places, circles)
     work = _work(obj)
-    leader = _leader(obj)
-    _draw_reach(ax, obj, places, leader)
+    leader = _leader(log)
     _draw_nodes(ax, places, work, leader)
+    style.legend_below(ax, [*circles, *_mark_down(ax, places, log)], below=6)
     tasks, nodes = sum(work.values()), style.count(len(places), "node")
     ran = f", and what they ran: {style.count(tasks, 'task')} on" if tasks else ":"
     style.title(ax, f"Where nodes stand{ran} {nodes}")
-    _dress(ax, places)
     return ax
 
 
@@ -63,16 +68,19 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
     moved; a node is the bluer the more it lost, the greener the more it gained.
 
     Args:
-        obj: a simulated run, a cluster, or nodes.
+        obj: a simulated run, a cluster, nodes, or their events.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
         TypeError: ``obj`` has no positions.
         ValueError: there is no node, or there are too many.
     """
-    places = _places(obj := as_group(obj))
+    log = _log(obj := as_group(obj))
+    places = _places(obj, log)
     ax = _axes(ax, places)
-    moved = Counter(_pairs(obj, places))
+    moved = Counter(
+        (x.victim, x.thief) for x in log.steals() if {x.victim, x.thief} <= places.keys()
+    )
     most = max(moved.values(), default=1)
     drawn = sorted(moved.items(), key=lambda item: (-item[1], item[0]))[:MAX_ARROWS]
     radius = BALANCE * _node_points(ax, places) / 2
@@ -82,39 +90,31 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
     for (victim, thief), count in moved.items():
         balance[victim] -= count
         balance[thief] += count
-    _draw_balance(ax, places, balance, _leader(obj))
-    _balance_legend(ax)
+    _draw_balance(ax, places, balance, _leader(log))
+    _balance_legend(ax, _mark_down(ax, places, log))
     left = f", the busiest {len(drawn)} of {len(moved)} pairs" if len(moved) > len(drawn) else ""
     total = sum(moved.values())
+    gaps, missing = log.gaps(), log._layout.missing_steals
+    if gaps and missing:
+        left += f", and {missing} whose events are missing"
     style.title(ax, f"Who stole from whom: {total} steals between {len(moved)} pairs{left}")
-    _dress(ax, places)
+    mark_gaps(ax, gaps if missing else ())
     return ax
 
 
-def _places(obj: Any) -> dict[str, Place]:
-    found = getattr(obj, "positions", None)
-    if not isinstance(found, Mapping) and callable(getattr(obj, "members", None)):
-        # The cluster forgets where a lost member stood.
-        own = _own_positions(obj)
-        found = {
-            member.name: member.position if member.alive else own.get(member.name, member.position)
-            for member in obj.members()
-        }
+def _places(obj: Any, log: EventLog) -> dict[str, Place]:
+    found = log.positions or getattr(obj, "positions", None)
     if not isinstance(found, Mapping):
-        raise TypeError(f"{type(obj).__name__}: give a simulated run, a cluster, or nodes")
+        raise TypeError(
+            f"{type(obj).__name__}: give a simulated run, a cluster, or nodes; or their events, "
+            "which keep the positions in the files of save()"
+        )
     if not found:
         raise ValueError("there are no nodes: nothing to draw")
     if len(found) > MAX_NODES:
         raise ValueError(f"{len(found)} nodes: at most {MAX_NODES} can be drawn")
     places = {name: found[name] for name in sorted(found, key=natural_order)}
     return places if len(set(places.values())) > 1 else _in_a_ring(places)
-
-
-def _own_positions(obj: Any) -> dict[str, Place]:
-    """The positions with which this script has started the nodes of a group or a local cluster."""
-    own = getattr(getattr(obj, "_faults", None), "own", None)
-    nodes = () if own is None else own.nodes
-    return {x.name: tuple(getattr(x, "_single", x).options["position"]) for x in nodes}
 
 
 def _in_a_ring(places: Iterable[str]) -> dict[str, Place]:
@@ -137,32 +137,59 @@ def _spacing(places: Mapping[str, Place]) -> float:
     return min(near, default=1.0)
 
 
-def _axes(ax: Axes | None, places: Mapping[str, Place]) -> Axes:
-    if ax is not None:
-        return ax
-    xs, ys = zip(*places.values(), strict=True)
+def _axes(ax: Axes | None, places: Mapping[str, Place], circles: Sequence[Circle] = ()) -> Axes:
+    """Return bare axes that have room for the nodes and for circles of about their extent."""
     gap = _spacing(places)
-    wide, high = max(xs) - min(xs) + 2 * gap, max(ys) - min(ys) + 2 * gap
-    height = min(7.0, max(2.6, style.WIDTH * high / wide))
-    return style.new_axes(height + 1.1, min(style.WIDTH, max(6.5, height * wide / high)))
+    extent = max(max(values) - min(values) for values in zip(*places.values(), strict=True))
+    around: list[tuple[Any, float]] = [(place, gap) for place in places.values()]
+    around += [(x.center, 1.05 * x.radius) for x in circles if x.radius <= 1.5 * extent]
+    (left, right), (low, top) = (
+        (min(at[i] - room for at, room in around), max(at[i] + room for at, room in around))
+        for i in range(2)
+    )
+    if ax is None:
+        shape = (top - low) / (right - left)
+        height = min(7.0, max(2.6, style.WIDTH * shape))
+        ax = style.new_axes(height + 1.1, min(style.WIDTH, max(6.5, height / shape)))
+    ax.figure.set_facecolor("white")
+    ax.set(
+        facecolor="white", xlim=(left, right), ylim=(low, top), aspect="equal", xticks=[], yticks=[]
+    )
+    for side in ax.spines.values():
+        side.set_visible(False)
+    for circle in circles:
+        ax.add_patch(circle)
+    return ax
 
 
 def _log(obj: Any) -> EventLog:
-    events = getattr(obj, "events", None)
-    return events if isinstance(events, EventLog) else EventLog(())
+    try:
+        return log_of(obj)
+    except TypeError:
+        return EventLog(())
 
 
-def _pairs(obj: Any, places: Mapping[str, Place]) -> list[tuple[str, str]]:
-    known: Iterable[Steal] = _log(obj).steals()
-    return [(s.victim, s.thief) for s in known if s.victim in places and s.thief in places]
+def _down(log: EventLog) -> set[str]:
+    return {x.node for x in log.faults() if x.what in DOWN and x.until_us is None}
 
 
-def _leader(obj: Any) -> str | None:
-    reigns = list(_log(obj).reigns())
-    if reigns:
-        return str(reigns[-1].leader)
-    rows = _log(obj).filter("loaded")
-    return str(rows[-1]["node_name"]) if len(rows) else None
+def _leader(log: EventLog) -> str | None:
+    names = [x.leader for x in log.reigns()] or [x["node_name"] for x in log.filter("loaded")[-1:]]
+    return names[-1] if names and names[-1] not in _down(log) else None
+
+
+def _mark_down(ax: Axes, places: Mapping[str, Place], log: EventLog) -> list[Any]:
+    """Draw a cross below each node that is down at the end, and return its entry of the legend."""
+    from matplotlib.transforms import ScaledTranslation
+
+    if not (down := [places[name] for name in sorted(_down(log) & places.keys())]):
+        return []
+    below = ScaledTranslation(
+        0, -(_node_points(ax, places) / 2 + 4) / 72, ax.figure.dpi_scale_trans
+    )
+    look: style.Look = {"color": style.RED, "transform": ax.transData + below, "zorder": 7}
+    xs, ys = zip(*down, strict=True)
+    return ax.plot(xs, ys, "X", markersize=8, label="down", **look)
 
 
 def _work(obj: Any) -> Counter[str]:
@@ -176,28 +203,22 @@ def _work(obj: Any) -> Counter[str]:
     return Counter(task["node_name"] or name_of(task["node"]) for task in done)
 
 
-def _draw_reach(ax: Axes, obj: Any, places: Mapping[str, Place], leader: str | None) -> None:
+def _circles(log: EventLog, places: Mapping[str, Place]) -> list[Circle]:
     from matplotlib.patches import Circle
 
-    if hasattr(obj, "reach"):
-        assign, steal = obj.reach
-    else:
-        config = getattr(obj, "config", None)
-        assign = getattr(config, "assign_reach", None) or math.inf
-        steal = getattr(getattr(config, "steal", None), "reach", None) or math.inf
+    (assign, steal), leader = log._layout.reach, _leader(log)
     handles = []
     if leader is not None and leader in places and math.isfinite(assign):
         ring = Circle(places[leader], assign, fill=True, color=style.SIDES[1], zorder=0)
         ring.set_label(f"the leader assigns as far as {assign:g}")
-        ax.add_patch(ring)
         handles.append(ring)
     if math.isfinite(steal):
-        corner = min(places, key=lambda name: (sum(places[name]), name))
-        ring = Circle(places[corner], steal, fill=False, color=style.ORANGE, linestyle="--")
-        ring.set_label(f"{corner} steals as far as {steal:g}")
-        ax.add_patch(ring)
+        alive = sorted(places.keys() - _down(log) or places)
+        middle = min(alive, key=lambda x: sum(math.dist(places[x], at) for at in places.values()))
+        ring = Circle(places[middle], steal, fill=False, color=style.ORANGE, linestyle="--")
+        ring.set_label(style.literal(f"{middle} steals as far as {steal:g}"))
         handles.append(ring)
-    style.legend_below(ax, handles)
+    return handles
 
 
 def _draw_nodes(
@@ -205,10 +226,12 @@ def _draw_nodes(
 ) -> None:
     most = max(work.values(), default=0) or 1
     points = _node_points(ax, places)
-    sizes = [points**2 * (0.15 + 0.85 * work[name] / most) for name in places]
+    sizes = [points**2 * (0.3 + 0.7 * work[name] / most if work else 0.8) for name in places]
     xs, ys = zip(*places.values(), strict=True)
     ax.scatter(xs, ys, s=sizes, color=FILL, edgecolor=style.COLOURS[4], linewidth=0.8, zorder=3)
-    _ring_and_names(ax, places, leader, [f"{name}\n{work[name]}" for name in places])
+    _ring_and_names(
+        ax, places, leader, [f"{name}\n{work[name]}" if work else name for name in places]
+    )
 
 
 def _draw_balance(
@@ -226,7 +249,7 @@ def _draw_balance(
     _ring_and_names(ax, places, leader, words, zorder=6)
 
 
-def _balance_legend(ax: Axes) -> None:
+def _balance_legend(ax: Axes, more: list[Any]) -> None:
     from matplotlib.lines import Line2D
 
     def dot(colour: str, label: str) -> Line2D:
@@ -237,7 +260,7 @@ def _balance_legend(ax: Axes) -> None:
         dot(GAINED, "took more than it gave"),
         Line2D([], [], color=style.PURPLE, linewidth=3, label="from victim to thief"),
     ]
-    style.legend_below(ax, handles)
+    style.legend_below(ax, handles + more, below=6)
 
 
 def _ring_and_names(
@@ -279,9 +302,7 @@ def _ring_and_names(
 
 def _node_points(ax: Axes, places: Mapping[str, Place]) -> float:
     """The diameter of a node that leaves room between neighbours, in points."""
-    xs, ys = zip(*places.values(), strict=True)
-    gap = _spacing(places)
-    wide, high = max(xs) - min(xs) + 2 * gap, max(ys) - min(ys) + 2 * gap
+    gap, (wide, high) = _spacing(places), ax.viewLim.size
     box = ax.get_window_extent()
     per_unit = min(float(box.width) / wide, float(box.height) / high) / float(ax.figure.dpi) * 72
     return float(min(44.0, 0.72 * gap * per_unit))
@@ -304,17 +325,3 @@ def _draw_arrow(ax: Axes, victim: Place, thief: Place, share: float, radius: flo
         zorder=2,
     )
     ax.add_patch(arrow)
-
-
-def _dress(ax: Axes, places: Mapping[str, Place]) -> None:
-    xs, ys = zip(*places.values(), strict=True)
-    gap = _spacing(places)
-    ax.set_facecolor("white")
-    ax.figure.set_facecolor("white")
-    ax.set_xlim(min(xs) - gap, max(xs) + gap)
-    ax.set_ylim(min(ys) - gap, max(ys) + gap)
-    ax.set_aspect("equal")
-    for side in ax.spines.values():
-        side.set_visible(False)
-    ax.set_xticks([])
-    ax.set_yticks([])

@@ -4,7 +4,7 @@ when; what the pictures are drawn from."""
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -58,7 +58,7 @@ class Story:
     def span(self, fault: Fault) -> tuple[float, float]:
         """Begin and end of a fault, within the picture."""
         until = self.end if fault.until_us is None else self.at(fault.until_us)
-        return self.at(fault.at_us), min(until, self.end)
+        return max(0.0, self.at(fault.at_us)), min(until, self.end)
 
     def faults_of(self, *words: str) -> list[Fault]:
         """The faults of these kinds."""
@@ -72,8 +72,8 @@ def log_of(obj: Any) -> EventLog:
     events = getattr(obj, "events", None)
     if isinstance(events, EventLog):
         return events
-    if hasattr(obj, "to_dict") and hasattr(obj, "notna"):
-        return EventLog(obj.astype(object).where(obj.notna(), None).to_dict("records"))
+    if hasattr(obj, "columns"):
+        return EventLog(obj)
     if isinstance(obj, Iterable) and not isinstance(obj, (str, bytes, Mapping)):
         rows = list(obj)
         if rows and all(isinstance(node, Node) for node in rows):
@@ -96,6 +96,7 @@ def tell_story(obj: Any) -> Story:
         raise ValueError("there are no events yet: nothing to draw")
     # A leader may have died before anybody read what it wrote.
     known = {*log.nodes, *(reign.leader for reign in log.reigns())}
+    known |= {fault.node for fault in log.faults() if not fault.is_injected}
     names = sorted(_find_part(log) & known or known, key=natural_order)
     if len(names) > MAX_LANES:
         raise ValueError(
@@ -119,6 +120,14 @@ def tell_story(obj: Any) -> Story:
         if name in lanes:
             points = zip(history.at_us, history.scores, strict=True)
             lanes[name].scores = [(story.at(us), score) for us, score in points]
+    return story
+
+
+def story_of_faults(log: EventLog, names: Sequence[str], start_us: int, end: float) -> Story:
+    """Return a story that has only lanes, from the top down, and the faults within its time."""
+    lanes = {name: Lane(name, len(names) - 1 - i) for i, name in enumerate(names)}
+    story = Story(log, start_us, end, lanes, len(names), [], [], [])
+    story.faults = [x for x in log.faults() if story.span(x)[0] <= story.span(x)[1] + 1e-6]
     return story
 
 
@@ -163,7 +172,7 @@ def change_to_enlarge(story: Story) -> Election | None:
     """The change of leader worth a closer look: the last failover after a kill, else the last
     failover, else the last handover."""
     found = [e for e in story.elections if e.duration_s is not None]
-    killed = {fault.node for fault in story.faults_of("killed")}
+    killed = {fault.node for fault in story.faults_of("killed", "crashed")}
     failovers = [e for e in found if e.cause == "failover"]
     after_kill = [e for e in failovers if e.previous in killed]
     return next(reversed(after_kill or failovers or found), None)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import style
 from .closeup import MOST_LANES, draw_change, dress_lanes
+from .gaps import mark_gaps
 from .story import Lane, Story, change_to_enlarge, tell_story
 from .troubles import Troubles
 
@@ -106,6 +107,8 @@ class _Timeline:
             style.say_why_empty(self.ax, "nobody led in this time")
         style.title(self.ax, f"Who led when: {', '.join(counts)}")
         style.legend_below(self.ax, handles)
+        gaps = self.story.log.gaps("leader", "elections")
+        mark_gaps(self.ax, gaps, lambda us: self.x(self.story.at(us)))
 
     def seconds(self, points: float) -> float:
         """How long so many points of width are."""

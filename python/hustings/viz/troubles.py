@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 LINK_LINES: dict[str, Any] = {"cut": ":", "delayed": "--", "lossy": "-."}
 LINK_WORDS = {"cut": "cut link", "delayed": "slow link", "lossy": "lossy link"}
+DOWN = ("killed", "crashed", "unreachable")
 CROWDED = 0.35
 """Share of a lane that crosses may cover."""
 ARROWS = 12
@@ -53,7 +54,7 @@ class Troubles:
         """A line while a node lives, dots while it is dead, a cross where it was killed."""
         from matplotlib.lines import Line2D
 
-        down = self.story.faults_of("killed")
+        down = self.story.faults_of(*DOWN)
         for lane in self.story.lanes.values():
             alive_from = 0.0
             for fault in (f for f in down if f.node == lane.name):
@@ -66,6 +67,7 @@ class Troubles:
         if not places:
             return []
         look: style.Look = {"marker": "X", "color": style.RED, "markeredgecolor": "white"}
+        label = " or ".join(word for word in DOWN if any(x.what == word for x in down))
         size = min(11.0, 0.5 * self.lane_points)
         crowd = max(Counter(y for _, y in places).values()) * size / self.points
         if crowd > CROWDED:
@@ -80,7 +82,7 @@ class Troubles:
             zorder=8,
             **look,
         )
-        return [Line2D([], [], label="killed", **{**look, "markersize": 8, "linestyle": ":"})]
+        return [Line2D([], [], label=label, **{**look, "markersize": 8, "linestyle": ":"})]
 
     def _level(self, y: float, since: float, until: float, **look: Any) -> None:
         if until > since:

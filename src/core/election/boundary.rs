@@ -16,6 +16,8 @@ pub enum ElectionEffect {
     TransferLeader {
         to: NodeId,
     },
+    /// Another voter is much better: end the script's leadership, wait for its callbacks, and hand over.
+    PlanHandover,
     /// A handover failed and no other voter can take over: become leader again in a newer term.
     Reclaim,
     /// Become a follower of this term, without a vote in it.

@@ -24,6 +24,8 @@ const MAX_MUTED: usize = 64;
 pub enum HandoverReason {
     /// An operator asked for it.
     Requested,
+    /// The leader's script asked for it.
+    Resigned,
     /// The leader drains or stops.
     Drain,
     /// The leader is being removed.

@@ -66,9 +66,17 @@ impl Elector {
             peers.is_live(now, node, Limit::REACHABLE.of(trip)) && !transfer.is_muted(now, node)
         };
         if let Some(to) = self.stabiliser.consider(now, &self.ranking, self.me, able) {
-            self.start_handover(now, to, HandoverReason::BetterVoter);
+            match self.has_script {
+                true => self.push(ElectionEffect::PlanHandover),
+                false => self.start_handover(now, to, HandoverReason::BetterVoter),
+            }
         }
         Some((term, self.ranking.rows().to_vec()))
+    }
+
+    /// From now on, a handover for the score lets a script's callbacks return first.
+    pub fn on_leadership_wanted(&mut self) {
+        self.has_script = true;
     }
 
     /// The voter that would take over now: the best live, caught-up one that did not recently fail to do so.
@@ -89,6 +97,7 @@ impl Elector {
         let record = Record::new(RecordKind::HandoverStarted).term(self.view.term).subject(to);
         let (cause, detail) = match why {
             HandoverReason::Requested => (Cause::REQUESTED, "asked for"),
+            HandoverReason::Resigned => (Cause::RESIGNED, "resigned"),
             HandoverReason::Drain => (Cause::DRAIN, "drain"),
             HandoverReason::Removal => (Cause::REMOVAL, "removal"),
             HandoverReason::BetterVoter => (Cause::BETTER_VOTER, "a better voter leads"),

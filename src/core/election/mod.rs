@@ -86,6 +86,8 @@ pub struct RaftView {
 pub struct Elector {
     me: NodeId,
     plain: bool,
+    /// A script asks for leaderships.
+    has_script: bool,
     /// Only for plain Raft.
     timer: ElectionTimer,
     ties: TieBreak,
@@ -120,6 +122,7 @@ impl Elector {
         Elector {
             me,
             plain: election.plain,
+            has_script: false,
             timer: ElectionTimer::new(election, seed),
             ties: TieBreak::of(&config.score),
             heartbeat: Limit::HEARTBEAT.at_least(election.heartbeat),

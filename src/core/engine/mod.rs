@@ -19,6 +19,7 @@ use crate::ids::{BlobRef, FencingToken, NodeId, TaskId, Term};
 use crate::load::Load;
 use crate::messages::{Change, Effect, Event, NodeStatus, Progress, ToLeader, ToWorker};
 use crate::outbox::Outbox;
+use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::scheduler::Scheduler;
 use crate::scheduler::calendar::TimeZones;
@@ -257,6 +258,9 @@ impl Engine {
             Event::AttemptStarted(token) => {
                 worker.on_started(token);
                 self.starts_due.get_or_insert(now.after(STARTS_TOLD_WITHIN));
+            }
+            Event::RunnerReady { task, attempt } => {
+                out.push(Effect::Record(Record::new(RecordKind::RunnerReady).task(task, attempt)));
             }
             Event::AttemptEnded(ended) => {
                 if worker.on_ended(ended, out) {

@@ -40,6 +40,7 @@ impl Cause {
 
     // Why a leader hands over.
     pub(crate) const REQUESTED: Cause = Cause(Cow::Borrowed("requested"));
+    pub(crate) const RESIGNED: Cause = Cause(Cow::Borrowed("resigned"));
     pub(crate) const DRAIN: Cause = Cause(Cow::Borrowed("drain"));
     pub(crate) const REMOVAL: Cause = Cause(Cow::Borrowed("removal"));
     pub(crate) const BETTER_VOTER: Cause = Cause(Cow::Borrowed("better_voter"));
@@ -47,6 +48,9 @@ impl Cause {
     pub(crate) const SICK_DISK: Cause = Cause(Cow::Borrowed("sick_disk"));
     pub(crate) const STUCK_LOOP: Cause = Cause(Cow::Borrowed("stuck_loop"));
 
+    // Which rows were dropped.
+    pub const TASKS: Cause = Cause(Cow::Borrowed("tasks"));
+    pub const ELECTIONS: Cause = Cause(Cow::Borrowed("elections"));
     // Faults of a node.
     pub const KILLED: Cause = Cause(Cow::Borrowed("killed"));
     pub const MOVED: Cause = Cause(Cow::Borrowed("moved"));
@@ -110,6 +114,7 @@ const RELEASED_TEXTS: &[(&str, Cause)] = &[
     ("yields to another candidate", Cause::YIELDED),
     ("asked for", Cause::REQUESTED),
     ("drain", Cause::DRAIN),
+    ("resigned", Cause::RESIGNED),
     ("removal", Cause::REMOVAL),
     ("a better voter leads", Cause::BETTER_VOTER),
     ("the first choice did not take over", Cause::NO_TAKEOVER),
@@ -135,7 +140,10 @@ impl Fields {
                 Fields { cause: known(detail), ..Fields::default() }
             }
             "member_joined" | "stolen" | "copied" => named(detail),
-            "member_lost" => {
+            "events_dropped" => {
+                Fields { cause: Cause(detail.to_owned().into()), ..Fields::default() }
+            }
+            "member_lost" | "peer_down" | "peer_up" => {
                 let (name, why) = detail.rsplit_once(": ").unwrap_or(("", detail));
                 Fields { cause: known(why), ..named(name) }
             }

@@ -57,6 +57,18 @@ pub enum RecordKind {
     MemberLost,
     /// `subject`, called `name`, is silent for `value` seconds. It gets no work, and its long attempts are waited for.
     MemberSilent,
+    /// The process of the voter `subject`, called `name`, ended `value` seconds ago.
+    PeerDown,
+    /// A voter called `name` listens again.
+    PeerUp,
+    /// `subject` has announced an orderly stop.
+    PeerStopping,
+    /// A runner has started, and `task`, which waited for that, begins.
+    RunnerReady,
+    /// A callback of this node's leadership raised an exception: `detail`.
+    CallbackFailed,
+    /// Rows up to this one were dropped; `cause` says which: those of `tasks`, or of `elections`, members and faults.
+    EventsDropped,
     /// The function `name` fails on `subject` and succeeds elsewhere, so that node gets only probes of it. `detail` has
     /// the error.
     NodeAvoided,
@@ -115,6 +127,12 @@ impl RecordKind {
             RecordKind::MemberJoined => "member_joined",
             RecordKind::MemberLost => "member_lost",
             RecordKind::MemberSilent => "member_silent",
+            RecordKind::PeerDown => "peer_down",
+            RecordKind::PeerUp => "peer_up",
+            RecordKind::PeerStopping => "peer_stopping",
+            RecordKind::RunnerReady => "runner_ready",
+            RecordKind::CallbackFailed => "callback_failed",
+            RecordKind::EventsDropped => "events_dropped",
             RecordKind::NodeAvoided => "node_avoided",
             RecordKind::NodeRecovered => "node_recovered",
             RecordKind::MemberMoved => "member_moved",
@@ -173,6 +191,11 @@ impl Record {
     /// A row about an injected fault.
     pub fn fault(cause: Cause) -> Self {
         Record::new(RecordKind::Fault).detail(cause.as_str().replace('_', " ")).cause(cause)
+    }
+
+    /// A row that stands for dropped ones.
+    pub fn dropped(cause: Cause) -> Self {
+        Record::new(RecordKind::EventsDropped).detail(cause.as_str()).cause(cause)
     }
 
     /// A row about a partition into these groups of node names.

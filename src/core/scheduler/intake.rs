@@ -76,7 +76,7 @@ impl Scheduler {
         &self,
         now: MonotonicTime,
         state: &ClusterState,
-        (brought, function_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
+        (brought, brought_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
         spec: Arc<TaskSpec>,
     ) -> Result<Arc<TaskSpec>, Refusal> {
         let limits = self.limits.get();
@@ -87,6 +87,7 @@ impl Scheduler {
         if is_old && !may_renew && !state.knows(spec.id) {
             return Err(Refusal::IdExpired);
         }
+        let own_options = spec.own_options;
         let spec = self.with_declared(now, state, spec);
         let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
@@ -112,8 +113,7 @@ impl Scheduler {
             return Err(Refusal::BelowLevel { what, needs, level });
         }
         let (tasks, bytes) = self.proposals.unfinished(state);
-        let function_bytes = state.function_bytes() + function_bytes;
-        let bytes = bytes + function_bytes;
+        let bytes = bytes + state.function_bytes() + brought_bytes;
         let is_full =
             tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes;
         if is_full && !state.is_replayed(&spec) {
@@ -133,7 +133,14 @@ impl Scheduler {
             );
             return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
         }
-        let hash = self.bind(now, state, brought, &spec.function)?;
+        let Some(hash) = self.find(state, brought, &spec.function) else {
+            let Some(function) = self.with_full_name(now, state, &spec.function).map(Arc::new)
+            else {
+                return Err(self.unknown_function(now, state, &spec.function));
+            };
+            let spec = Arc::new(TaskSpec { function, own_options, ..(*spec).clone() });
+            return self.admit(now, state, (brought, brought_bytes), spec);
+        };
         if hash == spec.function.hash {
             return Ok(spec);
         }
@@ -199,13 +206,41 @@ impl Scheduler {
         brought: &BTreeMap<FunctionHash, Arc<Function>>,
         function: &FunctionRef,
     ) -> Result<FunctionHash, Refusal> {
+        self.find(state, brought, function)
+            .ok_or_else(|| self.unknown_function(now, state, function))
+    }
+
+    /// For `work`, the only function that nodes registered as `__main__.work` or in another module.
+    fn with_full_name(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        short: &FunctionRef,
+    ) -> Option<FunctionRef> {
+        let hash = FunctionHash(0);
+        let mut matches = state.function_names().filter(|known| {
+            known.strip_suffix(&short.name).is_some_and(|module| module.ends_with('.'))
+                && state.meaning(known) == Some(hash)
+        });
+        let name = matches.next()?.to_owned();
+        let is_only = matches.all(|other| other == name)
+            && !self.voters.are_connecting(now, state, &self.workers);
+        (is_only && short.hash == hash).then_some(FunctionRef { name, hash })
+    }
+
+    fn find(
+        &self,
+        state: &ClusterState,
+        brought: &BTreeMap<FunctionHash, Arc<Function>>,
+        function: &FunctionRef,
+    ) -> Option<FunctionHash> {
         let (FunctionRef { name, hash }, by_name) = (function, FunctionHash(0));
         let known_as = |worker: &WorkerState| {
             worker.registry.as_ref().and_then(|r| r.functions().get(name).copied())
         };
         let mut registered = self.workers.values().filter_map(known_as);
         let meaning = state.meaning(name);
-        let bound = if *hash == by_name {
+        if *hash == by_name {
             let registered = meaning == Some(by_name) || registered.next().is_some();
             let own = || brought.values().find(|f| f.name == *name).map(|f| f.hash);
             match registered {
@@ -217,8 +252,7 @@ impl Scheduler {
         } else {
             // A client need not send a function that a node has registered with the same hash.
             registered.any(|known| known == *hash).then_some(by_name)
-        };
-        bound.ok_or_else(|| self.unknown_function(now, state, function))
+        }
     }
 
     /// The refusal for an unknown function. In a new cluster it is temporary, because each voter sends its registered

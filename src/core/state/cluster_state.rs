@@ -19,11 +19,14 @@ use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
+use crate::proto as pb;
 use crate::shared_map::SharedMap;
 use crate::values::table::{Use, ValueTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+/// Former members whose positions are remembered.
+const MAX_DEPARTED: usize = 256;
 /// Ids of expelled nodes that are remembered. Older ones are forgotten; their nodes have long noticed.
 const MAX_EXPELLED: usize = 1_000;
 /// So many tasks can end with another one within milliseconds.
@@ -66,6 +69,8 @@ pub struct ClusterState {
     pub(super) raised: u32,
     /// Ids of nodes that may not come back, oldest first.
     pub(super) expelled: VecDeque<NodeId>,
+    /// The ids, names and positions of the last members that were lost or removed, for plots.
+    pub(super) departed: VecDeque<pb::Member>,
     pub(super) schedules: BTreeMap<String, Scheduled>,
     pub(super) schedule_changes: u64,
     pub(super) limited_keys: LimitedKeys,
@@ -242,6 +247,11 @@ impl ClusterState {
         self.expelled.contains(&node)
     }
 
+    /// The last members that were lost or removed and have not come back, oldest first.
+    pub fn departed(&self) -> impl Iterator<Item = &pb::Member> {
+        self.departed.iter().filter(|it| !self.members.contains_key(&NodeId(it.id)))
+    }
+
     pub fn schedules(&self) -> &BTreeMap<String, Scheduled> {
         &self.schedules
     }
@@ -412,6 +422,16 @@ impl ClusterState {
 
     fn remove(&mut self, node: NodeId, out: &mut Vec<Change>) {
         if let Some(member) = self.members.remove(&node) {
+            let (name, at) = (member.name.clone(), member.position);
+            self.departed.retain(|known| known.id != node.0);
+            self.departed.push_back(pb::Member {
+                id: node.0,
+                name,
+                x: at.x,
+                y: at.y,
+                ..Default::default()
+            });
+            self.departed.drain(..self.departed.len().saturating_sub(MAX_DEPARTED));
             out.push(Change::Removed { member });
             self.end_finishing_on(node, out);
         }

@@ -149,6 +149,7 @@ impl ClusterState {
             notes: self.notes.to_proto(),
             outline: self.outline.to_proto(),
             evicted_failures: self.failures.evictions.to_proto(),
+            departed: self.departed.clone().into(),
         }
     }
 
@@ -166,6 +167,7 @@ impl ClusterState {
             rules: head.rules.map(Rules::from_proto),
             counters: Counters::from_proto(&head.counters.unwrap_or_default()),
             expelled: head.expelled.into_iter().map(NodeId).collect(),
+            departed: head.departed.into(),
             schedule_changes: head.schedule_changes,
             paused: head.paused.into_iter().collect(),
             node_requests: head.node_requests.map(NodeRequests::from_proto).unwrap_or_default(),

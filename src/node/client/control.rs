@@ -554,9 +554,12 @@ impl Client {
     /// Transfers leadership to `to`, or to the best-ranked other voter. Returns the new leader.
     pub async fn handover(&self, to: Option<NodeId>, timeout: Duration) -> Result<NodeId> {
         let to_node = to.map_or(0, |node| node.0);
+        // The rest is for the transfer itself.
+        let for_callbacks = timeout - (timeout / 2).min(Duration::from_secs(1));
+        let callbacks_ms = Some(for_callbacks.as_millis() as u64);
         let response = self
             .ask(timeout, "the handover", |mut grpc| async move {
-                grpc.handover(proto::HandoverRequest { to_node }).await
+                grpc.handover(proto::HandoverRequest { to_node, callbacks_ms }).await
             })
             .await?;
         Ok(NodeId(response.to_node))

@@ -83,6 +83,10 @@ pub fn explanation(told: &ExplainResponse) -> Value {
     })
 }
 
+fn departed(member: &Member) -> Value {
+    json!({"id": node_text(member.id), "name": member.name, "x": member.x, "y": member.y})
+}
+
 fn load(load: Option<&Load>) -> Value {
     load.map_or(Value::Null, |load| {
         json!({
@@ -277,6 +281,9 @@ pub fn status(status: &StatusResponse) -> Value {
         "paused_workflows": paused_workflows(status),
         "avoided_nodes": avoided_nodes(status),
         "evicted_failures": waiting(&status.evicted_failures),
+        "departed": status.departed.iter().map(departed).collect::<Vec<_>>(),
+        "reach": [status.assign_reach, status.steal_reach],
+        "callback_error": text(&status.callback_error),
         "idle_s": status.idle_ms as f64 / 1_000.0,
         "store": status.store.map(store),
         "seated": status.is_seated,

@@ -432,6 +432,11 @@ impl Client {
         }
     }
 
+    /// Adds the row of a fault that this script has injected to its records, and to the histories of `witnesses`.
+    pub fn note_fault(&self, row: Record, witnesses: &[String]) {
+        watch::note_fault(&self.shared, row, witnesses);
+    }
+
     /// At most `limit` records of all nodes, in the order of their arrival, from position `after` on; and the next
     /// position.
     pub fn records(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {

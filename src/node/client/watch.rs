@@ -8,15 +8,16 @@ use super::Shared;
 use super::found::own_id;
 use super::peers::STATUS_TIMEOUT;
 use crate::log::names;
+use crate::log::retention::{Outline, Retention, Row};
 use crate::platform::{lock, spawn};
-use crate::proto::{Record, WatchRequest};
+use crate::proto::{InjectFaultsRequest, Record, StatusResponse, WatchRequest};
 use hustings_core::ids::NodeId;
-use hustings_core::record::Fields;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use hustings_core::record::{Cause, Fields, RecordKind};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Maximum number of records to keep; the oldest are dropped first.
+/// The limit of the records to keep, as `limits.events` is on nodes.
 pub(crate) const MAX_RECORDS: usize = 100_000;
 /// Maximum number of members to watch at once.
 const MAX_WATCHED: usize = 1_000;
@@ -26,19 +27,21 @@ const FEW: usize = 16;
 const PERIOD: Duration = Duration::from_millis(250);
 /// An address that is no longer a member is given up after this many periods without an answer.
 const GIVEN_UP: u32 = 40;
-/// How long the first reader of the history waits for records of all members.
+/// How long the first reader of the history waits for a member's first records, and then for all of them.
 const FIRST_RECORDS: Duration = Duration::from_secs(1);
+const ALL_RECORDS: Duration = Duration::from_secs(30);
 /// The first reader does not wait for a member that failed to answer this many times.
 const SILENT: u32 = 2;
 
 /// Records of all nodes in the order of their arrival.
-#[derive(Default)]
 pub(super) struct Records {
-    rows: VecDeque<Record>,
-    /// The position after the last row.
-    end: u64,
-    /// The last `seq` of each node in its present incarnation, to skip duplicates.
+    rows: Retention<Record>,
+    /// The last `seq` of each history, to skip duplicates.
     seen: BTreeMap<u64, Seen>,
+    /// The times and nodes of injected faults, which several nodes may report.
+    faults: BTreeSet<(u64, u64)>,
+    /// Messages of records that were written before their stream was opened.
+    earlier_messages: u64,
     /// Members whose loads have come, up to one more than [`FEW`].
     loaded: BTreeSet<u64>,
 }
@@ -51,9 +54,28 @@ struct Seen {
     load_seq: u64,
 }
 
+impl Default for Records {
+    fn default() -> Self {
+        let (seen, faults, earlier_messages, loaded) = Default::default();
+        Records { rows: Retention::new(MAX_RECORDS), seen, faults, earlier_messages, loaded }
+    }
+}
+
+impl Row for Record {
+    fn outline(&self) -> Outline<'_> {
+        let Record { at_us, node, term, subject, rank, value, .. } = *self;
+        Outline { kind: &self.kind, at_us, node, term, subject, rank, value }
+    }
+
+    fn as_dropped(&self, cause: Cause) -> Self {
+        let (kind, detail) = (RecordKind::EventsDropped.as_str().into(), cause.as_str().into());
+        Record { kind, detail, at_us: self.at_us, ..Record::default() }
+    }
+}
+
 impl Records {
-    fn push(&mut self, row: Record) {
-        let seen = self.seen.entry(row.node).or_default();
+    fn push(&mut self, history: u64, row: Record) {
+        let seen = self.seen.entry(history).or_default();
         let is_load = row.kind == "loaded";
         let last = if is_load { &mut seen.load_seq } else { &mut seen.seq };
         if row.seq <= *last {
@@ -66,28 +88,31 @@ impl Records {
         if row.kind == "member_joined" {
             names::learn(NodeId(row.subject), &Fields::of(&row).name);
         }
-        if self.rows.len() >= MAX_RECORDS {
-            self.rows.pop_front();
-        }
-        self.rows.push_back(row);
-        self.end += 1;
+        self.add(row);
         if self.seen.len() > MAX_WATCHED * 4 {
             self.seen.pop_first();
         }
     }
 
-    /// At most `limit` rows from position `after` on, and the next position.
-    pub(crate) fn after(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {
-        let begin = self.end - self.rows.len() as u64;
-        let from = after.clamp(begin, self.end);
-        let rows: Vec<Record> =
-            self.rows.iter().skip((from - begin) as usize).take(limit).cloned().collect();
-        (from + rows.len() as u64, rows)
+    fn add(&mut self, row: Record) {
+        let is_of_node = row.kind == "fault" && row.subject == row.node;
+        if !is_of_node || self.faults.insert((row.at_us, row.node)) {
+            self.rows.push(row);
+        }
+        if self.faults.len() > MAX_RECORDS {
+            self.faults.pop_first();
+        }
     }
 
-    /// The last `seq` of a node with this incarnation. The numbers start again with each incarnation.
-    fn last_seq(&mut self, node: NodeId, incarnation: u64, without_loads: bool) -> u64 {
-        let seen = self.seen.entry(node.0).or_default();
+    /// At most `limit` rows from position `after` on, and the next position.
+    pub(crate) fn after(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {
+        let (rows, next) = self.rows.after(after.min(self.rows.end()), limit);
+        (next, rows)
+    }
+
+    /// The last `seq` of a history. For earlier releases that is a node's id, and each incarnation counts anew.
+    fn last_seq(&mut self, history: u64, incarnation: u64, without_loads: bool) -> u64 {
+        let seen = self.seen.entry(history).or_default();
         if incarnation > seen.incarnation {
             *seen = Seen { incarnation, ..Seen::default() };
         }
@@ -117,7 +142,32 @@ pub(super) async fn await_first(shared: &Shared) {
             }
         }
     };
-    let _ = tokio::time::timeout(FIRST_RECORDS, all_read).await;
+    let stalled = async {
+        loop {
+            let before = lock(&shared.records).earlier_messages;
+            tokio::time::sleep(FIRST_RECORDS).await;
+            if lock(&shared.records).earlier_messages == before {
+                return;
+            }
+        }
+    };
+    tokio::select! { biased;
+        () = all_read => {}
+        _ = tokio::time::timeout(ALL_RECORDS, stalled) => {}
+    }
+}
+
+/// Keeps the row of a fault that this script has injected, and sends it to `witnesses`, for other clients.
+pub(super) fn note_fault(shared: &Shared, row: Record, witnesses: &[String]) {
+    for mut grpc in witnesses.iter().filter_map(|address| shared.peers.grpc(address).ok()) {
+        let request = InjectFaultsRequest { records: vec![row.clone()], ..Default::default() };
+        spawn(async move {
+            // An election that the fault causes goes first.
+            tokio::time::sleep(PERIOD).await;
+            let _ = tokio::time::timeout(STATUS_TIMEOUT, grpc.inject_faults(request)).await;
+        });
+    }
+    lock(&shared.records).add(row);
 }
 
 fn leaves_out_loads(shared: &Shared) -> bool {
@@ -176,8 +226,7 @@ async fn watch_member(shared: &Shared, address: &str) {
                 for member in status.members.iter().filter_map(|status| status.member.as_ref()) {
                     names::learn(NodeId(member.id), &member.name);
                 }
-                let incarnation = status.me.as_ref().map_or(0, |me| me.incarnation);
-                while follow_records(shared, address, own_id(&status), incarnation).await {}
+                while follow_records(shared, address, &status).await {}
             }
             Err(_) => silent += 1,
         }
@@ -189,12 +238,18 @@ async fn watch_member(shared: &Shared, address: &str) {
 }
 
 /// Returns true if the stream must be opened again at once, with or without the loads.
-async fn follow_records(shared: &Shared, address: &str, node: NodeId, incarnation: u64) -> bool {
+async fn follow_records(shared: &Shared, address: &str, status: &StatusResponse) -> bool {
     let Ok(mut grpc) = shared.peers.grpc(address) else { return false };
     let mut is_wanted = shared.is_history_wanted.receiver();
     let without_loads = leaves_out_loads(shared);
-    let after_seq = lock(&shared.records).last_seq(node, incarnation, without_loads);
-    let Ok(response) = grpc.watch(WatchRequest { after_seq, without_loads }).await else {
+    let history_id = status.history_id;
+    let (history, incarnation) = match history_id {
+        0 => (own_id(status).0, status.me.as_ref().map_or(0, |me| me.incarnation)),
+        id => (id, 0),
+    };
+    let after_seq = lock(&shared.records).last_seq(history, incarnation, without_loads);
+    let Ok(response) = grpc.watch(WatchRequest { after_seq, without_loads, history_id }).await
+    else {
         return false;
     };
     let mut stream = response.into_inner();
@@ -205,9 +260,13 @@ async fn follow_records(shared: &Shared, address: &str, node: NodeId, incarnatio
         };
         let Ok(Some(message)) = message else { return false };
         let mut records = lock(&shared.records);
-        message.records.into_iter().for_each(|row| records.push(row));
+        let is_behind = message.records.last().is_some_and(|row| row.seq < status.last_seq);
+        records.earlier_messages += u64::from(is_behind);
+        message.records.into_iter().for_each(|row| records.push(history, row));
         drop(records);
-        note_read(shared, address);
+        if !is_behind {
+            note_read(shared, address);
+        }
     }
     true
 }
@@ -224,7 +283,7 @@ mod tests {
     fn rows_keep_their_positions_and_come_once() {
         let mut records = Records::default();
         for (node, seq) in [(1, 1), (2, 1), (1, 1), (1, 2)] {
-            records.push(row(node, seq));
+            records.push(node, row(node, seq));
         }
         let (next, rows) = records.after(0, 2);
         assert_eq!((next, rows.len()), (2, 2));
@@ -236,11 +295,11 @@ mod tests {
     #[test]
     fn a_node_that_was_started_again_begins_to_count_anew() {
         let mut records = Records::default();
-        assert_eq!(records.last_seq(NodeId(1), 1, true), 0);
-        records.push(row(1, 5));
-        assert_eq!(records.last_seq(NodeId(1), 1, true), 5);
-        assert_eq!(records.last_seq(NodeId(1), 2, true), 0);
-        records.push(row(1, 1));
+        assert_eq!(records.last_seq(1, 1, true), 0);
+        records.push(1, row(1, 5));
+        assert_eq!(records.last_seq(1, 1, true), 5);
+        assert_eq!(records.last_seq(1, 2, true), 0);
+        records.push(1, row(1, 1));
         assert_eq!(records.after(0, 10).1.len(), 2);
     }
 
@@ -248,11 +307,11 @@ mod tests {
     fn the_oldest_rows_go_first_and_positions_stay_true() {
         let mut records = Records::default();
         for seq in 1..=MAX_RECORDS as u64 + 10 {
-            records.push(row(1, seq));
+            records.push(1, row(1, seq));
         }
         let (next, rows) = records.after(0, usize::MAX);
         assert_eq!(rows.len(), MAX_RECORDS);
-        assert_eq!(rows[0].seq, 11);
+        assert_eq!((&*rows[0].kind, rows[1].seq), ("events_dropped", 12));
         assert_eq!(next, MAX_RECORDS as u64 + 10);
     }
 }

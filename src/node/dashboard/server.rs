@@ -3,6 +3,7 @@
 
 use super::answer::{self, Answer};
 use super::guard::{self, Names};
+use crate::platform::forks::ClosedOnFork;
 use crate::platform::spawn;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
@@ -70,6 +71,7 @@ impl Line {
 
 /// Serves until the node ends.
 pub(crate) async fn serve(listener: TcpListener, site: Arc<dyn Site>, names: Names) {
+    let _unshared = ClosedOnFork::new(&listener);
     let seats = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         let Ok((socket, _)) = listener.accept().await else {

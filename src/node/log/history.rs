@@ -1,13 +1,15 @@
 //! Keeps the last records of one node, numbered and with their times, for snapshots and Watch streams.
 //!
-//! Writers never wait for readers: the lock is held only for one push, or to copy at most [`MAX_READ`] pointers. A
-//! reader that is too slow misses the oldest records and sees a gap in `seq`.
+//! Writers never wait for readers: the lock is held only for one push, or to copy at most [`MAX_READ`] pointers.
+//! `retention.rs` decides which records are kept.
 
 use super::names;
+use super::retention::{Outline, Retention, Row};
 use crate::clock::Clock;
+use crate::platform::random::random_u64;
 use hustings_core::ids::NodeId;
-use hustings_core::record::{Record, RecordKind};
-use std::collections::VecDeque;
+use hustings_core::proto as pb;
+use hustings_core::record::{Cause, Fields, Record, RecordKind};
 use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +25,7 @@ pub(crate) const MAX_DETAIL: usize = 1_024;
 pub struct Stamped {
     /// Number in this node's history, starting at 1.
     pub seq: u64,
-    /// Microseconds since 1970 by this node's clock. Never decreases within a history.
+    /// Microseconds since 1970 by this node's clock. Never decreases, except for adopted records.
     pub at_us: u64,
     pub node: NodeId,
     pub node_name: Arc<str>,
@@ -39,7 +41,6 @@ pub struct History {
 struct Shared {
     node: NodeId,
     node_name: Arc<str>,
-    limit: usize,
     /// True if each record is also logged.
     aloud: bool,
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
@@ -47,18 +48,17 @@ struct Shared {
     kept: Mutex<Kept>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Kept {
-    records: VecDeque<Arc<Stamped>>,
-    last_seq: u64,
+    id: u64,
+    records: Retention<Arc<Stamped>>,
     last_at_us: u64,
-    dropped: u64,
     /// The last `seq` from before the node's restart within its process.
     inherited: u64,
 }
 
 impl History {
-    /// The history of `node` with at most `limit` records (`limits.events`).
+    /// The history of `node` within `limit` (`limits.events`).
     pub fn new(node: NodeId, node_name: &str, limit: u64) -> Self {
         names::learn(node, node_name);
         History::build(node, node_name, limit, true, Box::new(Clock::wall_us))
@@ -84,11 +84,17 @@ impl History {
         let shared = Shared {
             node,
             node_name: node_name.into(),
-            limit: usize::try_from(limit).unwrap_or(usize::MAX).max(1),
+
             aloud,
             wall_us,
             grown: Notify::new(),
-            kept: Mutex::default(),
+            kept: Mutex::new(Kept {
+                // A simulation must draw no random number for this.
+                id: if aloud { random_u64().max(1) } else { node.0 },
+                records: Retention::new(usize::try_from(limit).unwrap_or(usize::MAX)),
+                last_at_us: 0,
+                inherited: 0,
+            }),
         };
         History { shared: Arc::new(shared) }
     }
@@ -96,7 +102,7 @@ impl History {
     /// Begins with the records of `earlier`, which this node had before its restart within its process.
     pub(crate) fn inherit(&self, earlier: &History) {
         let kept = earlier.kept().clone();
-        *self.kept() = Kept { inherited: kept.last_seq, ..kept };
+        *self.kept() = Kept { inherited: kept.records.end(), ..kept };
     }
 
     /// The `seq` of the last record that was inherited.
@@ -111,7 +117,7 @@ impl History {
         }
     }
 
-    /// Adds a record and returns its `seq`. Never waits. Drops the oldest record if the history is full.
+    /// Adds a record and returns its `seq`. Never waits.
     pub fn push(&self, mut record: Record) -> u64 {
         cut(&mut record.detail);
         cut(&mut record.fields.name);
@@ -123,21 +129,27 @@ impl History {
         }
         let now = (self.shared.wall_us)();
         let mut kept = self.kept();
-        kept.last_seq += 1;
         kept.last_at_us = kept.last_at_us.max(now);
-        let seq = kept.last_seq;
-        let stamped = Stamped {
-            seq,
-            at_us: kept.last_at_us,
-            node: self.shared.node,
-            node_name: Arc::clone(&self.shared.node_name),
-            record,
-        };
-        if kept.records.len() >= self.shared.limit {
-            kept.records.pop_front();
-            kept.dropped += 1;
-        }
-        kept.records.push_back(Arc::new(stamped));
+        let (node, node_name) = (self.shared.node, self.shared.node_name.clone());
+        let at_us = kept.last_at_us;
+        self.append(kept, Stamped { seq: 0, at_us, node, node_name, record })
+    }
+
+    /// Adds a script's row about a node that it has broken, repaired or stopped. The row keeps its node and its time.
+    pub(crate) fn adopt(&self, mut row: pb::Record) {
+        cut(&mut row.detail);
+        cut(&mut row.node_name);
+        let is_stop = row.kind == RecordKind::NodeStopped.as_str();
+        let kind = if is_stop { RecordKind::NodeStopped } else { RecordKind::Fault };
+        let (node, fields) = (NodeId(row.node), Fields::of(&row));
+        let record = Record { fields, ..Record::new(kind).subject(node).detail(row.detail) };
+        let (at_us, node_name) = (row.at_us, row.node_name.into());
+        self.append(self.kept(), Stamped { seq: 0, at_us, node, node_name, record });
+    }
+
+    fn append(&self, mut kept: MutexGuard<'_, Kept>, row: Stamped) -> u64 {
+        let seq = kept.records.end() + 1;
+        kept.records.push(Arc::new(Stamped { seq, ..row }));
         drop(kept);
         self.shared.grown.notify_waiters();
         seq
@@ -146,14 +158,7 @@ impl History {
     /// The oldest records with a `seq` above `after`, at most `limit` and [`MAX_READ`], and the `after` for the next
     /// read.
     pub fn after(&self, after: u64, limit: usize) -> (Vec<Arc<Stamped>>, u64) {
-        let kept = self.kept();
-        let first = kept.last_seq + 1 - kept.records.len() as u64;
-        let skip =
-            usize::try_from(after.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
-        let records: Vec<_> =
-            kept.records.iter().skip(skip).take(limit.min(MAX_READ)).map(Arc::clone).collect();
-        let next = records.last().map_or(after, |last| last.seq);
-        (records, next)
+        self.kept().records.after(after, limit.min(MAX_READ))
     }
 
     /// Waits for a record with a `seq` above `after`.
@@ -171,12 +176,12 @@ impl History {
 
     /// The `seq` of the newest record; 0 if there is none.
     pub(crate) fn last_seq(&self) -> u64 {
-        self.kept().last_seq
+        self.kept().records.end()
     }
 
-    /// Number of records that were dropped because of the limit.
-    pub fn dropped(&self) -> u64 {
-        self.kept().dropped
+    /// Tells this history from that of another process, whose numbers start again.
+    pub(crate) fn id(&self) -> u64 {
+        self.kept().id
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
@@ -185,14 +190,28 @@ impl History {
     }
 }
 
+impl Row for Arc<Stamped> {
+    fn outline(&self) -> Outline<'_> {
+        let Record { kind, term, subject, rank, value, .. } = self.record;
+        let (kind, node, subject) = (kind.as_str(), self.node.0, subject.0);
+        Outline { kind, at_us: self.at_us, node, term, subject, rank, value }
+    }
+
+    fn as_dropped(&self, cause: Cause) -> Self {
+        Arc::new(Stamped {
+            record: Record::dropped(cause),
+            node_name: self.node_name.clone(),
+            ..**self
+        })
+    }
+}
+
 impl fmt::Debug for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kept = self.kept();
         f.debug_struct("History")
             .field("node", &self.shared.node_name)
-            .field("last_seq", &kept.last_seq)
-            .field("kept", &kept.records.len())
-            .field("dropped", &kept.dropped)
+            .field("last_seq", &kept.records.end())
             .finish()
     }
 }
@@ -207,7 +226,13 @@ fn log(node: &str, record: &Record) {
     let node = if *kind == K::Fault && subject.0 == 0 { "network" } else { node };
     let (kind, name) = (kind.as_str(), || (subject.0 != 0).then(|| names::name_of(*subject)));
     match record.kind {
-        K::Scored | K::Loaded | K::Stolen | K::Retried | K::Reassigned | K::LateCompletion => {
+        K::RunnerReady
+        | K::Scored
+        | K::Loaded
+        | K::Stolen
+        | K::Retried
+        | K::Reassigned
+        | K::LateCompletion => {
             tracing::debug!(target: TARGET, term, subject = name(), task, detail, "{node} {kind}");
         }
         K::TaskFailed => tracing::info!(target: TASKS, task, "{node} {kind} {detail}"),
@@ -239,7 +264,7 @@ mod tests {
     }
 
     fn row(value: f64) -> Record {
-        Record::new(RecordKind::Scored).value(value)
+        Record::new(RecordKind::Stolen).value(value)
     }
 
     fn seqs(read: &(Vec<Arc<Stamped>>, u64)) -> Vec<u64> {
@@ -281,16 +306,36 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_are_dropped_and_counted() {
-        let history = history(3);
-        for n in 0..10 {
+    fn the_oldest_events_of_tasks_give_way_to_a_row_that_says_so() {
+        let history = history(5);
+        history.push(Record::new(RecordKind::BecameLeader));
+        for n in 0..9 {
             history.push(row(n as f64));
         }
-        assert_eq!(history.dropped(), 7);
         let read = history.after(0, 10);
-        assert_eq!((seqs(&read), read.1), (vec![8, 9, 10], 10));
-        let read = history.after(8, 10);
-        assert_eq!(seqs(&read), vec![9, 10]);
+        assert_eq!((seqs(&read), read.1), (vec![1, 6, 7, 8, 9, 10], 10));
+        assert_eq!(read.0[1].record, Record::dropped(Cause::TASKS));
+        assert_eq!(seqs(&history.after(8, 10)), vec![9, 10]);
+    }
+
+    #[test]
+    fn samples_are_thinned_with_age_in_whole_rounds_and_evict_nothing_else() {
+        let history = history(10_000);
+        history.push(Record::new(RecordKind::BecameLeader));
+        for round in 0..20_000 {
+            let tasks = if (5_000..5_100).contains(&round) { 9.0 } else { 0.0 };
+            for node in 1..=3 {
+                history.push(Record::new(RecordKind::Loaded).subject(NodeId(node)).value(tasks));
+            }
+        }
+        let (rows, end) = history.after(0, MAX_READ);
+        assert_eq!((rows[0].record.kind, rows[1].seq, end), (RecordKind::BecameLeader, 2, 60_001));
+        assert!(rows.len() <= 2_001);
+        assert!(
+            rows[1..].chunks(3).all(|it| it[0].record.subject.0 == 1 && it[2].seq == it[0].seq + 2)
+        );
+        assert!(rows.windows(2).all(|it| it[1].seq - it[0].seq <= 1 + (end - it[0].seq) / 8));
+        assert!(rows.iter().any(|row| row.record.value == 9.0), "a short peak is lost");
     }
 
     #[test]

@@ -4,4 +4,5 @@ pub mod filter;
 pub mod history;
 pub mod lines;
 pub mod names;
+pub(crate) mod retention;
 pub mod subscriber;

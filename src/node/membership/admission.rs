@@ -25,6 +25,8 @@ pub const PROTOCOLS: RangeInclusive<u32> = 4..=4;
 /// Timeout of one call to a nearby node.
 pub const CALL: Duration = Duration::from_millis(1_000);
 
+/// How long a node that stops waits for a voter to note that.
+const LEAVE: Duration = Duration::from_millis(500);
 /// How long a leader tries to reach a new worker at its address.
 pub(crate) const PROBE: Duration = Duration::from_secs(2);
 
@@ -178,6 +180,13 @@ impl AdmissionCalls {
         let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
         let pb::JoinResponse { admitted, removed, unreachable, .. } = answer;
         Ok(Admission { admitted, leader_address, removed, unreachable })
+    }
+
+    /// Tells the voter at `address` that this node stops. Only its history depends on that.
+    pub(super) async fn call_leave(&self, address: &str) {
+        let Ok(channel) = self.channel(address) else { return };
+        let request = pb::LeaveRequest { envelope: envelope::address(&self.view, NodeId(0)) };
+        let _ = self.bounded(address, LEAVE, PeerServiceClient::new(channel).leave(request)).await;
     }
 
     /// Asks the node at `address` for a new certificate.

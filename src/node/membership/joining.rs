@@ -113,6 +113,13 @@ impl Joiner {
         self.stay_joined(contacts, &given, &was_admitted).await;
     }
 
+    /// Tells the other voters that this node stops in order.
+    pub(crate) async fn announce_stop(&self) {
+        let members = self.driver.ask(Request::Members).await.unwrap_or_default();
+        let voters = members.iter().filter(|it| it.voter && it.id != self.view.me.id);
+        futures::future::join_all(voters.map(|it| self.admission.call_leave(&it.address))).await;
+    }
+
     /// Resumes with this node's log; nothing is founded. Returns false if another process uses this node's id.
     async fn resume(
         self: &Arc<Self>,

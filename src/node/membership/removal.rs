@@ -2,6 +2,7 @@
 
 use crate::blobs::Values;
 use crate::driver::DriverHandle;
+use crate::raft::planned::REQUEST_TIMEOUT;
 use crate::raft::{Consensus, State};
 use hustings_core::election::handover::HandoverReason;
 use hustings_core::error::{Error, Result};
@@ -51,7 +52,7 @@ pub(crate) async fn remove(
     if let Some(plan) = consensus.plan_unseat(node).await?
         && plan.hand_over
     {
-        let to = consensus.transfer_leader(None, HandoverReason::Removal).await?;
+        let to = consensus.hand_over(None, HandoverReason::Removal, REQUEST_TIMEOUT).await?;
         let detail = format!("leadership went to {to} first; ask again");
         return Err(Error::NoQuorum { detail });
     }

@@ -2,6 +2,7 @@
 
 use super::access::Caller;
 use super::socket::{Socket, Wire};
+use crate::platform::forks::ClosedOnFork;
 use crate::platform::spawn;
 use crate::tls::Identity;
 use crate::tls::verify::{End, explain};
@@ -50,9 +51,10 @@ impl Acceptor {
         listener: TcpListener,
         secrecy: Option<TlsSource>,
     ) -> ReceiverStream<io::Result<Socket>> {
+        let listener = (ClosedOnFork::new(&listener), listener);
         let incoming = stream::unfold(listener, |listener| async {
             loop {
-                let Ok((tcp, from)) = listener.accept().await else {
+                let Ok((tcp, from)) = listener.1.accept().await else {
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                     continue;
                 };

@@ -74,6 +74,7 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.PeerService/Tether", PEER),
     row("hustings.v1.PeerService/Meet", PEER),
     row("hustings.v1.PeerService/Join", NODE),
+    row("hustings.v1.PeerService/Leave", NODE),
     row("hustings.v1.PeerService/Renew", NODE),
     row("hustings.v1.PeerService/AssignTask", PEER),
     row("hustings.v1.PeerService/WorkRequest", NODE),

@@ -3,6 +3,7 @@
 
 use super::access::Caller;
 use super::tunnel::Pipe;
+use crate::platform::forks::ClosedOnFork;
 use crate::platform::sockets::LocalStream;
 use crate::tls::verify::{End, explain};
 use crate::tls::{Identity, Role};
@@ -87,7 +88,19 @@ impl From<TlsStream<TcpStream>> for Wire {
     }
 }
 
+impl Wire {
+    fn close_on_fork(&self) -> Option<ClosedOnFork> {
+        match self {
+            Wire::Plain(tcp) => Some(ClosedOnFork::new(tcp)),
+            Wire::Secret(tls) => Some(ClosedOnFork::new(tls.get_ref().0)),
+            Wire::Local(_) | Wire::Tunnel(_) | Wire::SecretTunnel(_) => None,
+        }
+    }
+}
+
 pub struct Socket {
+    /// Before `wire`, so that it is dropped first.
+    _unshared: Option<ClosedOnFork>,
     wire: Wire,
     caller: Caller,
     /// Set until the other end has sent its first data.
@@ -111,7 +124,15 @@ impl Socket {
     /// A connection that this node opened.
     pub fn dialled(wire: Wire) -> Self {
         let first = Some(First { end: End::Caller, bytes: 0, late: None });
-        Socket { wire, caller: Caller::Local, first, ahead: Vec::new(), end: None, _place: None }
+        Socket {
+            _unshared: wire.close_on_fork(),
+            wire,
+            caller: Caller::Local,
+            first,
+            ahead: Vec::new(),
+            end: None,
+            _place: None,
+        }
     }
 
     /// A connection that this node accepted. The caller must send its first data within `patience`.
@@ -123,7 +144,7 @@ impl Socket {
     ) -> Self {
         let late = Some(Box::pin(tokio::time::sleep(patience)));
         let first = Some(First { end: End::Called, bytes: 0, late });
-        Socket { wire, caller, first, ahead: Vec::new(), end: None, _place: Some(place) }
+        Socket { caller, first, _place: Some(place), ..Socket::dialled(wire) }
     }
 
     /// A connection with a worker ends when the certificate that it showed expires. Otherwise a worker whose token was

@@ -9,6 +9,7 @@ mod async_tasks;
 pub(crate) mod background;
 pub(crate) mod boot_time;
 pub(crate) mod files;
+pub(crate) mod forks;
 pub(crate) mod freeze;
 pub(crate) mod latch;
 pub(crate) mod limits;

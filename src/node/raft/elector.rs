@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use hustings_core::MonotonicTime;
 use hustings_core::election::RaftRole;
 use hustings_core::election::boundary::{ElectionEffect, PreVoteRequest};
+use hustings_core::election::handover::HandoverReason;
 use hustings_core::election::lease::Told;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::ids::{NodeId, Term};
@@ -45,6 +46,9 @@ pub(super) struct InFlight {
     /// Voters at whose addresses another node has refused a tether.
     refusing: Mutex<BTreeSet<Target>>,
     refused: Notify,
+    /// Voters whose tethers have ended.
+    disconnected: Mutex<BTreeSet<Target>>,
+    ended: Notify,
 }
 
 impl InFlight {
@@ -127,6 +131,10 @@ impl Consensus {
                 self.heartbeats.end_repetitions(self.raft_view().term);
                 self.raft.trigger().transfer_leader(to.0).await
             }
+            ElectionEffect::PlanHandover => {
+                self.hand_over_later(HandoverReason::BetterVoter);
+                Ok(())
+            }
             ElectionEffect::Reclaim => self.reclaim().await,
             ElectionEffect::AdoptTerm(term) => {
                 let _ = self.adopt_term(term).await;
@@ -161,7 +169,7 @@ impl Consensus {
         self.wake.notify_one();
     }
 
-    fn others(&self) -> Vec<Target> {
+    pub(crate) fn others(&self) -> Vec<Target> {
         let target = |(node, voter): (&NodeId, &super::Voter)| Target {
             node: *node,
             name: voter.name.clone(),
@@ -276,6 +284,10 @@ impl Consensus {
                 self.in_flight.refused.notify_one();
             }
             let held = ended.is_ok();
+            if held {
+                lock(&self.in_flight.disconnected).insert(target.clone());
+                self.in_flight.ended.notify_one();
+            }
             self.doubt(target).await;
             let has_leader = self.may_dispatch() || self.heard_leader().is_some();
             let longest = if has_leader { RETIE.1 } else { RETIE_LEADERLESS };
@@ -288,6 +300,12 @@ impl Consensus {
     pub(crate) async fn refusing_voters(&self) -> BTreeSet<Target> {
         self.in_flight.refused.notified().await;
         std::mem::take(&mut *lock(&self.in_flight.refusing))
+    }
+
+    /// Waits until the tether to a voter ends. Returns all such voters since the last call.
+    pub(crate) async fn disconnected_voters(&self) -> BTreeSet<Target> {
+        self.in_flight.ended.notified().await;
+        std::mem::take(&mut *lock(&self.in_flight.disconnected))
     }
 
     /// Checks in the background why a stream from `node` broke.

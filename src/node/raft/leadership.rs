@@ -13,7 +13,7 @@ use hustings_core::state::command::{Batch, Command};
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -47,13 +47,14 @@ impl Consensus {
     /// From now on, this node claims a leadership whenever it leads.
     pub fn want_leadership(self: &Arc<Self>) {
         if !self.leadership.is_wanted.swap(true, SeqCst) {
+            self.elector().on_leadership_wanted();
             self.keep(spawn(self.clone().run_leadership()));
         }
     }
 
     /// The token of the leadership that this node holds right now. Any thread may ask, also while the node is frozen.
     pub fn held_leadership(&self) -> Option<u64> {
-        let mut decisions = lock(&self.leadership.decisions);
+        let mut decisions = self.decisions();
         decisions.held(self.clock.lease_time())
     }
 
@@ -68,19 +69,35 @@ impl Consensus {
 
     /// Ends the current leadership, if any. This node goes on leading, and claims a new one.
     pub fn expire_leadership(&self) {
-        lock(&self.leadership.decisions).expire();
+        self.change_leadership(Leadership::expire);
+    }
+
+    /// See [`Leadership::begin_callbacks`].
+    pub fn begin_callbacks(&self, token: u64) -> bool {
+        self.decisions().begin_callbacks(self.clock.lease_time(), token)
+    }
+
+    pub fn end_callbacks(&self) {
+        self.decisions().end_callbacks();
+    }
+
+    pub(crate) fn change_leadership(&self, change: fn(&mut Leadership)) {
+        change(&mut self.decisions());
         self.leadership.notify();
+    }
+
+    pub(super) fn decisions(&self) -> MutexGuard<'_, Leadership> {
+        lock(&self.leadership.decisions)
     }
 
     /// This node stops, and holds no leadership again.
     pub(crate) fn end_leadership(&self) {
-        lock(&self.leadership.decisions).on_stopped();
-        self.leadership.notify();
+        self.change_leadership(Leadership::on_stopped);
     }
 
     /// Ends the leadership, and queues its release, so that it enters the log before the handover.
     pub(super) async fn release_leadership(&self) {
-        let released = lock(&self.leadership.decisions).release();
+        let released = self.decisions().release();
         self.leadership.changed.notify_waiters();
         if let Some(record) = released {
             // If it is lost, the successor waits.
@@ -89,17 +106,17 @@ impl Consensus {
     }
 
     pub(super) fn highest_term(&self) -> Term {
-        lock(&self.leadership.decisions).highest_term()
+        self.decisions().highest_term()
     }
 
     pub(super) fn note_term(&self, term: Term) {
-        if lock(&self.leadership.decisions).on_term(term) {
+        if self.decisions().on_term(term) {
             self.leadership.notify();
         }
     }
 
     pub(super) fn note_role(&self, view: &RaftView) {
-        let mut decisions = lock(&self.leadership.decisions);
+        let mut decisions = self.decisions();
         // The time is read under the lock, so that it is later than every answer with the old term.
         if decisions.on_role(self.clock.lease_time(), view.term, view.role == RaftRole::Leader) {
             self.leadership.notify();
@@ -107,7 +124,7 @@ impl Consensus {
     }
 
     pub(super) fn note_answer(&self, voter: NodeId, term: Term, sent: MonotonicTime, its: Term) {
-        lock(&self.leadership.decisions).on_answer(voter, term, sent, its);
+        self.decisions().on_answer(voter, term, sent, its);
         self.leadership.wake.notify_one();
     }
 
@@ -163,7 +180,7 @@ impl Consensus {
         let logged = lease.filter(|_| is_current && Feature::Leadership.exists_at(level));
         let wall_ms = self.clock.today_us() / 1_000;
         let situation = Situation { term, logged, voters: &voters, length, wall_ms };
-        let actions = lock(&self.leadership.decisions).tick(self.clock.lease_time(), &situation)?;
+        let actions = self.decisions().tick(self.clock.lease_time(), &situation)?;
         if self.held_leadership() != before {
             self.leadership.changed.notify_waiters();
         }
@@ -173,7 +190,7 @@ impl Consensus {
     async fn claim(self: Arc<Self>, term: Term, claim: LeaseRecord) {
         match self.propose(term, batch_of(claim)).await.await {
             Ok(_) => self.leadership.wake.notify_one(),
-            Err(_) => lock(&self.leadership.decisions).on_claim_lost(claim),
+            Err(_) => self.decisions().on_claim_lost(claim),
         }
     }
 }

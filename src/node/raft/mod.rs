@@ -15,6 +15,7 @@ mod leadership;
 mod matched;
 mod membership;
 pub mod network;
+pub mod planned;
 mod replica;
 mod server;
 pub mod state_machine;

@@ -88,7 +88,7 @@ pub struct PoolOptions {
     pub waiting_parents: usize,
     /// How long the event loop of a runner with several calls may be blocked.
     pub blocked_loop: Duration,
-    /// Receives [`Event::AttemptPaused`] when such a wait starts or ends, and [`Event::AttemptStarted`].
+    /// Receives [`Event::AttemptPaused`] when such a wait starts or ends, and the events about starts.
     pub pauses: UnboundedSender<Event>,
 }
 

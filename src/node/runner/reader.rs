@@ -132,6 +132,9 @@ impl Inner {
                 }
                 Ok(Frame::Ready { protocol }) => {
                     self.update(|roster, now, acts| roster.on_ready(now, id, protocol, acts));
+                    if let Some(AtWork { task, attempt, .. }) = self.lock().at_work(id) {
+                        drop(self.options.pauses.send(Event::RunnerReady { task, attempt }));
+                    }
                     None
                 }
                 Ok(Frame::Want { seq, index, in_pieces }) => {

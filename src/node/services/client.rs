@@ -21,6 +21,7 @@ use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::client_service_server::ClientService;
 use crate::raft::Consensus;
+use crate::raft::planned::REQUEST_TIMEOUT;
 use crate::runner::Pool;
 use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
@@ -328,8 +329,12 @@ impl ClientService for Client {
         let (outbox, answers) = mpsc::channel(4);
         let history = self.history.clone();
         // A client counts anew with each incarnation, and would get earlier records twice.
-        let pb::WatchRequest { after_seq, without_loads } = request.into_inner();
-        let mut after = after_seq.max(history.inherited());
+        let pb::WatchRequest { after_seq, without_loads, history_id } = request.into_inner();
+        let mut after = match history_id {
+            0 => after_seq.max(history.inherited()),
+            id if id == history.id() => after_seq,
+            _ => return Err(Status::aborted("history_id: this node has been started again")),
+        };
         spawn(async move {
             let _permit = permit;
             loop {
@@ -421,9 +426,10 @@ impl ClientService for Client {
         let Some(consensus) = self.consensus.clone() else {
             return Err(Status::failed_precondition("this node is a worker, it cannot lead"));
         };
-        let to = NodeId(request.into_inner().to_node);
-        let to =
-            consensus.transfer_leader((to.0 != 0).then_some(to), HandoverReason::Requested).await;
+        let pb::HandoverRequest { to_node, callbacks_ms } = request.into_inner();
+        let timeout = callbacks_ms.map_or(REQUEST_TIMEOUT, Duration::from_millis);
+        let to = (to_node != 0).then_some(NodeId(to_node));
+        let to = consensus.hand_over(to, HandoverReason::Requested, timeout).await;
         let to = to.map_err(|e| Status::failed_precondition(e.to_string()))?;
         self.answer(from, pb::HandoverResponse { to_node: to.0 }).await
     }

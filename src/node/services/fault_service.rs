@@ -61,6 +61,7 @@ impl FaultService {
             let fields = Fields::from_text(RecordKind::Fault.as_str(), &request.note);
             rows.push(Record { fields, ..Record::new(RecordKind::Fault).detail(request.note) });
         }
+        request.records.into_iter().for_each(|row| self.history.adopt(row));
         for row in rows {
             self.history.push(row);
         }

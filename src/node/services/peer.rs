@@ -28,6 +28,7 @@ use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::messages::{Event, ToLeader};
+use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -259,6 +260,15 @@ impl PeerService for Peer {
         let mut request = request.into_inner();
         let envelope = request.envelope.take();
         self.welcome(envelope, self.on_join(request)).await
+    }
+
+    async fn leave(
+        &self,
+        request: Request<pb::LeaveRequest>,
+    ) -> Result<Response<pb::LeaveResponse>, Status> {
+        let node = self.envelopes.check_sender(request.get_ref().envelope.as_ref())?;
+        self.seats.history.push(Record::new(RecordKind::PeerStopping).subject(node));
+        Ok(Response::new(pb::LeaveResponse {}))
     }
 
     async fn renew(

@@ -12,7 +12,7 @@ use crate::membership::envelope::Refusals;
 use crate::membership::{ClusterView, Lifecycle, Restart};
 use crate::net::succession::LeaderHint;
 use crate::net::wire;
-use crate::platform::spawn;
+use crate::platform::{lock, spawn};
 use crate::proto as pb;
 use crate::raft::Voter;
 use crate::registry::OwnFunctions;
@@ -24,8 +24,8 @@ use hustings_core::election::recovery::Standing;
 use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::Status;
 
@@ -45,6 +45,7 @@ pub struct StatusService {
     pub values: Arc<Values>,
     pub faults: Arc<FaultService>,
     pub refusals: Arc<Refusals>,
+    pub(crate) callback_error: Mutex<String>,
 }
 
 impl StatusService {
@@ -84,6 +85,11 @@ impl StatusService {
             payload_bytes: self.config.limits.payload_bytes,
             wants_receipts: self.config.limits.expires_by_time(),
             feature_level: self.view.consensus.as_ref().map_or(0, |c| c.state().lock().level()),
+            history_id: self.faults.history.id(),
+            last_seq: self.faults.history.last_seq(),
+            assign_reach: Some(self.config.assign_reach).filter(|it| it.is_finite()),
+            steal_reach: Some(self.config.steal.reach).filter(|it| it.is_finite()),
+            callback_error: lock(&self.callback_error).clone(),
             ..seen.response
         };
         // The node's position comes from the cluster once it is known there.
@@ -124,7 +130,7 @@ impl StatusService {
                 status.score = row.map_or(0.0, |row| row.score);
                 status.synthetic = consensus.is_synthetic(NodeId(id));
             }
-            let gone = self.gone_voters(&view.voters, &response.members);
+            let gone = self.gone_voters(&view.voters, &response);
             response.members.extend(gone);
             // A voter names the leader that it hears from, or none.
             if view.voters.contains_key(&self.view.me.id) {
@@ -188,7 +194,7 @@ impl StatusService {
     fn gone_voters(
         &self,
         voters: &BTreeMap<NodeId, Voter>,
-        members: &[pb::MemberStatus],
+        pb::StatusResponse { members, departed, .. }: &pb::StatusResponse,
     ) -> Vec<pb::MemberStatus> {
         let known: BTreeSet<u64> =
             members.iter().filter_map(|m| m.member.as_ref()).map(|member| member.id).collect();
@@ -206,7 +212,7 @@ impl StatusService {
                 name: voter.name.clone(),
                 address,
                 voter: true,
-                ..Default::default()
+                ..departed.iter().find(|it| it.id == id.0).cloned().unwrap_or_default()
             };
             pb::MemberStatus { member: Some(member), alive: false, ..Default::default() }
         });

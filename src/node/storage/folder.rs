@@ -2,6 +2,7 @@
 
 use super::disk::{Disk, DiskFile, Open, Pace, UNFINISHED};
 use crate::platform::files;
+use crate::platform::forks::ClosedOnFork;
 use crate::platform::random::random_u64;
 use hustings_core::error::{Error, Result};
 use std::fs::{self, File, TryLockError};
@@ -129,7 +130,7 @@ impl Disk for Folder {
         match writeln!(file, "{}", std::process::id()) {
             // The id is only for messages, and the start frees room next.
             Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(refuse(error)),
-            _ => Ok(Box::new(file)),
+            _ => Ok(Box::new((ClosedOnFork::new(&file), file))),
         }
     }
 

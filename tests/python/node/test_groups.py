@@ -222,7 +222,7 @@ def test_the_map_shows_a_lost_node_where_it_stood():
     with start(slots=0, position=places) as nodes:
         nodes.kill("a")
         eventually(lambda: not any(x.alive for x in nodes.members() if x.name == "a"))
-        assert plane._places(nodes) == places
+        assert plane._places(nodes, nodes.events) == places
 
 
 def test_a_start_is_tried_again_when_its_port_is_free():

@@ -14,7 +14,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually, run_script, whole
-from hustings import leadership
+from hustings.node import callbacks
 from leadership_holders import Holders
 
 CONFIG = hs.Config.ci(election=hs.ElectionConfig(leadership_lease_s=2))
@@ -103,7 +103,8 @@ async def test_a_coroutine_waits_for_it_and_is_called_back_on_its_loop():
 
 
 def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monkeypatch):
-    monkeypatch.setattr(leadership, "LATE_S", 0.1)
+    monkeypatch.setattr(callbacks, "LATE_S", 0.1)
+    monkeypatch.setattr(callbacks, "RETRY_S", (600, 600))
     began, released, deposed = threading.Event(), threading.Event(), []
     with start() as nodes:
         node = nodes[nodes.wait_leader()]
@@ -112,7 +113,8 @@ def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monke
         node.on_deposed(deposed.append)
         eventually(lambda: began.is_set() and "ZeroDivisionError" in caplog.text)
         with node.leadership(30) as lead:
-            nodes.cluster.handover(timeout=30)
+            nodes.cluster.handover(timeout=3)
+        eventually(lambda: "hands over although a callback" in caplog.text)
         eventually(lambda: "on_deposed waits for" in caplog.text)
         assert (deposed, lead.held) == ([], False)
         assert nodes.wait_leader().name != node.name
@@ -129,8 +131,7 @@ def test_two_long_jobs_run_at_once_and_one_may_stop_its_node():
     assert deposed.wait(30)
 
 
-def test_a_successor_begins_after_the_job_of_a_node_that_stops_has_returned(monkeypatch):
-    monkeypatch.setattr(leadership, "LATE_S", 600)
+def test_a_successor_begins_after_the_job_of_a_node_that_stops_has_returned():
     calls, may_return = [], threading.Event()
     with start() as nodes:
         node = nodes[nodes.wait_leader()]
@@ -168,8 +169,7 @@ async def test_a_returned_coroutine_runs_until_the_node_stops(is_blocking, caplo
     assert ("use stop_async" in caplog.text, "failed" in caplog.text) == (is_blocking, False)
 
 
-async def test_a_coroutine_that_stops_its_node_does_not_wait_for_itself(monkeypatch):
-    monkeypatch.setattr(leadership, "LATE_S", 600)
+async def test_a_coroutine_that_stops_its_node_does_not_wait_for_itself():
     (node,) = start("a")
     stopped = asyncio.Event()
 

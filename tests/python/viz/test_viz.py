@@ -10,6 +10,7 @@ from typing import Any
 import matplotlib
 import matplotlib.style
 import pytest
+from matplotlib.colors import to_hex
 
 import hustings as hs
 from legibility import check_legible
@@ -133,7 +134,10 @@ def test_any_source_will_do_and_an_axes_is_reused() -> None:
     assert hs.viz.elections(log, ax) is ax
     same = hs.viz.elections(log.to_pandas(), Figure().add_subplot())
     assert legend(same) == legend(ax)
-    assert len(hs.viz.load(log, Figure().add_subplot()).lines) == 5
+    curves = hs.viz.load(log, Figure().add_subplot()).collections
+    spans = sorted(tuple(curve.get_paths()[0].get_extents().intervaly) for curve in curves)
+    assert len(spans) == 5
+    assert all(lower[1] < upper[0] for lower, upper in itertools.pairwise(spans))
     for draw in (hs.viz.scores, hs.viz.failover_cdf):
         ax = Figure().add_subplot()
         assert draw(log, ax) is ax
@@ -265,7 +269,7 @@ def test_a_node_has_one_colour_whoever_else_is_in_the_picture() -> None:
     few = [row for row in rows if row["kind"] != "loaded" or row["subject"] == IDS["n4"]]
     for shown in (rows, [row for row in few if row["node_name"] in ("n3", "n4")]):
         ax = hs.viz.load(shown)
-        colours = dict(zip(legend(ax), (line.get_color() for line in ax.lines), strict=True))
+        colours = {x.get_label(): to_hex(x.get_facecolor()[0]).upper() for x in ax.collections}
         assert colours["n4"] == style.colour_of("n4")
 
 
@@ -287,7 +291,7 @@ def test_a_node_without_work_has_a_line_at_zero() -> None:
     rows.add(1.0, "n1", "became_leader", term=1, score=0.9)
     ax = hs.viz.load(rows)
     assert "no node held a task" in texts(ax)
-    assert legend(ax) == ["n1"]
+    assert [label.get_text() for label in ax.get_yticklabels()] == ["n1"]
     assert list(ax.get_lines()[0].get_ydata()) == [0.0, 0.0]
 
 

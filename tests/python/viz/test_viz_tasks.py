@@ -11,6 +11,7 @@ import pytest
 import hustings as hs
 from fault_tasks import wait_here
 from harness import eventually
+from hustings.history.attempts import task_rows
 from hustings.viz.gantt import read_attempts
 from legibility import check_legible
 
@@ -117,3 +118,18 @@ def test_tasks_that_only_waited_on_a_killed_node_are_not_drawn(gate: Any) -> Non
         hs.gather(*futures, timeout=60)
         nodes = [attempt.node for attempt in read_attempts(cluster)]
     assert (nodes.count("n1"), nodes.count("n2")) == (30, 1)
+
+
+def test_a_bar_begins_when_its_runner_is_ready_and_ends_when_its_node_is_killed():
+    config = hs.Config.ci(limits=hs.Limits(ready_runners=0))
+    with hs.Node.start_all([hs.Node("a", slots=0, config=config)]) as nodes:
+        nodes.register("sleep", "time:sleep")
+        nodes.add_node("w", slots=1)
+        future = nodes.submit("sleep", 600)
+        (ready,) = eventually(lambda: nodes.events.filter("runner_ready"))
+        nodes.kill("w")
+        eventually(lambda: future.history()[-1].kind == "node_lost")
+        (killed,) = nodes.events.faults()
+        assert [row["at_us"] for row in task_rows(nodes)] == [ready["at_us"], killed.at_us]
+        assert hs.viz.tasks(nodes).get_legend().get_texts()[-1].get_text() == "killed"
+        future.cancel(kill=True)

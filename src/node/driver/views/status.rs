@@ -98,6 +98,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             score,
             load: Some(wire::load_out(&load)),
             members: members.collect(),
+            departed: state.departed().cloned().collect(),
             applied_index: state.applied(),
             counters: Some(counters(&state, task_loop.engine.scheduler().postponed())),
             steals: task_loop

@@ -420,6 +420,7 @@ pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::Snap
     let old::ClusterState { retention, blobs, newest, .. } = state;
     let head = pb::StateHead {
         evicted_failures: Vec::new(),
+        departed: Vec::new(),
         paused: Vec::new(),
         node_requests: None,
         lease: None,

@@ -1,0 +1,91 @@
+//! Reports what a node sees of the others: voters whose processes end, and a long time without a leader.
+
+use crate::driver::leadership::LeaderTracker;
+use crate::log::history::History;
+use crate::membership::{ClusterView, Lifecycle};
+use crate::net::raft_transport::{Dialled, RaftTransport, Target};
+use crate::platform::spawn;
+use crate::raft::Consensus;
+use hustings_core::record::{Cause, Record, RecordKind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A dying process may still accept connections for a moment, and the election goes first.
+const FIRST_DIAL: Duration = Duration::from_millis(50);
+const DIAL_EVERY: Duration = Duration::from_millis(250);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Seconds without a leader until the first warning, and between later ones.
+const LEADERLESS_S: u64 = 15;
+const WARN_EVERY_S: u64 = 300;
+
+/// Every voter records the ends of the others, since the history of a process ends with it.
+pub(crate) async fn record_ends(
+    consensus: Arc<Consensus>,
+    view: Arc<ClusterView>,
+    history: Arc<History>,
+) {
+    loop {
+        for voter in consensus.disconnected_voters().await {
+            spawn(follow(voter, consensus.clone(), view.clone(), history.clone()));
+        }
+    }
+}
+
+async fn follow(
+    voter: Target,
+    consensus: Arc<Consensus>,
+    view: Arc<ClusterView>,
+    history: Arc<History>,
+) {
+    let record = |kind, what: &str| {
+        Record::new(kind)
+            .subject(voter.node)
+            .name(&voter.name)
+            .detail(format!("{}: {what}", voter.name))
+    };
+    sleep(FIRST_DIAL).await;
+    if view.peers.dial(&voter, DIAL_TIMEOUT).await != Dialled::Refused {
+        return;
+    }
+    let down = record(RecordKind::PeerDown, "its port answers no more");
+    history.push(down.cause(Cause::REFUSED).value(FIRST_DIAL.as_secs_f64()));
+    // It may come back under another id, or at another address.
+    while let Some(same) = consensus.others().into_iter().find(|it| it.name == voter.name) {
+        if view.peers.dial(&same, DIAL_TIMEOUT).await == Dialled::Accepted {
+            history.push(record(RecordKind::PeerUp, "its port answers again"));
+            return;
+        }
+        sleep(DIAL_EVERY).await;
+    }
+}
+
+/// Until the node has a cluster, the joiner says what the node waits for.
+pub(crate) async fn warn_without_leader(
+    view: Arc<ClusterView>,
+    leader: Arc<LeaderTracker>,
+    lifecycle: Arc<Lifecycle>,
+) {
+    let mut seconds = 0;
+    while !lifecycle.stopping.load(SeqCst) && !lifecycle.removed.load(SeqCst) {
+        let voter = view.consensus.as_ref().filter(|it| it.voters().contains_key(&view.me.id));
+        let has_leader = match voter {
+            Some(consensus) => leader.leads() || consensus.heard_leader().is_some(),
+            None => leader.is_connected(),
+        };
+        seconds = if has_leader || view.cluster().is_none() { 0 } else { seconds + 1 };
+        if seconds % WARN_EVERY_S == LEADERLESS_S {
+            let voters = voter.map(|it| {
+                format!("; it reaches {} of {} voters", it.reachable_voters(), it.voters().len())
+            });
+            tracing::warn!(
+                "node {} has had no leader for {seconds} s{}. Without one, no task starts and no leader's job runs; \
+                 see `hustings status`",
+                view.me.name,
+                voters.unwrap_or_default()
+            );
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}

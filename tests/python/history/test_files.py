@@ -1,0 +1,92 @@
+"""A saved history gives the same rows and plots, or says what has damaged it."""
+
+import csv
+
+import pandas as pd
+import pytest
+from matplotlib.backends.backend_agg import FigureCanvasAgg
+from matplotlib.figure import Figure
+
+import hustings as hs
+
+
+@pytest.fixture(scope="module")
+def simulated():
+    script = [(1, "kill", "leader"), (2, "partition", ["n1", "n2"], ["n3", "n4", "n5"])]
+    return hs.Simulation(5, script=script, positions=range(5)).run(seconds=3).events
+
+
+@pytest.fixture(scope="module")
+def live():
+    places = {"007": (1, 0), "NA": (2, 0), "=1+é": (3, 0)}
+    nodes = [hs.Node(x, slots=0, position=places, config=hs.Config.ci()) for x in places]
+    with hs.Node.start_all(nodes) as group:
+        group.kill(group.wait_leader())
+        group.wait_leader()
+    return group.events
+
+
+def pixels(plot, events):
+    canvas = FigureCanvasAgg(Figure(dpi=40))
+    plot(events, canvas.figure.add_subplot())
+    return canvas.print_to_buffer()
+
+
+def resave(path, change=lambda _: None, **dialect):
+    """As a spreadsheet does, with decimal commas and as many digits as it shows."""
+    with path.open(encoding="utf-8-sig", newline="") as file:
+        rows = list(csv.DictReader(file))
+    for row in rows:
+        row["at_us"] = f"{int(row['at_us']):.5E}".replace(".", ",")
+        row["score"] = f"{float(row['score']):.9g}".replace(".", ",")
+        change(row)
+    with path.open("w", encoding="utf-8", newline="") as file:
+        csv.writer(file, **dialect).writerows([rows[0], *(row.values() for row in rows)])
+
+
+@pytest.mark.parametrize("source", ["live", "simulated"])
+@pytest.mark.parametrize("suffix", ["csv", "jsonl", "parquet"])
+def test_rows_and_plots_are_the_same(source, suffix, tmp_path, request):
+    events, path = request.getfixturevalue(source), tmp_path / f"events.{suffix}"
+    events.save(path)
+    loaded = hs.EventLog.load(path)
+    assert (list(loaded), loaded.positions) == (list(events), events.positions)
+    if suffix == "csv":
+        for plot in (hs.viz.elections, hs.viz.map):
+            assert pixels(plot, events) == pixels(plot, loaded) == pixels(plot, pd.read_csv(path))
+
+
+def test_the_csv_of_a_data_frame_keeps_its_ids(simulated, tmp_path):
+    simulated.to_pandas().to_csv(tmp_path / "x.csv")
+    for read in (
+        hs.EventLog(pd.read_csv(tmp_path / "x.csv")),
+        hs.EventLog.load(tmp_path / "x.csv"),
+    ):
+        assert (read.reigns(), read.faults()) == (simulated.reigns(), simulated.faults())
+
+
+@pytest.mark.parametrize("delimiter", ",;\t")
+def test_a_spreadsheet_may_round_the_times(live, tmp_path, delimiter):
+    live.save(path := tmp_path / "x.csv")
+    assert ",=" not in path.read_text()
+    resave(path, delimiter=delimiter)
+    loaded = hs.EventLog.load(path)
+    assert (loaded.reigns(), loaded.nodes) == (live.reigns(), live.nodes)
+
+
+@pytest.mark.parametrize("cell", [{"node_name": "7"}, {"time": "1.1.2027"}, {"score": "891.234"}])
+def test_other_changes_are_named(live, tmp_path, cell):
+    live.save(path := tmp_path / "x.csv")
+    resave(path, lambda row: row.update(cell))
+    with pytest.raises(hs.ConfigError, match=r"row 1: .*spreadsheet"):
+        hs.EventLog.load(path)
+
+
+def test_dropped_events_are_a_gap_also_in_a_part_and_in_a_file(simulated, tmp_path):
+    dropped = {**simulated[20], "kind": "events_dropped", "cause": "elections"}
+    hs.EventLog([*simulated, dropped]).save(tmp_path / "x.jsonl")
+    events = hs.EventLog.load(tmp_path / "x.jsonl")
+    assert (events[-1:].gaps(), len(events[:5].gaps())) == ([], 1)
+    with pytest.warns(hs.HustingsWarning, match="limits.events"):
+        ax = hs.viz.elections(events, Figure().add_subplot())
+    assert any("Events are missing" in text.get_text() for text in ax.texts)
