@@ -1,10 +1,12 @@
 """Three copies of a service, of which one runs a periodic job.
 
 A copy is ``python one_of_three.py INDEX ADDRESS ADDRESS ADDRESS``. Without arguments this script
-starts three, and kills the one that runs the job.
+starts three, and kills the one that runs the job. For ``gunicorn -w 4``, see under_gunicorn.py.
+
+Each new leader runs the job at once. If it must remember its last run, make it a schedule, as in
+nightly_report.py.
 """
 
-import logging
 import socket
 import subprocess
 import sys
@@ -21,11 +23,8 @@ def serve(index: int, addresses: list[str]) -> None:
     @node.on_elected
     def run_job(lead: hs.Leadership) -> None:
         while lead.held:
-            try:
-                # Store lead.token with what the job writes, and refuse smaller tokens there.
-                print(f"copy {index} runs the job", flush=True)
-            except Exception:
-                logging.exception("the job failed; it runs again in a minute")
+            # Store lead.token with what the job writes, and refuse smaller tokens there.
+            print(f"copy {index} runs the job", flush=True)
             lead.wait_lost(timeout=60)
 
     node.start(wait=False)

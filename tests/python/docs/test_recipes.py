@@ -24,6 +24,7 @@ SAYS = {
     "pipeline": r"11 rows after 2 attempts\nextracted: 1 2 3 \n",
     "shared_frame": r"0\.0 5\.0 .* 45\.0\n",
     "sweep": r"(?s).*100 m/s at 40 degrees: \d+ m\n.*",
+    "under_gunicorn": r"(worker \d+ runs the job\n)(?!\1)worker \d+ runs the job\n",
     "unit_tests": "",
 }
 """What each recipe prints."""

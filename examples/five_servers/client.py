@@ -1,0 +1,13 @@
+"""Gives the servers 40 tasks, and one of them twice."""
+
+import os
+import time
+
+import hustings as hs
+
+port, batch = int(os.environ.get("FIRST_PORT", "7400")), time.time_ns()
+with hs.Cluster.connect(*(f"localhost:{port + i}" for i in range(5)), timeout=60) as cluster:
+    futures = [cluster.options(task_id=f"task-{batch}-{x}").submit("work", x) for x in range(40)]
+    print("sum of squares:", sum(hs.gather(*futures)))
+    again = cluster.options(task_id=f"task-{batch}-7").submit("work", 7)
+    print("duplicate:", again.result(), "from the same task:", again.task_id == futures[7].task_id)

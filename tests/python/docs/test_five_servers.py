@@ -1,0 +1,98 @@
+"""examples/five_servers, as its client, its notebook and a late client see it."""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+import hustings as hs
+from harness import ROOT, SUPPORT, eventually
+from processes import free_ports
+
+
+@pytest.fixture
+def addresses(tmp_path, monkeypatch):
+    ports = eventually(lambda: (found := free_ports(5))[4] == found[0] + 4 and found)
+    ignore = shutil.ignore_patterns("run")
+    shutil.copytree(ROOT / "examples/five_servers", tmp_path, ignore=ignore, dirs_exist_ok=True)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("FIRST_PORT", str(ports[0]))
+    monkeypatch.setenv("PYTHON", sys.executable)
+    yield [f"localhost:{port}" for port in ports]
+    run("./stop.sh")
+
+
+def run(*command):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_the_client_and_the_notebook_work_under_random_failures(addresses, monkeypatch):
+    monkeypatch.setenv("MTBF_S", "20")
+    monkeypatch.setenv("PYTHONPATH", str(SUPPORT))
+    run("./start.sh")
+    said = run(sys.executable, "client.py")
+    assert said == "sum of squares: 20540\nduplicate: 49 from the same task: True\n"
+    with hs.Cluster.connect(*addresses, timeout=60) as cluster:
+        assert cluster.metrics()["accepted"] == 40
+        eventually(lambda: any(x.what == "killed" for x in cluster.events.faults()), 120)
+    run(sys.executable, "-m", "pytest", "-p", "kernels", "--nbmake", "plots.ipynb")
+    saved = hs.EventLog.load("run/events.csv")
+    assert "killed" in {fault.what for fault in saved.faults()}
+    assert saved.nodes
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_a_late_client_reports_what_was_done_to_the_servers(addresses, monkeypatch):
+    from matplotlib.figure import Figure
+
+    def living():
+        return {member.name: member for member in early.members() if member.alive}
+
+    def end(node, how):
+        before = time.time()
+        os.kill(node.pid, how)
+        eventually(lambda: node.name not in living())
+        leaders.append(early.wait_leader(60))
+        return node.name, before, time.time()
+
+    def follower():
+        return next(x for x in living().values() if x.name not in {x.name for x in leaders})
+
+    monkeypatch.setenv("MTBF_S", "1e9")
+    run("./start.sh")
+    with hs.Cluster.connect(*addresses, timeout=60) as early:
+        eventually(lambda: len(living()) == 5)
+        eventually(lambda: run(sys.executable, "client.py") and early.metrics()["steals"], 120)
+        leaders = [early.wait_leader()]
+        crashes = [end(follower(), signal.SIGKILL)]
+        run("./start.sh")
+        eventually(lambda: len(living()) == 5)
+        recorder = early.events.filter("stolen")[0]["node_name"]
+        end(next(x for x in living().values() if x.name != recorder), signal.SIGTERM)
+        crashes.append(end(living()[recorder], signal.SIGKILL))
+        steals, elections = early.metrics()["steals"], early.events.elections()
+    with hs.Cluster.connect(*addresses) as late:
+        events, members = late.events, late.members()
+    reported = {(x.term, x.leader) for x in events.elections()}
+    assert reported >= {(x.term, x.name) for x in leaders} | {(x.term, x.leader) for x in elections}
+    first, second = found = [fault for fault in events.faults() if fault.what != "unreachable"]
+    for fault, (name, since, until) in zip(found, crashes, strict=True):
+        assert (fault.what, fault.node) == ("crashed", name)
+        assert since <= fault.at_us / 1e6 <= until
+    assert (first.at_us < first.until_us < second.at_us, second.until_us) == (True, None)
+    places = {f"s{n}": (n, 0) for n in range(1, 6)}
+    assert events.positions == {member.name: member.position for member in members} == places
+    with pytest.warns(hs.HustingsWarning, match="events are missing"):
+        title = hs.viz.steals(events, Figure().add_subplot()).get_title("left")
+    assert f"and {steals - len(events.steals())} whose events are missing" in title
+    legend = hs.viz.map(events, Figure().add_subplot()).get_legend()
+    assert [text.get_text().split()[-1] for text in legend.get_texts()] == ["1", "2", "down"]
