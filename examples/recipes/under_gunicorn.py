@@ -4,7 +4,6 @@ A copy of the service is one voter, however many workers it has. So only the wor
 starts the node, and another one takes over when it ends. As a script, this kills that worker.
 """
 
-import fcntl
 import os
 import signal
 import subprocess
@@ -12,6 +11,8 @@ import sys
 import threading
 from collections.abc import Callable
 from typing import Any
+
+from filelock import FileLock
 
 import hustings as hs
 
@@ -33,12 +34,15 @@ def post_worker_init(worker: Any) -> None:
     """A hook of gunicorn. It runs after the fork, which a node does not survive."""
 
     def start_node() -> None:
-        fcntl.lockf(os.open("node.lock", os.O_CREAT | os.O_WRONLY), fcntl.LOCK_EX)
+        worker.lock = FileLock("node.lock", thread_local=False)
+        worker.lock.acquire()
         # With three copies, add listen=, join= and voters=3, as in one_of_three.py.
         worker.node = hs.Node("copy0", slots=0, data_dir="node")
         worker.node.on_elected(run_job)
         worker.node.start(wait=False)
 
+    if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:  # uvicorn would skip worker_exit
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     threading.Thread(target=start_node, daemon=True).start()
 
 

@@ -514,11 +514,13 @@ def task_id_bytes(value: uuid.UUID | str | bytes) -> bytes:
         try:
             return uuid.UUID(value).bytes
         except ValueError:
-            if value.strip() and not suffix_of(value):
-                return uuid.uuid5(_TEXT_IDS, value.encode(errors="backslashreplace").decode()).bytes
-            why = "lookups read it as the end of an id" if value.strip() else "it is empty"
+            # A number with fewer digits too, so that a counter fails at once and not at 1000.
+            is_end = suffix_of(value) or value.isdigit()
+            if value.strip() and value.isprintable() and not is_end:
+                return uuid.uuid5(_TEXT_IDS, value).bytes
+            why = "it reads as the end of one" if is_end else "it is empty or not printable"
             raise InvalidTaskIdError(
-                f"task_id={value!a}: not a UUID, and {why}; give one, or text such as 'task-1'"
+                f"task_id={value[:60]!a}: not a UUID, and {why}; give text such as 'task-1'"
             ) from None
     raise InvalidTaskIdError(f"task_id={value!r}: give text, a uuid.UUID or its 16 bytes")
 

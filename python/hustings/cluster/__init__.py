@@ -106,6 +106,10 @@ _LISTED = 1_000
 """Default limit of a task list."""
 
 
+_HANDOVER_S = 61.0
+"""A minute for the callbacks of a leadership, and a second for the handover itself."""
+
+
 class Cluster(BaseCluster, FaultMethods[LocalNode]):
     """A running cluster. Make one with :meth:`local`, :meth:`ssh`, :meth:`slurm` or
     :meth:`connect`."""
@@ -983,10 +987,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         living = [member for member in self.members() if member.alive]
         return sum(self._client.restart_runners(member.address) for member in living)
 
-    def handover(self, to: AnyNode | None = None, timeout: Duration = 5.0) -> str:
+    def handover(self, to: AnyNode | None = None, timeout: Duration | None = None) -> str:
         """Moves leadership to ``to``, or to the best other voter; returns the new leader's id. The
-        leader first waits for the callbacks of its leadership, for ``timeout`` less a second."""
+        leader first waits for the callbacks of its leadership: for a minute, or for ``timeout``
+        less a second."""
         current.exempt_callback()
+        if timeout is None:
+            self.wait_leader(5.0)
+            timeout = _HANDOVER_S
         target = None if to is None else resolve_member(to, self.members()).id
         return self._client.handover(target, _seconds(timeout))
 

@@ -51,7 +51,8 @@ def for_csv(cells: Row) -> Row:
 
 def from_cells(table: Iterable[Mapping[str, Any]]) -> tuple[list[Row], Layout]:
     """Return the events of a table. Raises ``ConfigError`` for a row that was damaged."""
-    rows, layout = [], Layout()
+    rows: dict[object, Row] = {}
+    layout = Layout()
     for number, cells in enumerate(table, 1):
         if lacking := [x for x in ("at_us", "node", "kind") if x not in cells]:
             raise ConfigError(
@@ -60,11 +61,16 @@ def from_cells(table: Iterable[Mapping[str, Any]]) -> tuple[list[Row], Layout]:
             )
         if any(_text(cell).strip() for cell in cells.values()):
             try:
-                rows.append(row := _read_row(cells))
+                # Files that were saved one after the other and then joined have rows in common.
+                row = rows[cells.get("check") or number, cells.get("time")] = _read_row(cells)
                 layout = Layout.from_json(text) if (text := row.pop("layout")) else layout
-            except (ValueError, KeyError, TypeError) as error:
+            except (json.JSONDecodeError, KeyError, TypeError):
+                raise ConfigError(
+                    f"events, row {number}: its layout or groups were changed"
+                ) from None
+            except ValueError as error:
                 raise ConfigError(f"events, row {number}: {error}") from None
-    return rows, layout
+    return list(rows.values()), layout
 
 
 def _read_row(cells: Mapping[str, Any]) -> Row:
@@ -109,6 +115,8 @@ def _text(cell: Any) -> str:
 
 
 def _number(column: str, text: str) -> float:
+    if SAVED_TYPES[column] is int and re.fullmatch(r"[1-9]\d{0,2}([,.\s]\d{3})+", text):
+        text = re.sub(r"\D", "", text)
     with contextlib.suppress(ValueError):
         if math.isfinite(number := float(text.replace(",", ".") or 0)):
             return number

@@ -21,6 +21,12 @@ def read_crashes(
     down: dict[str, int] = {}
     stopping: set[str] = set()
     back_us: dict[str, int] = {}
+    silent: set[str] = set()
+
+    def end(name: str, at_us: int) -> None:
+        if (index := down.pop(name, None)) is not None:
+            found[index] = replace(found[index][0], until_us=at_us), found[index][1]
+
     for row in rows:
         kind, at_us = row["kind"], row["at_us"]
         if kind in ("peer_stopping", "node_stopped"):
@@ -29,13 +35,17 @@ def read_crashes(
             name = name_of(row.get("subject") or row["node"])
             back_us[name] = at_us
             stopping.discard(name)
-            if (index := down.pop(name, None)) is not None:
-                found[index] = replace(found[index][0], until_us=at_us), found[index][1]
+            end(name, at_us)
+        elif kind == "became_leader":
+            # It does not know whom the last leader waited for, so it would not report their return.
+            for name in silent & down.keys():
+                end(name, at_us)
         elif what := _loss(row):
             name = row["subject_name"]
             # A port refuses at once, however long ago its node last had something to say.
             is_late = kind == "peer_down" or what == "unreachable"
             since_us = at_us - round(row["value"] * 1e6) if is_late else at_us
+            (silent.add if kind == "member_silent" else silent.discard)(name)
             if name not in down and name not in stopping and since_us >= back_us.get(name, 0):
                 down[name] = len(found)
                 found.append((Fault(what, name, since_us, None), at_us))
@@ -56,4 +66,5 @@ def read_crashes(
 def _loss(row: Mapping[str, Any]) -> str:
     if row["kind"] in ("peer_down", "suspected", "member_lost") and row["cause"] == "refused":
         return "crashed"
-    return "unreachable" if (row["kind"], row["cause"]) == ("member_lost", "lease_expired") else ""
+    is_lost = (row["kind"], row["cause"]) == ("member_lost", "lease_expired")
+    return "unreachable" if is_lost or row["kind"] == "member_silent" else ""

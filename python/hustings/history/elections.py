@@ -220,7 +220,9 @@ class _Term:
     def find_win(self) -> Row | None:
         """The winner's own row. Where that died with its node, those that followed it know who led,
         and when at the latest."""
-        if self.win is None and self.followed:
+        # Restarted voters follow the leader on their disks, and poll without having heard it.
+        is_stale = self.polls and not self.votes and not any(row["subject"] for row in self.polls)
+        if self.win is None and self.followed and not is_stale:
             first = self.followed[0]
             return {**first, "kind": "became_leader", "node": first["subject"], "score": 0.0}
         return self.win
@@ -454,6 +456,9 @@ class ElectionReader:
             standing, change.wrong = reign.suspicions()
             change.suspicion = standing.get(winner)
             self._explain(change, reign, standing)
+            if not (standing or own.campaigns or reign.terms[0].scored) and own.votes:
+                # The leader's rows are lost, but only a handover needs no campaign.
+                change.cause = "handover" if reign.terms[0].win is None else change.cause
         change.poll = self._poll(change, reign, term)
         change.campaign = next((r for r in reversed(own.campaigns) if r["node"] == winner), None)
         votes = {str(r["node"]) for r in own.votes if str(r["subject"]) == winner} | {winner}
@@ -574,6 +579,7 @@ class ElectionReader:
         """Finds out when the leader ceased to lead; ``next_us`` is when the next one led."""
         ends = [int(r["at_us"]) for r in reign.terms[0].stepped_down if r["node"] == reign.leader]
         ends += [] if next_us is None else [next_us]
+        ends += [int(x["at_us"]) for x in reign.suspicions()[0].values() if x["cause"] == "refused"]
         for down, back in self._outages.all_since(reign.leader, reign.since_us):
             if back is None or not reign.led_on(back, next_us):
                 ends.append(down)

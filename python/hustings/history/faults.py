@@ -74,6 +74,8 @@ def read_faults(rows: Iterable[Mapping[str, Any]], name_of: Callable[[object], s
     for row in rows:
         if row["kind"] == "fault":
             reader.take(with_fields(row))
+        elif row["kind"] == "node_started":
+            reader.take_start(name_of(row["node"]), int(row["at_us"]))
     return reader.found
 
 
@@ -88,6 +90,16 @@ class _Reader:
         self.found: list[Fault] = []
         self._name_of = name_of
         self._open: dict[_Key, int] = {}
+        self._started: dict[str, int] = {}
+        """The place of the fault that each node's last start has ended."""
+
+    def take_start(self, name: str, at: int) -> None:
+        """A new process does not know of the faults of the last one, and reports no repair."""
+        self._started.pop(name, None)
+        for key in ((what, name, "", ()) for what in NODE_FAULTS):
+            if key in self._open:
+                self._started[name] = self._open[key]
+                self._close(key, at)
 
     def take(self, row: Mapping[str, Any]) -> None:
         word, at = fault_word(row), int(row["at_us"])
@@ -106,6 +118,9 @@ class _Reader:
             self._begin(Fault(word, subject or writer, at, None, value=value), value != 1.0)
         else:
             name = subject or writer
+            # Readers that have not got the start yet must find the same time.
+            if (place := self._started.pop(name, None)) is not None and word == "restarted":
+                self.found[place] = replace(self.found[place], until_us=at)
             for what in (what for what, ends in NODE_FAULTS.items() if word in ends):
                 self._close((what, name, "", ()), at)
             if word not in ("restarted", "resumed", "moved"):

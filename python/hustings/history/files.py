@@ -16,7 +16,7 @@ from .cells import SAVED_TYPES, Row, for_csv
 from .tables import arrow_table, optional_module
 
 SUFFIXES = (".csv", ".jsonl", ".ndjson", ".json", ".parquet")
-_HEADER = re.compile(r'^.*?(?:([,;\t|]) *"?at_us\b|\bat_us"? *([,;\t|]))', re.MULTILINE)
+_HEADER = re.compile(r'^.*?(?:([,;\t|]) *"?at_us\b|\bat_us"? *([,;\t|]))', re.M | re.I)
 
 
 def write_table(path: Path, table: Iterable[Row]) -> None:
@@ -52,7 +52,8 @@ def read_table(path: Path) -> list[Row]:
         if data.startswith(b"PK\x03\x04"):
             raise ValueError("it is a workbook or an archive; save it as CSV")
         text = _decode(data)
-        return _json_lines(text) if text.lstrip()[:1] in ("{", "") else _csv(text)
+        is_json = text.lstrip().startswith("{") or "json" in path.suffix
+        return _json_lines(text) if is_json else _csv(text)
     except (ValueError, csv.Error) as error:
         raise ConfigError(f"{path}: {error}") from None
 
@@ -81,5 +82,5 @@ def _csv(text: str) -> list[Row]:
         raise ValueError("no line names the column at_us, so it has no events of hustings")
     lines = io.StringIO(text[header.start() :], newline="")
     reader = csv.DictReader(lines, delimiter=header[1] or header[2], skipinitialspace=True)
-    reader.fieldnames = [name.strip() for name in reader.fieldnames or ()]
+    reader.fieldnames = [name.strip().lower() for name in reader.fieldnames or ()]
     return list(reader)

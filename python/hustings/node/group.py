@@ -222,7 +222,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             _keep_faults(faults.links, node)
         return faults
 
-    def handover(self, to: AnyNode | None = None, timeout: Duration = 5.0) -> str:
+    def handover(self, to: AnyNode | None = None, timeout: Duration | None = None) -> str:
         """``Cluster.handover``: moves the leadership, and returns the new leader's id."""
         return self.cluster.handover(to, timeout)
 

@@ -114,7 +114,7 @@ class Voters:
             yield name, "state", "well"
         if row["kind"] == "node_started":
             self._started_us[name] = int(row["at_us"])
-        elif row["kind"] in ("suspected", "member_lost") and row["cause"] == "refused":
+        elif row["kind"] in ("suspected", "member_lost", "peer_down") and row["cause"] == "refused":
             heard_us = row["at_us"] - float(row.get("value") or 0.0) * 1e6
             is_back = self._started_us.get(subject, 0) > heard_us
             if not is_back and self.of(subject)["state"] == "well":

@@ -7,10 +7,12 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from ..history.events import EventLog
+from ..history.gaps import Gap
 from ..history.summary import quantile
 from ..node import Node
 from ..simulation.sweeps import Sweep
 from . import style
+from .gaps import mark_gaps
 from .story import log_of
 
 if TYPE_CHECKING:
@@ -45,7 +47,8 @@ def failover_cdf(
     """
     obj = obj.by_setting() if hasattr(obj, "by_setting") else obj
     named = obj if isinstance(obj, Mapping) else {"": obj}
-    samples = {str(label): sorted(_seconds(source)) for label, source in named.items()}
+    gaps: list[Gap] = []
+    samples = {str(label): sorted(_seconds(source, gaps)) for label, source in named.items()}
     if not any(samples.values()):
         raise ValueError("there are no failovers of known length yet: nothing to draw")
     if ax is None:
@@ -61,25 +64,28 @@ def failover_cdf(
         )
     _draw_goals(ax, goals or {})
     _dress(ax, samples, goals or {})
+    mark_gaps(ax, gaps)
     return ax
 
 
-def _seconds(source: Any) -> list[float]:
-    """The known lengths of failovers; infinite for those that never ended."""
+def _seconds(source: Any, gaps: list[Gap]) -> list[float]:
+    """The known lengths of failovers; infinite for those that never ended. Adds to ``gaps``."""
+    if isinstance(source, EventLog):
+        gaps += source.gaps("elections")
     if isinstance(source, (int, float)) and not isinstance(source, bool):
         return [float(source)]
     failovers = getattr(source, "failovers", None)
     if callable(failovers):
-        return _seconds(failovers()) + [math.inf] * _count_unfinished(source)
-    if hasattr(source, "events") or hasattr(source, "notna"):
-        return _seconds(log_of(source))
+        return _seconds(failovers(), gaps) + [math.inf] * _count_unfinished(source)
+    if hasattr(source, "events") or hasattr(source, "columns"):
+        return _seconds(log_of(source), gaps)
     if hasattr(source, "duration_s"):
         return [] if source.duration_s is None else [float(source.duration_s)]
     if isinstance(source, Iterable) and not isinstance(source, (str, bytes, Mapping)):
         items = list(source)
         if items and isinstance(items[0], (Mapping, Node)):
-            return _seconds(log_of(items))
-        return [seconds for item in items for seconds in _seconds(item)]
+            return _seconds(log_of(items), gaps)
+        return [seconds for item in items for seconds in _seconds(item, gaps)]
     raise TypeError(
         f"{source!r} ({type(source).__name__}): give a cluster, its events, failovers or seconds"
     )

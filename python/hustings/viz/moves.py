@@ -73,7 +73,8 @@ def _dress(ax: Axes) -> None:
 def _rate(source: Any) -> tuple[int, float]:
     """Moves and hours."""
     several = isinstance(source, Iterable) and not isinstance(source, (EventLog, Mapping, str))
-    items = list(source) if several and not hasattr(source, "events") else [source]
+    is_one = hasattr(source, "events") or hasattr(source, "columns")
+    items = list(source) if several and not is_one else [source]
     steady = [log_of(item).steadiness() for item in items]
     hours = sum(s.hours for s in steady)
     if hours <= 0:

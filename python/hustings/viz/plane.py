@@ -110,7 +110,8 @@ def _places(obj: Any, log: EventLog) -> dict[str, Place]:
             "which keep the positions in the files of save()"
         )
     if not found:
-        raise ValueError("there are no nodes: nothing to draw")
+        why = "; only save() keeps their positions, in the first row" if len(log) else ""
+        raise ValueError(f"there are no nodes: nothing to draw{why}")
     if len(found) > MAX_NODES:
         raise ValueError(f"{len(found)} nodes: at most {MAX_NODES} can be drawn")
     places = {name: found[name] for name in sorted(found, key=natural_order)}

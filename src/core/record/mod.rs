@@ -59,7 +59,7 @@ pub enum RecordKind {
     MemberSilent,
     /// The process of the voter `subject`, called `name`, ended `value` seconds ago.
     PeerDown,
-    /// A voter called `name` listens again.
+    /// A node called `name`, which was down or silent, answers again.
     PeerUp,
     /// `subject` has announced an orderly stop.
     PeerStopping,

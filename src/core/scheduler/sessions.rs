@@ -6,9 +6,9 @@ use crate::error::Error;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
-use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
+use crate::messages::{Assignment, Effect, Ended, NodeStatus, ToWorker};
 use crate::outbox::Outbox;
-use crate::record::Cause;
+use crate::record::{Cause, Record, RecordKind};
 use crate::registry::Registry;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
@@ -147,6 +147,11 @@ impl Scheduler {
             |worker: &&mut WorkerState| !worker.lost && worker.member.incarnation == incarnation;
         let Some(worker) = self.workers.get_mut(&node).filter(is_known) else { return };
         worker.heard = now;
+        if worker.is_silent {
+            let name = &worker.member.name;
+            let record = Record::new(RecordKind::PeerUp).subject(node).name(name);
+            out.push(Effect::Record(record.detail(format!("{name}: it is heard again"))));
+        }
         (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
         self.reach.on_session_changed();

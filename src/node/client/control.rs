@@ -562,6 +562,11 @@ impl Client {
                 grpc.handover(proto::HandoverRequest { to_node, callbacks_ms }).await
             })
             .await?;
+        if response.is_job_running {
+            tracing::warn!(
+                "the former leader's job still runs; give the handover a longer timeout"
+            );
+        }
         Ok(NodeId(response.to_node))
     }
 

@@ -86,7 +86,7 @@ impl Consensus {
         self.leadership.notify();
     }
 
-    pub(super) fn decisions(&self) -> MutexGuard<'_, Leadership> {
+    pub(crate) fn decisions(&self) -> MutexGuard<'_, Leadership> {
         lock(&self.leadership.decisions)
     }
 

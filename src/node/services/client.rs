@@ -431,7 +431,8 @@ impl ClientService for Client {
         let to = (to_node != 0).then_some(NodeId(to_node));
         let to = consensus.hand_over(to, HandoverReason::Requested, timeout).await;
         let to = to.map_err(|e| Status::failed_precondition(e.to_string()))?;
-        self.answer(from, pb::HandoverResponse { to_node: to.0 }).await
+        let is_job_running = consensus.decisions().is_busy();
+        self.answer(from, pb::HandoverResponse { to_node: to.0, is_job_running }).await
     }
 
     async fn remove_member(

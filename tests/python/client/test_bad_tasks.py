@@ -76,7 +76,7 @@ def submit(address: str, stubs: tuple[Any, Any]) -> Iterator[Callable[..., Any]]
 
 def test_a_malformed_id_is_refused(submit: Callable[..., Any]) -> None:
     """Empty, too long, or with characters that no id has."""
-    for text in ("", " ", "x" * 129, "a\0b", "a\nb", "\u202eabc", "\udcff"):
+    for text in ("", " ", "1" * 129, "a\0b", "a\nb", "\u202eabc", "\udcff"):
         with pytest.raises(hs.InvalidTaskIdError, match="task_id="):
             sample_tasks.square.options(task_id=text)
     for identity in (b"", bytes(16), b"x" * 129, b"\xff\xfe", b"x" * 15, b"x" * 17):

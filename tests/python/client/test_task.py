@@ -77,7 +77,7 @@ def test_an_unknown_option_offers_the_nearest() -> None:
         sample_tasks.square.options(timeut=3)
 
 
-@pytest.mark.parametrize("bad", ["", "nonsense", b"short", 7, "\n" * 200])
+@pytest.mark.parametrize("bad", ["", "beef", b"short", 7, "\n" * 200])
 def test_a_bad_task_id_is_refused(bad: Any) -> None:
     with pytest.raises(hs.InvalidTaskIdError, match="task_id"):
         sample_tasks.square.options(task_id=bad)

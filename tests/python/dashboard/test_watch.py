@@ -73,8 +73,8 @@ def test_a_view_asks_for_tasks_and_reasons(cluster: hs.Cluster, view: View) -> N
     why = view.next("answer")["answer"]
     assert why["kind"] == "finished"
     assert why["history"][-1]["kind"] == "succeeded"
-    view.say(type="ask", number=3, what="why", parameters={"task": "nonsense"})
-    assert "nonsense" in view.next("answer")["problem"]
+    view.say(type="ask", number=3, what="why", parameters={"task": "beef"})
+    assert "beef" in view.next("answer")["problem"]
 
 
 def test_a_view_breaks_and_heals_nodes(cluster: hs.Cluster, view: View) -> None:

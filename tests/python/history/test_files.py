@@ -52,6 +52,7 @@ def test_rows_and_plots_are_the_same(source, suffix, tmp_path, request):
     loaded = hs.EventLog.load(path)
     assert (list(loaded), loaded.positions) == (list(events), events.positions)
     if suffix == "csv":
+        assert len(hs.EventLog(pd.concat([pd.read_csv(path)] * 2))) == len(events)
         for plot in (hs.viz.elections, hs.viz.map):
             assert pixels(plot, events) == pixels(plot, loaded) == pixels(plot, pd.read_csv(path))
 

@@ -115,6 +115,7 @@ def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monke
         with node.leadership(30) as lead:
             nodes.cluster.handover(timeout=3)
         eventually(lambda: "hands over although a callback" in caplog.text)
+        eventually(lambda: "job still runs" in caplog.text)
         eventually(lambda: "on_deposed waits for" in caplog.text)
         assert (deposed, lead.held) == ([], False)
         assert nodes.wait_leader().name != node.name

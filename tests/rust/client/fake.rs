@@ -411,7 +411,10 @@ impl ClientService for Service {
         &self,
         request: Request<HandoverRequest>,
     ) -> Result<Response<HandoverResponse>, Status> {
-        Ok(Response::new(HandoverResponse { to_node: request.into_inner().to_node }))
+        Ok(Response::new(HandoverResponse {
+            to_node: request.into_inner().to_node,
+            is_job_running: false,
+        }))
     }
 }
 
