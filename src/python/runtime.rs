@@ -13,6 +13,8 @@ use hustings_node::log::lines::LOGBOOK;
 use hustings_node::log::subscriber;
 use hustings_node::platform::{lock, spawn_on};
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::PyDict;
 use std::future::Future;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
@@ -26,6 +28,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const THREADS: usize = 2;
 /// Longest wait without a check for signals, so Ctrl-C is noticed after at most this time.
 pub(super) const SLICE: Duration = Duration::from_millis(50);
+/// Time between two looks at a future under gevent.
+const GREENLET_SLICE: Duration = Duration::from_millis(5);
 /// How long shutdown waits for nodes and clients, and then for the runtime.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 /// A timeout above this number of seconds (thirty years) counts as none.
@@ -305,16 +309,33 @@ fn wait_until<T: Send>(
     end: Option<MonotonicTime>,
     poll: &(impl Fn(Duration) -> Option<T> + Sync),
 ) -> PyResult<Option<T>> {
-    loop {
-        let left = end.map_or(SLICE, |end| end.since(clock.now()).min(SLICE));
-        if left.is_zero() {
-            return Ok(None);
-        }
-        if let Some(value) = py.detach(|| poll(left)) {
+    // The first slice is short, so that quick results cost no look for gevent.
+    let mut slice = GREENLET_SLICE;
+    let left = |most| end.map_or(most, |end| end.since(clock.now()).min(most));
+    while !left(SLICE).is_zero() {
+        let now_left = left(slice);
+        if let Some(value) = py.detach(|| poll(now_left)) {
             return Ok(Some(value));
         }
         py.check_signals()?;
+
+        slice = if run_greenlets(py, left(GREENLET_SLICE))? { Duration::ZERO } else { SLICE };
     }
+    Ok(poll(Duration::ZERO))
+}
+
+/// Lets other greenlets run for `time`. Returns false at once unless gevent has patched the standard library.
+fn run_greenlets(py: Python<'_>, time: Duration) -> PyResult<bool> {
+    static MODULES: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
+    let Some(monkey) = MODULES.import(py, "sys", "modules")?.get_item("gevent.monkey")? else {
+        return Ok(false);
+    };
+    // Another thread may be importing it.
+    let Some(is_patched) = monkey.getattr_opt("is_anything_patched")? else { return Ok(false) };
+    if !is_patched.call0()?.is_truthy()? {
+        return Ok(false);
+    }
+    py.import("gevent")?.call_method1("sleep", (time.as_secs_f64(),)).map(|_| true)
 }
 
 /// Parses a timeout like the standard library: `None` waits forever, 0 or less does not wait.

@@ -32,6 +32,7 @@ longest."""
 MAX_ERROR = 500
 """Characters of an exception in the status."""
 
+_CUT_SHORT = "node %r stops although a callback of its leadership runs"
 _log = logging.getLogger("hustings.leadership")
 
 
@@ -126,10 +127,12 @@ class Callbacks:
                     break
                 left = self._wait_until - time.monotonic()
                 if not self._is_idle.wait(max(0.0, min(left, SLICE_S))) and left <= 0:
-                    text = "node %r stops although a callback of its leadership runs"
-                    _log.warning(text, self._name)
+                    _log.warning(_CUT_SHORT, self._name)
                     return False
             return True
+        except BaseException:  # such as a second Ctrl-C
+            _log.warning(_CUT_SHORT, self._name)
+            raise
         finally:
             core.end_callbacks()
 
