@@ -92,7 +92,7 @@ class Summary:
         lines.append(("false suspicions", str(self.false_suspicions)))
         lines.append(("faults on purpose", str(self.faults)))
         if self.crashes:
-            lines.append(("crashes", str(self.crashes)))
+            lines.append(("crashed or silent", str(self.crashes)))
         return lines
 
     def __repr__(self) -> str:

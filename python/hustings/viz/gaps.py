@@ -16,7 +16,9 @@ if TYPE_CHECKING:
 MAX_REASONS = 2
 
 
-def mark_gaps(ax: Axes, gaps: Sequence[Gap], x: Callable[[int], float] | None = None) -> None:
+def mark_gaps(
+    ax: Axes, gaps: Sequence[Gap], x: Callable[[int], float] | None = None, zorder: float = -1
+) -> None:
     """Call this after the title is set. ``x`` places a time in microseconds on the axis."""
     if not gaps:
         return
@@ -35,4 +37,6 @@ def mark_gaps(ax: Axes, gaps: Sequence[Gap], x: Callable[[int], float] | None = 
     ax.annotate(text, (0, 1), (0, 4), "axes fraction", "offset points", **look)
     if x is not None:
         for gap in gaps:
-            ax.axvspan(x(gap.since_us), x(gap.until_us), color="#ECECEC", linewidth=0, zorder=-1)
+            ax.axvspan(
+                x(gap.since_us), x(gap.until_us), color="#ECECEC", linewidth=0, zorder=zorder
+            )

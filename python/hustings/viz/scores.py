@@ -53,7 +53,7 @@ def scores(obj: Any, ax: Axes | None = None) -> Axes:
     ax.set_yticks([tick for tick in ticks if 0.0 <= tick <= top])
     ax.set_ylabel(style.score_label(bool(story.log.synthetic)), fontsize=style.TEXT)
     style.title(ax, "Who would lead best, and who leads (thick line)")
-    mark_gaps(ax, story.log.gaps("leader"), lambda us: time.x(story.at(us)))
+    mark_gaps(ax, story.log.gaps("leader"), lambda us: time.x(story.at(us)), zorder=2.5)
     _label_ends(ax, time, [(_last(points), story.lanes[n]) for n, points in series.items()], top)
     return ax
 

@@ -116,9 +116,11 @@ def tell_story(obj: Any) -> Story:
     )
     _collect_marks(story)
     _collect_reigns(story)
+    unknown = [(gap.since_us, 0.0) for gap in log.gaps("leader")]
     for name, history in log.scores().items():
         if name in lanes:
-            points = zip(history.at_us, history.scores, strict=True)
+            known = zip(history.at_us, history.scores, strict=True)
+            points = sorted([*known, *unknown], key=lambda point: point[0])
             lanes[name].scores = [(story.at(us), score) for us, score in points]
     return story
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from typing import TYPE_CHECKING, Any
 
@@ -116,8 +117,9 @@ class _Timeline:
 
     def _score(self, lane: Lane, top: float, has_scale: bool) -> None:
         """Draw the score as a band behind the lane: 0 at its lower edge, ``top`` at the upper."""
-        step = max(1, len(lane.scores) // 400)
-        points = lane.scores[::step]
+        # By time and not by number, since old scores are sparse already.
+        columns = itertools.groupby(lane.scores, lambda x: (400 * x[0] // self.story.end, x[1] > 0))
+        points = [next(column) for _, column in columns]
         points = [*points, (lane.scores[-1][0], points[-1][1])]
         floor = lane.y - BAND / 2
         x = [self.x(at) for at, _ in points]

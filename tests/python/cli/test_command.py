@@ -215,7 +215,7 @@ def test_an_operator_looks_at_tasks_and_events_and_cancels(cluster: hs.Cluster, 
     assert len(json.loads(one.stdout)) == 1
     refused = run_command("cancel", task, *there)
     assert (refused.returncode, "--kill" in refused.stdout) == (1, True)
-    spoilt = run_command("cancel", "--kill", task, "no-id", *there)
+    spoilt = run_command("cancel", "--kill", task, "", *there)
     assert (spoilt.returncode, held.done()) == (2, False)
     unknown = "0198c2f0-0000-7000-8000-000000000000"
     both = run_command("cancel", "--kill", "--json", unknown, task, *there)
