@@ -51,7 +51,8 @@ _SPOILS = {
 """What is wrong with the links of a leader already."""
 _REASONS = {
     "requested": ", because somebody asked for it",
-    "drain": ", because it was told to",
+    "drain": ", because it drains or stops",
+    "resigned": ", because its script has resigned",
     "better_voter": ", which has been much better for some time",
 }
 _ORDINALS = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth")

@@ -244,7 +244,10 @@ async fn end_when_broken(node: Weak<Node>, parts: Arc<Parts>) {
     }
     let lifecycle = &parts.lifecycle;
     let is_leaving = lifecycle.stopping.load(SeqCst) || lifecycle.removed.load(SeqCst);
-    let Some(node) = node.upgrade().filter(|_| !is_leaving) else { return };
+    // An abort closes the storage before all async tasks have ended, and their errors are no failure of the node.
+    let Some(node) = node.upgrade().filter(|node| !is_leaving && !node.is_stopped()) else {
+        return;
+    };
     if let End::Fail(error) = end {
         if parts.view.storage.as_ref().is_some_and(|it| it.health().failure().is_some()) {
             let (record, detail) = (Record::new(RecordKind::StorageFailed), error.to_string());

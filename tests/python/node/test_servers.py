@@ -94,3 +94,19 @@ def test_groups_that_pile_up_and_an_assignment_without_effect_are_reported():
 def test_the_package_has_the_proto_files():
     path = "proto/hustings/v1/client.proto"
     assert (files("hustings") / path).read_text() == (ROOT / path).read_text()
+
+
+@pytest.mark.slow
+def test_a_kill_in_the_middle_of_a_write_is_no_failure_of_the_node(tmp_path):
+    (node,) = group("a", data_dir=tmp_path)
+    node.register("negate", "operator:neg")
+    lives = []
+    for _ in range(20):
+        futures = [node.submit("negate", x) for x in range(200)]
+        futures[0].accepted(30)
+        lives.append(node._node)
+        node._node.abort()
+        node.abort()
+        node.start()
+    node.stop(0)
+    assert [life.failure for life in lives if life.failure] == []
