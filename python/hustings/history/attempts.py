@@ -24,6 +24,7 @@ class _Stay(NamedTuple):
     attempt: int
     is_lost: bool
     """It has no end on this node, where it may only have waited."""
+    has_failed: bool = False
 
 
 def task_rows(cluster: Any) -> list[dict[str, Any]]:
@@ -65,7 +66,12 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
                 continue
             free_at.remove(slot)
             free_at.append(stay.ended_s)
-            row = {"task": stay.task, "node": node, "token": stay.attempt}
+            row = {
+                "task": stay.task,
+                "node": node,
+                "token": stay.attempt,
+                "failed": stay.has_failed,
+            }
             ready_s = min(ready.get((stay.task, stay.attempt), 0.0), stay.ended_s)
             for kind, at in (
                 ("started", max(slot, stay.given_s, ready_s)),
@@ -85,7 +91,8 @@ def _stays(task: str, history: list[Any], now: float) -> Iterator[tuple[str, _St
             held[event.node] = event
         elif (given := held.pop(event.node, None)) and event.kind != "handed_back":
             is_lost = event.kind == "node_lost"
-            yield given.node, _Stay(given.at, event.at, task, given.attempt, is_lost)
+            has_failed = event.kind in ("failed", "timed_out", "crashed")
+            yield given.node, _Stay(given.at, event.at, task, given.attempt, is_lost, has_failed)
     end = now if history and history[-1].kind in _GIVEN else None
     for given in held.values():
         yield given.node, _Stay(given.at, end or history[-1].at, task, given.attempt, is_lost=True)

@@ -29,7 +29,8 @@ IDLE = "#F4F4F4"
 
 def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     """A bar for each attempt on the line of the node that ran it, the darker the longer it took;
-    orange edges mark tasks that were stolen, red ones those that ran before. Faults are marked.
+    orange edges mark tasks that were stolen, red ones those that ran before. Faults and the ends
+    of failed attempts are marked.
 
     Args:
         obj: a cluster, nodes, a simulated run, or rows of a history of tasks: mappings with
@@ -74,6 +75,10 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     start_us = min(int(row["at_us"]) for row in rows) + round(begin * 1e6)
     story = story_of_faults(log, names, start_us, end - begin)
     faults = Troubles(story, ax, time.x, style.points_wide(ax), 20.0).draw() if story.faults else []
+    if failed := [row for row in rows if row["kind"] == "ended" and row.get("failed")]:
+        xs = [time.x(story.at(row["at_us"])) for row in failed]
+        look: style.Look = {"color": "white", "markeredgecolor": style.RED, "zorder": 4}
+        faults += ax.plot(xs, [lanes[row["node"]] for row in failed], "<", label="failed", **look)
     _legend(ax, attempts, stolen, faults)
     if log._layout.missing_steals:
         mark_gaps(ax, log.gaps())

@@ -119,8 +119,8 @@ def tell_story(obj: Any) -> Story:
     unknown = [(gap.since_us, 0.0) for gap in log.gaps("leader")]
     for name, history in log.scores().items():
         if name in lanes:
-            known = zip(history.at_us, history.scores, strict=True)
-            points = sorted([*known, *unknown], key=lambda point: point[0])
+            recorded = zip(history.at_us, history.scores, strict=True)
+            points = sorted([*recorded, *unknown], key=lambda point: point[0])
             lanes[name].scores = [(story.at(us), score) for us, score in points]
     return story
 

@@ -133,3 +133,6 @@ def test_a_bar_begins_when_its_runner_is_ready_and_ends_when_its_node_is_killed(
         assert [row["at_us"] for row in task_rows(nodes)] == [ready["at_us"], killed.at_us]
         assert hs.viz.tasks(nodes).get_legend().get_texts()[-1].get_text() == "killed"
         future.cancel(kill=True)
+        nodes.restart("w")
+        hs.wait([nodes.submit("sleep", -1)], 60)
+        assert hs.viz.tasks(nodes).get_legend().get_texts()[-1].get_text() == "failed"
