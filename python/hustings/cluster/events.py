@@ -52,7 +52,10 @@ class EventBuffer:
                     status = get_status(STATUS_TIMEOUT_S)
                     rows += self._client.records(end, sys.maxsize, wait=False)[1]
                     self._names.update((x["id"], x["name"]) for x in all_members(status))
-                    self._layout, self._changes = Layout.from_status(status, rows), changes
+                    before, self._layout = self._layout, Layout.from_status(status, rows)
+                    # Otherwise the events of those steals may be on their way.
+                    if self._layout.missing_steals <= before.missing_steals:
+                        self._changes = changes
             # Also of nodes that were restarted or removed since.
             self._names.update((node.id, node.name) for node in local_nodes)
             for forgotten in list(self._names)[:-MAX_NAMES]:

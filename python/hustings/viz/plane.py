@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ..history.events import EventLog
+from ..history.gaps import Gap
 from ..history.ordering import natural_order
 from . import style
 from .gaps import mark_gaps
@@ -95,6 +96,8 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
     left = f", the busiest {len(drawn)} of {len(moved)} pairs" if len(moved) > len(drawn) else ""
     total = sum(moved.values())
     gaps, missing = log.gaps(), log._layout.missing_steals
+    if missing and not gaps and len(log.reigns()) > 1:
+        gaps.append(Gap("tasks", 0, 0, "the last ones of a leader have not arrived"))
     if gaps and missing:
         left += f", and {missing} whose events are missing"
     style.title(ax, f"Who stole from whom: {total} steals between {len(moved)} pairs{left}")

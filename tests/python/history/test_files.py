@@ -8,6 +8,7 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
 import hustings as hs
+from hustings.history.layout import Layout
 
 
 @pytest.fixture(scope="module")
@@ -91,3 +92,9 @@ def test_dropped_events_are_a_gap_also_in_a_part_and_in_a_file(simulated, tmp_pa
     with pytest.warns(hs.HustingsWarning, match="limits.events"):
         ax = hs.viz.elections(events, Figure().add_subplot())
     assert any("Events are missing" in text.get_text() for text in ax.texts)
+
+
+def test_steals_that_ended_with_a_leader_are_reported_without_a_gap(live):
+    events = hs.EventLog(live)._with_layout(Layout(live.positions, missing_steals=3))
+    with pytest.warns(hs.HustingsWarning, match="last ones of a leader"):
+        assert "and 3 whose" in hs.viz.steals(events, Figure().add_subplot()).get_title("left")
