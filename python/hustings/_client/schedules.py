@@ -81,7 +81,8 @@ def warn_never_runs(name: str, stacklevel: int) -> None:
     """Warn of a periodic task of a script, which no node of its local cluster imports."""
     warnings.warn(
         f"task {name!r} has every= or cron=, which only counts in a module that the nodes import: "
-        "move it to one and give Cluster.local(tasks=[...]), or call cluster.schedule(...) instead",
+        "move it to one and give Node or Cluster.local(tasks=[...]), or call "
+        "cluster.schedule(...) instead",
         HustingsWarning,
         stacklevel=stacklevel,
     )

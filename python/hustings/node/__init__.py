@@ -24,6 +24,7 @@ from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, own_options
+from .._client.schedules import warn_never_runs
 from .._local.arguments import MAX_SLOTS as MAX_SLOTS
 from .._local.arguments import MAX_VOTERS as MAX_VOTERS
 from .._local.arguments import FixedIdle
@@ -334,6 +335,8 @@ class Node(FixedIdle):
         return decorate if fn is None else decorate(fn)
 
     def _register_task(self, made: Task[..., Any]) -> None:
+        if made.pace is not None:
+            warn_never_runs(made.name, stacklevel=4)
         # Its decorator still runs, so the module does not hold the task yet: register by value or
         # by its place.
         module, qualname = made._function.__module__, made._function.__qualname__

@@ -18,6 +18,7 @@ from .. import _core
 from .._client import current
 from ..errors import HustingsError
 from ..future import Deadline
+from ..history.members import quorum_text
 from .leadership import SLICE_S, Callback, Leadership, wait_once
 from .loops import Loops, running_loop
 from .single import SingleNode
@@ -29,6 +30,8 @@ EXIT_GRACE_S = 30.0
 RETRY_S = (1.0, 60.0)
 """The first and the longest delay after a job's exception. It doubles, until a job has run for the
 longest."""
+UNHELD_S = 15.0
+"""A node that leads for so long without a leadership says so."""
 MAX_ERROR = 500
 """Characters of an exception in the status."""
 
@@ -82,6 +85,8 @@ class Callbacks:
         self._retry_at = math.inf
         """When the current leadership ends, so that a job that has failed runs again."""
         self._wait_until = 0.0
+        self._check_at, self._unheld = 0.0, (0, 0)
+        """The term in which the node leads without a leadership, and how many checks found that."""
         self.loops = Loops()
 
     def add(self, kind: str, fn: Callback) -> None:
@@ -156,6 +161,7 @@ class Callbacks:
         with contextlib.suppress(HustingsError, RuntimeError):  # the interpreter exits
             while (node := self._node()) is not None:
                 lead = wait_once(node, SLICE_S)
+                self._check_unheld(node, lead)
                 del node
                 if self._is_exiting:
                     return
@@ -167,6 +173,24 @@ class Callbacks:
                     self._is_idle.set()
                 del lead
         atexit.unregister(self._finish_at_exit)
+
+    def _check_unheld(self, node: SingleNode, lead: Leadership | None) -> None:
+        if lead is not None or node.state != "running":
+            self._unheld = (0, 0)
+        elif (now := time.monotonic()) >= self._check_at:
+            self._check_at = now + UNHELD_S
+            with contextlib.suppress(HustingsError):  # it has ended by itself
+                status = node.status()
+                term = status["term"] if status["role"] == "leader" else 0
+                self._unheld = term, self._unheld[1] + 1 if term == self._unheld[0] else 1
+                if term and self._unheld[1] == 2:
+                    _log.warning(
+                        "node %r has led for %g s without a leadership, so the job runs nowhere: "
+                        "an earlier lease has not ended, or the voters answer too late (%s)",
+                        self._name,
+                        UNHELD_S,
+                        quorum_text(status),
+                    )
 
     def _serve(self, lead: Leadership) -> None:
         self._retry_at = math.inf

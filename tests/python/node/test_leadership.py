@@ -63,7 +63,8 @@ def test_callbacks_alternate_and_tokens_grow_through_every_fault():
         assert own == [(kind, token) for token in tokens for kind in ("elected", "deposed")]
 
 
-def test_a_handover_releases_the_lease_and_tasks_never_wait_for_one():
+def test_a_handover_releases_the_lease_and_tasks_never_wait_for_one(caplog, monkeypatch):
+    monkeypatch.setattr(callbacks, "UNHELD_S", 0.3)
     config = hs.Config.ci(election=hs.ElectionConfig(leadership_lease_s=600))
     with hs.Node.start_all(hs.Node(name, slots=1, config=config) for name in "abc") as nodes:
         nodes.register("negate", "operator:neg")
@@ -75,6 +76,7 @@ def test_a_handover_releases_the_lease_and_tasks_never_wait_for_one():
         assert second != first
         nodes.kill(second)
         assert nodes.submit("negate", 3).result(60) == -3
+        eventually(lambda: "without a leadership, so the job runs nowhere" in caplog.text)
         assert not any(lead.held for _, _, lead in calls)
 
 
