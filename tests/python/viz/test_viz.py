@@ -293,6 +293,7 @@ def test_a_node_without_work_has_a_line_at_zero() -> None:
     assert "no node held a task" in texts(ax)
     assert [label.get_text() for label in ax.get_yticklabels()] == ["n1"]
     assert list(ax.get_lines()[0].get_ydata()) == [0.0, 0.0]
+    assert list(ax.collections[0].get_paths()[0].get_extents().intervaly) == [0.0, 0.0]
 
 
 @pytest.mark.slow
