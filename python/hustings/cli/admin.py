@@ -62,7 +62,7 @@ STEADY = (
     "peer_up",
     "peer_stopping",
 )
-"""What is written several times a second, or by every voter; shown where it is asked for."""
+"""Kinds of events that are frequent, or that every voter writes; shown only on request."""
 
 
 def check(run: str, arguments: Namespace) -> None:

@@ -326,7 +326,7 @@ class EventLog(Sequence[Row]):
         return Listing("reigns", self._history.reigns)
 
     def faults(self) -> Listing[Fault]:
-        """What was broken on purpose, the crashes that other nodes saw, and until when."""
+        """The injected faults and the crashes that other nodes saw, each with its end."""
         return Listing("faults", self._all_faults)
 
     def gaps(self, *what: str) -> Listing[Gap]:

@@ -1,4 +1,4 @@
-"""What plots need to know about a cluster besides its events."""
+"""The facts about a cluster that plots need besides its events."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Layout:
-    """It is saved with the events."""
+    """Positions, reaches and counts that are saved with the events."""
 
     positions: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     """Also of members that are gone."""

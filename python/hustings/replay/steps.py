@@ -246,7 +246,7 @@ class Teller:
         return [name for name in names if self._now.of(name)["state"] == "well"]
 
     def _obstacles(self, at_us: int) -> list[Part]:
-        """Who is down, and how the network is divided."""
+        """Describe the voters that are down, and the sides of a partition."""
         down = sorted({*self._names} - {*self._working(self._names)})
         parts = say(f" {{}} {'are' if down[1:] else 'is'} down.", down) if down else []
         cut = self._partition(at_us)

@@ -33,7 +33,7 @@ class Unwon:
     campaigns: frozenset[int]
     """The terms in which somebody stood; a poll begins none."""
     cause: str
-    """What happened at ``at_us``: a ``"fault"``, or the beginning of the leader's ``"silence"``."""
+    """The event at ``at_us``: a ``"fault"``, or the beginning of the leader's ``"silence"``."""
     at_us: int
     tried_us: int
     """The first poll or campaign."""

@@ -75,7 +75,7 @@ def submit(address: str, stubs: tuple[Any, Any]) -> Iterator[Callable[..., Any]]
 
 
 def test_a_malformed_id_is_refused(submit: Callable[..., Any]) -> None:
-    """Empty, too long, or with characters that no id has."""
+    """Empty, a number, of a wrong number of bytes, or with characters that no id has."""
     for text in ("", " ", "1" * 129, "a\0b", "a\nb", "\u202eabc", "\udcff"):
         with pytest.raises(hs.InvalidTaskIdError, match="task_id="):
             sample_tasks.square.options(task_id=text)

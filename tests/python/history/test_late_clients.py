@@ -1,4 +1,4 @@
-"""What is inferred from the rows that have outlived other nodes' processes."""
+"""Faults and elections, as inferred from rows that have outlived other nodes' processes."""
 
 import hustings as hs
 
