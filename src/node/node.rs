@@ -199,7 +199,13 @@ impl Node {
     }
 
     /// Founds or joins a cluster in the background. [`Node::wait_ready`] reports the outcome.
-    pub fn enter(&self, mut entry: Entry) -> Result<()> {
+    pub fn enter(&self, entry: Entry) -> Result<()> {
+        // A node with a log hears from its leader before this call, and may be restarting or failing already.
+        let _transition = lock(&self.transition);
+        self.enter_with_present_parts(entry)
+    }
+
+    fn enter_with_present_parts(&self, mut entry: Entry) -> Result<()> {
         entry.founders.sort();
         entry.founders.dedup();
         let me = &self.address;

@@ -376,7 +376,8 @@ impl Node {
         voter: bool,
     ) -> PyResult<()> {
         let entry = Entry { founders, join, voter };
-        self.running(py)?.node.enter(entry).map_err(|error| errors::raise(py, error))
+        let running = self.running(py)?;
+        py.detach(|| running.node.enter(entry)).map_err(|error| errors::raise(py, error))
     }
 
     /// Blocks until this node is a member and knows a leader.

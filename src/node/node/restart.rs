@@ -48,7 +48,10 @@ impl Node {
             let _transition = lock(&self.transition);
             match self.has_ended.load(SeqCst) || self.is_stopping.load(SeqCst) {
                 true => Ok(()),
-                false => self.replace_parts(end),
+                // Whoever waits for the transition finds halted parts, and must find the reason too.
+                false => self.replace_parts(end).inspect_err(|error| {
+                    let _ = self.failure.set(error.clone());
+                }),
             }
         };
         if let Err(error) = ended {
@@ -99,7 +102,7 @@ impl Node {
             drop(founding);
             entry = entry_after(entry, voters, parts.view.member().voter);
         }
-        self.enter(entry)
+        self.enter_with_present_parts(entry)
     }
 
     fn start_again(&self, inherited: Inherited) -> Result<Life> {
