@@ -42,6 +42,8 @@ class Tab:
         self.page = context.new_page()
         self.page.set_default_timeout(PATIENCE_MS)
         self.page.on("console", self._on_console)
+        self._refused: list[Any] = []
+        self.page.on("response", self._on_response)
         self.page.on("pageerror", lambda error: self.complaints.append(str(error)))
         self.page.on("dialog", lambda dialog: self.complaints.append(dialog.message))
         self._load(address)
@@ -75,6 +77,15 @@ class Tab:
                     return
             self.page.goto("about:blank")
         pytest.fail(f"{address}: {NETWORK_CHANGED} in {LOAD_ATTEMPTS} attempts")
+
+    def _on_response(self, response: Any) -> None:
+        if not response.ok:
+            self._refused.append(response)
+
+    @property
+    def refusals(self) -> list[str]:
+        """The addresses and texts of refused requests, which the console does not show."""
+        return [f"{response.url}: {response.text()}" for response in self._refused]
 
     def _on_console(self, message: Any) -> None:
         if message.type in ("error", "warning") and NETWORK_CHANGED not in message.text:

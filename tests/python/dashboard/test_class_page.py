@@ -139,7 +139,10 @@ def lesson(tmp_path: Path) -> Iterator[hs.Cluster]:
 def test_a_class_kills_leaders_and_heals_them_by_keyboard(
     browser: Any,  # noqa: F811
     lesson: hs.Cluster,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    # The page's questions must get answers, however long a busy machine takes for an election.
+    monkeypatch.setattr("hustings._dashboard.feed.QUESTION_TIMEOUT_S", 60.0)
     with lesson.serve_page() as page:
         looking = Tab(browser, f"http://{page.address}/", 1280, "light")
         tab = Tab(browser, page.url, 390, "dark")
@@ -165,6 +168,9 @@ def test_a_class_kills_leaders_and_heals_them_by_keyboard(
             new = lesson.wait_leader().name
             tab.wait_text(".hst-leader", f"{new} leads")
             tab.wait_text(".hst-terms tbody tr:first-child", f"{old} was {word}")
+            # A page has one open question at a time, so this also shows that no earlier one hangs.
+            answer = tab.page.wait_for_event("response", lambda x: "/trouble" in x.url)
+            assert answer.ok, answer.text()
             assert tab.overflow() <= 0
             tab.page.focus(".hst-broken button")
             keys.press("Enter")
@@ -173,7 +179,7 @@ def test_a_class_kills_leaders_and_heals_them_by_keyboard(
             assert tab.page.evaluate("document.activeElement.textContent") == "Heal all"
             eventually(lambda: sum(m.alive for m in lesson.members()) == 3)
             tab.page.focus(".hst-desk select")
-        assert tab.complaints == looking.complaints == []
+        assert tab.complaints == looking.complaints == [], tab.refusals + looking.refusals
 
 
 @pytest.mark.slow
