@@ -1,6 +1,6 @@
 //! Requests about the journals of tasks: those of an attempt, and signals.
 
-use super::refused::{Attempt, refused};
+use super::refused::{Attempt, is_passing, refused};
 use super::{Client, Grpc, wire};
 use crate::net::describe;
 use crate::platform::lock;
@@ -80,7 +80,7 @@ fn below_level(what: &str) -> Error {
 fn write_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
     match status.code() {
         tonic::Code::Unimplemented => below_level(what).into(),
-        tonic::Code::ResourceExhausted => {
+        tonic::Code::ResourceExhausted if !is_passing(status) => {
             Error::QueueFull { detail: describe(status), retry_after: RETRY_AFTER }.into()
         }
         _ => refused(what, address, status),

@@ -1,8 +1,8 @@
 //! Decides whether a refused request becomes an error or is tried again.
 
 use super::peers::STATUS_TIMEOUT;
-use crate::net::describe;
 use crate::net::socket::distrust_in;
+use crate::net::{describe, is_closed_for_resets};
 use hustings_core::error::Error;
 
 /// Prefix of the text of [`Error::Auth`].
@@ -38,7 +38,7 @@ pub(super) fn is_passing(status: &tonic::Status) -> bool {
         Code::Unknown | Code::Cancelled | Code::Internal => {
             distrust_in(&describe(status)).is_none()
         }
-        _ => false,
+        _ => is_closed_for_resets(status),
     }
 }
 

@@ -53,3 +53,9 @@ pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
         _ => inner.to_string(),
     }
 }
+
+/// True if the other end closed the connection for too many cancelled calls. A node that was frozen or slow to start
+/// finds all those at once that have timed out meanwhile. Unlike a service's refusal, such a status has a source.
+pub(crate) fn is_closed_for_resets(status: &tonic::Status) -> bool {
+    status.code() == tonic::Code::ResourceExhausted && std::error::Error::source(status).is_some()
+}

@@ -7,6 +7,7 @@ use crate::net::access::FORWARDED;
 use crate::net::dialling::{Dialler, tune};
 use crate::net::fault_injector::FaultInjector;
 use crate::net::succession::{self, LeaderHint};
+use crate::net::{describe, is_closed_for_resets};
 use crate::platform::lock;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
@@ -202,7 +203,13 @@ impl Forwarder {
             tokio::time::sleep(LAST_ANSWER).await;
         };
         tokio::select! { biased;
-            answer = call(self.client(way.channel), self.mark(message)) => answer,
+            answer = call(self.client(way.channel), self.mark(message)) => match answer {
+                // The client could not tell it from the leader's own refusal.
+                Err(status) if is_closed_for_resets(&status) => {
+                    Err(Status::unavailable(describe(&status)))
+                }
+                answer => answer,
+            },
             () = replaced, if way.term > 0 => Err(Status::unavailable("the leader was replaced")),
         }
     }

@@ -4,6 +4,8 @@ unnoticed."""
 import json
 import shlex
 import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
@@ -323,6 +325,23 @@ def test_a_client_that_starts_with_new_nodes_can_use_every_option(tmp_path):
     for turn in range(3):
         with Group(spec(tmp_path / str(turn))) as group, connect(*group.places) as client:
             assert client.options(keep="1h").submit("fault_tasks.echo", "x").result(60) == "x"
+
+
+@pytest.mark.parametrize("requests", [20, 200])
+def test_a_node_resumes_after_many_requests_have_timed_out(requests):
+    def time_out(_):
+        with suppress(hs.NoQuorumError):  # the first may be answered before SIGSTOP takes effect
+            cluster._client.status(node.address, 0.1)
+
+    with hs.Cluster.local(3, isolated=True, slots=1) as cluster, ThreadPoolExecutor(20) as threads:
+        node = cluster.freeze("n1")
+        # A node closes a connection on which it finds more than 64 cancelled requests.
+        list(threads.map(time_out, range(requests)))
+        waiting = threads.submit(cluster.clock_rate, node, 1.01)
+        time_out(None)
+        cluster.resume(node)
+        waiting.result(60)
+        assert cluster._client.status(node.address, 60)["clock_rate"] == 1.01
 
 
 def test_founders_that_share_a_name_are_refused(tmp_path):
