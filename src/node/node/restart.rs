@@ -48,7 +48,7 @@ impl Node {
             let _transition = lock(&self.transition);
             match self.has_ended.load(SeqCst) || self.is_stopping.load(SeqCst) {
                 true => Ok(()),
-                // Whoever waits for the transition finds halted parts, and must find the reason too.
+                // Store the error before the lock is released, so that a waiting `enter` returns it.
                 false => self.replace_parts(end).inspect_err(|error| {
                     let _ = self.failure.set(error.clone());
                 }),
