@@ -32,8 +32,6 @@ OF_TERMS = frozenset(
 MAX_LISTED = 100
 READ_ROWS = 4_096
 STATUS_TIMEOUT_S = 1.5
-QUESTION_TIMEOUT_S = 5.0
-"""After this time without a leader's answer, a view says so and asks again."""
 
 
 class KeptRows:
@@ -105,7 +103,7 @@ class Feed:
             return {"start": None, "tls": False, "texts": True}
         if what in ("trouble", "task"):
             given = {str(name): str(value) for name, value in parameters.items()}
-            told = self.cluster._client.answer_view(str(what), given, QUESTION_TIMEOUT_S)
+            told = self.cluster._client.answer_view(str(what), given)
             return cast("Message", json.loads(told))
         if what == "tasks":
             state = str(parameters.get("state") or "") or None

@@ -139,10 +139,7 @@ def lesson(tmp_path: Path) -> Iterator[hs.Cluster]:
 def test_a_class_kills_leaders_and_heals_them_by_keyboard(
     browser: Any,  # noqa: F811
     lesson: hs.Cluster,
-    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # The page's questions must get answers, however long a busy machine takes for an election.
-    monkeypatch.setattr("hustings._dashboard.feed.QUESTION_TIMEOUT_S", 60.0)
     with lesson.serve_page() as page:
         looking = Tab(browser, f"http://{page.address}/", 1280, "light")
         tab = Tab(browser, page.url, 390, "dark")
