@@ -86,3 +86,17 @@ fn write_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
         _ => refused(what, address, status),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_that_was_closed_for_resets_is_not_a_full_journal() {
+        let mut status = tonic::Status::resource_exhausted("too_many_resets");
+        let refusal = write_refused("step", "a:1", &status);
+        assert!(matches!(refusal, Attempt::Final(Error::QueueFull { .. })));
+        status.set_source(std::sync::Arc::new(std::io::Error::other("GOAWAY")));
+        assert!(matches!(write_refused("step", "a:1", &status), Attempt::Again(_)));
+    }
+}
