@@ -37,6 +37,16 @@ const GATHERING_CHECK: Duration = Duration::from_millis(5);
 /// While a request waits, the node's status is checked at least this often within the timeout.
 const LOOKS: u32 = 4;
 
+/// A call of a gRPC method that can be repeated.
+macro_rules! rpc {
+    ($method:ident, $request:expr) => {
+        |mut grpc: Grpc| {
+            let request = Clone::clone(&$request);
+            async move { grpc.$method(request).await }
+        }
+    };
+}
+
 impl Client {
     /// The status of the node at `address`. Without an address, that of the leader, or of any node if there is no
     /// leader; then members that do not answer this client are not alive.
@@ -134,11 +144,7 @@ impl Client {
         loop {
             request.limit = limit - tasks.len() as u32;
             let left = timeout.saturating_sub(clock.now().since(began));
-            let page = self.ask(left, "the list of tasks", |mut grpc| {
-                let request = request.clone();
-                async move { grpc.list_tasks(request).await }
-            });
-            let page = page.await?;
+            let page = self.ask(left, "the list of tasks", rpc!(list_tasks, request)).await?;
             total = page.total.max(total);
             let is_last = (page.tasks.len() as u32) < request.limit.min(PAGE);
             if let Some(last) = page.tasks.last() {
@@ -174,11 +180,8 @@ impl Client {
         limit: u32,
         timeout: Duration,
     ) -> Result<proto::ListTasksResponse> {
-        let call = |mut grpc: Grpc| async move {
-            grpc.list_tasks(proto::ListTasksRequest { limit, latest: true, ..Default::default() })
-                .await
-        };
-        self.ask(timeout, "the latest tasks", call).await
+        let request = proto::ListTasksRequest { limit, latest: true, ..Default::default() };
+        self.ask(timeout, "the latest tasks", rpc!(list_tasks, request)).await
     }
 
     /// At most `limit` failed tasks that match the filter, the latest first, and their total number. With `whole`,
@@ -200,11 +203,8 @@ impl Client {
         loop {
             request.limit = limit - tasks.len() as u32;
             let left = timeout.saturating_sub(clock.now().since(began));
-            let page = self.ask(left, "the list of failed tasks", |mut grpc| {
-                let request = request.clone();
-                async move { grpc.list_failed(request).await }
-            });
-            let page = page.await?;
+            let page =
+                self.ask(left, "the list of failed tasks", rpc!(list_failed, request)).await?;
             tasks.extend(page.tasks);
             if !page.more || tasks.len() as u32 >= limit {
                 return Ok(proto::ListFailedResponse { tasks, ..page });
@@ -239,11 +239,7 @@ impl Client {
             };
             rest = batch;
             let left = timeout.saturating_sub(clock.now().since(began));
-            let answer = self.ask(left, "the retry", |mut grpc| {
-                let request = request.clone();
-                async move { grpc.retry(request).await }
-            });
-            let answer = answer.await?;
+            let answer = self.ask(left, "the retry", rpc!(retry, request)).await?;
             let before = retried.len();
             let known: BTreeSet<Bytes> = retried.iter().map(|one| one.task_id.clone()).collect();
             let fresh = answer.retried.into_iter().filter(|one| !known.contains(&one.task_id));
@@ -263,13 +259,8 @@ impl Client {
             return Ok(handle.phase());
         }
         let task_ids = vec![wire::id_bytes(handle.task())];
-        let listed = self
-            .ask(timeout, "the state of the task", |mut grpc| {
-                let task_ids = task_ids.clone();
-                let request = proto::ListTasksRequest { limit: 1, task_ids, ..Default::default() };
-                async move { grpc.list_tasks(request).await }
-            })
-            .await?;
+        let request = proto::ListTasksRequest { limit: 1, task_ids, ..Default::default() };
+        let listed = self.ask(timeout, "the state of the task", rpc!(list_tasks, request)).await?;
         let live = |info: &&proto::TaskInfo| {
             matches!(info.state(), TaskState::Pending | TaskState::Assigned)
         };
@@ -296,12 +287,8 @@ impl Client {
         // The task may be accepted while the leader answers that it does not know it.
         let sending = self.sending(id);
         let task = lock(&self.shared.state).session.known_as(id);
-        let task_id = wire::id_bytes(task);
-        let asked = self.ask(timeout, "the explanation", |mut grpc| {
-            let request = proto::ExplainRequest { task_id: task_id.clone() };
-            async move { grpc.explain(request).await }
-        });
-        let explained = asked.await;
+        let request = proto::ExplainRequest { task_id: wire::id_bytes(task) };
+        let explained = self.ask(timeout, "the explanation", rpc!(explain, request)).await;
         let sentence = match (explained, sending) {
             (Err(Error::NoQuorum { detail }), _) => detail,
             (Ok(told), Some(trouble)) if told.kind == "unknown" => {
@@ -349,8 +336,8 @@ impl Client {
 
     /// Lets the node at `address` take work again after a drain.
     pub async fn undrain(&self, address: &str, timeout: Duration) -> Result<()> {
-        let call = |mut grpc: Grpc| async move { grpc.undrain(proto::UndrainRequest {}).await };
-        self.ask_node(address, timeout, call).await.map(drop)
+        let request = proto::UndrainRequest {};
+        self.ask_node(address, timeout, rpc!(undrain, request)).await.map(drop)
     }
 
     /// The next entries of the cache; none after the last one.
@@ -359,58 +346,43 @@ impl Client {
         request: &proto::ListCacheRequest,
         timeout: Duration,
     ) -> Result<Vec<proto::CacheEntry>> {
-        let call = |mut grpc: Grpc| async move { grpc.list_cache(request.clone()).await };
-        Ok(self.ask(timeout, "function", call).await?.entries)
+        Ok(self.ask(timeout, "function", rpc!(list_cache, *request)).await?.entries)
     }
 
     /// Returns the number of removed entries.
     pub async fn clear_cache(&self, function: &str, timeout: Duration) -> Result<u64> {
-        let call = |mut grpc: Grpc| {
-            let request = proto::ClearCacheRequest { function_name: function.to_owned() };
-            async move { grpc.clear_cache(request).await }
-        };
-        Ok(self.ask(timeout, "function", call).await?.entries)
+        let request = proto::ClearCacheRequest { function_name: function.to_owned() };
+        Ok(self.ask(timeout, "function", rpc!(clear_cache, request)).await?.entries)
     }
 
     /// Stops or resumes the starts of a function's tasks.
     pub async fn pause(&self, function: &str, paused: bool, timeout: Duration) -> Result<()> {
-        let call = |mut grpc: Grpc| {
-            let request =
-                proto::PauseFunctionRequest { function_name: function.to_owned(), paused };
-            async move { grpc.pause_function(request).await }
-        };
-        self.ask(timeout, "function", call).await.map(drop)
+        let request = proto::PauseFunctionRequest { function_name: function.to_owned(), paused };
+        self.ask(timeout, "function", rpc!(pause_function, request)).await.map(drop)
     }
 
     /// Ends the attempt of a task, which starts again without cost. Returns false if it has none.
     pub async fn requeue(&self, task: TaskId, timeout: Duration) -> Result<bool> {
         let task_id = wire::id_bytes(lock(&self.shared.state).session.known_as(task));
-        let find = |mut grpc: Grpc| {
-            let request =
-                proto::ListTasksRequest { task_ids: vec![task_id.clone()], ..Default::default() };
-            async move { grpc.list_tasks(request).await }
-        };
-        let Some(found) = self.ask(timeout, "requeue", find).await?.tasks.pop() else {
+        let request =
+            proto::ListTasksRequest { task_ids: vec![task_id.clone()], ..Default::default() };
+        let Some(found) =
+            self.ask(timeout, "requeue", rpc!(list_tasks, request)).await?.tasks.pop()
+        else {
             return match self.sending(task) {
                 Some(_) => Ok(false),
                 None => Err(Error::TaskNotFound { task: task.to_string() }),
             };
         };
-        let call = |mut grpc: Grpc| {
-            let request =
-                proto::RequeueRequest { task_id: task_id.clone(), attempt: found.attempt };
-            async move { grpc.requeue(request).await }
-        };
+        let request = proto::RequeueRequest { task_id, attempt: found.attempt };
         Ok(found.state() == TaskState::Assigned
-            && self.ask(timeout, "requeue", call).await?.requeued)
+            && self.ask(timeout, "requeue", rpc!(requeue, request)).await?.requeued)
     }
 
     /// Makes the node at `address` replace its runners. Returns how many it had.
     pub async fn restart_runners(&self, address: &str, timeout: Duration) -> Result<u32> {
-        let call = |mut grpc: Grpc| async move {
-            grpc.restart_runners(proto::RestartRunnersRequest {}).await
-        };
-        Ok(self.ask_node(address, timeout, call).await?.runners)
+        let request = proto::RestartRunnersRequest {};
+        Ok(self.ask_node(address, timeout, rpc!(restart_runners, request)).await?.runners)
     }
 
     /// Asks the node at `address` once.
@@ -442,11 +414,10 @@ impl Client {
         check_only: bool,
         timeout: Duration,
     ) -> Result<String> {
-        let call = |mut grpc: Grpc| async move {
-            grpc.remove_member(proto::RemoveMemberRequest { node: node.0, check_only }).await
-        };
+        let request = proto::RemoveMemberRequest { node: node.0, check_only };
         let refused = |at: &str, said: &tonic::Status| change_refused("the removal", at, said);
-        let response = self.ask_or(timeout, "the removal", call, refused).await?;
+        let response =
+            self.ask_or(timeout, "the removal", rpc!(remove_member, request), refused).await?;
         Ok(response.warning)
     }
 
@@ -458,11 +429,9 @@ impl Client {
         timeout: Duration,
     ) -> Result<()> {
         let Position { x, y } = position;
-        let call = |mut grpc: Grpc| async move {
-            grpc.move_member(proto::MoveMemberRequest { node: node.0, x, y }).await
-        };
+        let request = proto::MoveMemberRequest { node: node.0, x, y };
         let refused = |at: &str, said: &tonic::Status| change_refused("the move", at, said);
-        self.ask_or(timeout, "the move", call, refused).await.map(|_| ())
+        self.ask_or(timeout, "the move", rpc!(move_member, request), refused).await.map(|_| ())
     }
 
     /// Creates, changes, runs or removes a schedule.
@@ -508,10 +477,15 @@ impl Client {
         name: &str,
         timeout: Duration,
     ) -> Result<Vec<proto::ScheduleInfo>> {
-        let call = |mut grpc: Grpc| async move {
-            grpc.list_schedules(proto::ListSchedulesRequest { name: name.to_owned() }).await
-        };
-        let listed = self.ask_or(timeout, "the list of schedules", call, schedule_refused).await;
+        let request = proto::ListSchedulesRequest { name: name.to_owned() };
+        let listed = self
+            .ask_or(
+                timeout,
+                "the list of schedules",
+                rpc!(list_schedules, request),
+                schedule_refused,
+            )
+            .await;
         listed.map(|listed| listed.schedules)
     }
 
@@ -557,11 +531,8 @@ impl Client {
         // The rest is for the transfer itself.
         let for_callbacks = timeout - (timeout / 2).min(Duration::from_secs(1));
         let callbacks_ms = Some(for_callbacks.as_millis() as u64);
-        let response = self
-            .ask(timeout, "the handover", |mut grpc| async move {
-                grpc.handover(proto::HandoverRequest { to_node, callbacks_ms }).await
-            })
-            .await?;
+        let request = proto::HandoverRequest { to_node, callbacks_ms };
+        let response = self.ask(timeout, "the handover", rpc!(handover, request)).await?;
         if response.is_job_running {
             tracing::warn!(
                 "the former leader's job still runs; give the handover a longer timeout"

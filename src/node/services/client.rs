@@ -43,6 +43,8 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
+type Reply<T> = Result<Response<T>, Status>;
+
 /// The client for calls that are forwarded.
 type Leader = ClientServiceClient<Channel>;
 
@@ -52,6 +54,20 @@ const RECORDS_PER_MESSAGE: usize = 1_024;
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// Maximum number of tasks in one ListTasks answer.
 const MAX_LISTED: u32 = 10_000;
+
+/// On the leader, evaluates to the origin and the message of a request. On another node, returns the leader's answer.
+macro_rules! on_leader {
+    ($service:ident.$method:ident($request:ident)) => {
+        on_leader!($service.$method($request), forwarder.route)
+    };
+    ($service:ident.$method:ident($request:ident), $($route:ident).+) => {{
+        if let Route::Leader(way) = $service.$($route).+($request.metadata()).await? {
+            let call = |mut leader: Leader, request| async move { leader.$method(request).await };
+            return $service.forwarder.ask(way, $request.into_inner(), call).await;
+        }
+        (forward::origin($request.metadata()), $request.into_inner())
+    }};
+}
 
 /// The service for scripts and operators.
 pub struct Client {
@@ -76,7 +92,7 @@ pub struct Client {
 
 impl Client {
     /// Sends an answer, subject to the faults on the link to `to`, the node that forwarded the call.
-    async fn answer<T>(&self, to: NodeId, answer: T) -> Result<Response<T>, Status> {
+    async fn answer<T>(&self, to: NodeId, answer: T) -> Reply<T> {
         self.injector.answer(to).await;
         Ok(Response::new(answer))
     }
@@ -129,7 +145,7 @@ impl ClientService for Client {
     async fn submit(
         &self,
         request: Request<Streaming<pb::SubmitRequest>>,
-    ) -> Result<Response<Answers<pb::SubmitResponse>>, Status> {
+    ) -> Reply<Answers<pb::SubmitResponse>> {
         self.streams.refuse_when_stopping()?;
         let permit = self.streams.take_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
@@ -151,7 +167,7 @@ impl ClientService for Client {
     async fn outcomes(
         &self,
         request: Request<Streaming<pb::OutcomesRequest>>,
-    ) -> Result<Response<Answers<pb::OutcomesResponse>>, Status> {
+    ) -> Reply<Answers<pb::OutcomesResponse>> {
         let permit = self.streams.take_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             return self.forwarder.outcomes(way, request.into_inner(), permit).await;
@@ -166,10 +182,7 @@ impl ClientService for Client {
         Ok(self.answers(from, answers))
     }
 
-    async fn pull(
-        &self,
-        request: Request<pb::PullRequest>,
-    ) -> Result<Response<pb::PullResponse>, Status> {
+    async fn pull(&self, request: Request<pb::PullRequest>) -> Reply<pb::PullResponse> {
         let _permit = self.streams.take_permit()?;
         let passed_on = request.metadata().contains_key(FORWARDED);
         let request = request.into_inner();
@@ -185,16 +198,8 @@ impl ClientService for Client {
         stream_service::pull(&self.items, &self.config.limits, request).await.map(Response::new)
     }
 
-    async fn cancel(
-        &self,
-        request: Request<pb::CancelRequest>,
-    ) -> Result<Response<pb::CancelResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call = |mut leader: Leader, request| async move { leader.cancel(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
-        let request = request.into_inner();
+    async fn cancel(&self, request: Request<pb::CancelRequest>) -> Reply<pb::CancelResponse> {
+        let (from, request) = on_leader!(self.cancel(request));
         let tasks = wire::task_ids(&request.task_ids)?;
         let kill = request.kill;
         let found = self.ask(|answer| driver::Request::Cancel { tasks, kill, answer }).await?;
@@ -207,10 +212,7 @@ impl ClientService for Client {
         self.answer(from, response).await
     }
 
-    async fn status(
-        &self,
-        request: Request<pb::StatusRequest>,
-    ) -> Result<Response<pb::StatusResponse>, Status> {
+    async fn status(&self, request: Request<pb::StatusRequest>) -> Reply<pb::StatusResponse> {
         let pb::StatusRequest { after_term, wait_ms } = request.into_inner();
         if wait_ms > 0 {
             let _permit = self.streams.take_permit()?;
@@ -221,32 +223,19 @@ impl ClientService for Client {
         Ok(Response::new(self.status.confirmed().await?))
     }
 
-    async fn requeue(
-        &self,
-        request: Request<pb::RequeueRequest>,
-    ) -> Result<Response<pb::RequeueResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call = |mut leader: Leader, request| async move { leader.requeue(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let (from, state) =
-            (forward::origin(request.metadata()), leading(&self.consensus)?.state());
+    async fn requeue(&self, request: Request<pb::RequeueRequest>) -> Reply<pb::RequeueResponse> {
+        let (from, request) = on_leader!(self.requeue(request));
+        let state = leading(&self.consensus)?.state();
         self.confirm().await?;
-        let response = super::requeue::requeue(&state, &self.driver, request.into_inner()).await?;
+        let response = super::requeue::requeue(&state, &self.driver, request).await?;
         self.answer(from, response).await
     }
 
     async fn list_tasks(
         &self,
         request: Request<pb::ListTasksRequest>,
-    ) -> Result<Response<pb::ListTasksResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.list_tasks(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
-        let request = request.into_inner();
+    ) -> Reply<pb::ListTasksResponse> {
+        let (from, request) = on_leader!(self.list_tasks(request));
         let limit = if request.limit == 0 { 1_000 } else { request.limit.min(MAX_LISTED) } as usize;
         let wanted = wire::task_ids(&request.task_ids)?;
         let filter = request.state();
@@ -274,46 +263,26 @@ impl ClientService for Client {
     async fn list_failed(
         &self,
         request: Request<pb::ListFailedRequest>,
-    ) -> Result<Response<pb::ListFailedResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.list_failed(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    ) -> Reply<pb::ListFailedResponse> {
+        let (from, request) = on_leader!(self.list_failed(request));
         self.confirm().await?;
         let state = leading(&self.consensus)?.state();
-        let listed =
-            failed::list(&state, &self.driver, &self.config.limits, request.into_inner()).await?;
+        let listed = failed::list(&state, &self.driver, &self.config.limits, request).await?;
         self.answer(from, listed).await
     }
 
-    async fn retry(
-        &self,
-        request: Request<pb::RetryRequest>,
-    ) -> Result<Response<pb::RetryResponse>, Status> {
+    async fn retry(&self, request: Request<pb::RetryRequest>) -> Reply<pb::RetryResponse> {
         self.streams.refuse_when_stopping()?;
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call = |mut leader: Leader, request| async move { leader.retry(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+        let (from, request) = on_leader!(self.retry(request));
         self.confirm().await?;
         let state = leading(&self.consensus)?.state();
-        let retried = failed::retry(&state, &self.driver, request.into_inner()).await?;
+        let retried = failed::retry(&state, &self.driver, request).await?;
         self.answer(from, retried).await
     }
 
-    async fn explain(
-        &self,
-        request: Request<pb::ExplainRequest>,
-    ) -> Result<Response<pb::ExplainResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call = |mut leader: Leader, request| async move { leader.explain(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
-        let task = wire::task_id(&request.into_inner().task_id)?;
+    async fn explain(&self, request: Request<pb::ExplainRequest>) -> Reply<pb::ExplainResponse> {
+        let (from, request) = on_leader!(self.explain(request));
+        let task = wire::task_id(&request.task_id)?;
         self.confirm().await?;
         let explanation = self.ask(|answer| driver::Request::Explain(task, answer)).await?;
         self.answer(from, driver::explanation_out(explanation)).await
@@ -321,10 +290,7 @@ impl ClientService for Client {
 
     type WatchStream = Answers<pb::WatchResponse>;
 
-    async fn watch(
-        &self,
-        request: Request<pb::WatchRequest>,
-    ) -> Result<Response<Answers<pb::WatchResponse>>, Status> {
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Reply<Answers<pb::WatchResponse>> {
         let permit = self.streams.take_permit()?;
         let (outbox, answers) = mpsc::channel(4);
         let history = self.history.clone();
@@ -365,10 +331,7 @@ impl ClientService for Client {
         Ok(Response::new(Box::pin(ReceiverStream::new(answers))))
     }
 
-    async fn drain(
-        &self,
-        request: Request<pb::DrainRequest>,
-    ) -> Result<Response<pb::DrainResponse>, Status> {
+    async fn drain(&self, request: Request<pb::DrainRequest>) -> Reply<pb::DrainResponse> {
         let grace = Duration::from_millis(request.into_inner().grace_ms.min(3_600_000));
         let handed_back = self.ask(driver::Request::Worker).await?.queued as u32;
         if !self.shutdown.drain(grace).await {
@@ -378,10 +341,7 @@ impl ClientService for Client {
         Ok(Response::new(pb::DrainResponse { handed_back }))
     }
 
-    async fn undrain(
-        &self,
-        _: Request<pb::UndrainRequest>,
-    ) -> Result<Response<pb::UndrainResponse>, Status> {
+    async fn undrain(&self, _: Request<pb::UndrainRequest>) -> Reply<pb::UndrainResponse> {
         match self.shutdown.undrain() {
             true => Ok(Response::new(pb::UndrainResponse {})),
             false => {
@@ -393,40 +353,27 @@ impl ClientService for Client {
     async fn pause_function(
         &self,
         request: Request<pb::PauseFunctionRequest>,
-    ) -> Result<Response<pb::PauseFunctionResponse>, Status> {
-        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.pause_function(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    ) -> Reply<pb::PauseFunctionResponse> {
+        let (from, request) = on_leader!(self.pause_function(request), route_admin);
         self.confirm().await?;
-        pausing::change(&leading(&self.consensus)?.state(), &self.driver, request.into_inner())
-            .await?;
+        pausing::change(&leading(&self.consensus)?.state(), &self.driver, request).await?;
         self.answer(from, pb::PauseFunctionResponse {}).await
     }
 
     async fn restart_runners(
         &self,
         _: Request<pb::RestartRunnersRequest>,
-    ) -> Result<Response<pb::RestartRunnersResponse>, Status> {
+    ) -> Reply<pb::RestartRunnersResponse> {
         let runners = self.runners.upgrade().map_or(0, |pool| pool.renew()) as u32;
         Ok(Response::new(pb::RestartRunnersResponse { runners }))
     }
 
-    async fn handover(
-        &self,
-        request: Request<pb::HandoverRequest>,
-    ) -> Result<Response<pb::HandoverResponse>, Status> {
-        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
-            let call = |mut leader: Leader, request| async move { leader.handover(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    async fn handover(&self, request: Request<pb::HandoverRequest>) -> Reply<pb::HandoverResponse> {
+        let (from, request) = on_leader!(self.handover(request), route_admin);
         let Some(consensus) = self.consensus.clone() else {
             return Err(Status::failed_precondition("this node is a worker, it cannot lead"));
         };
-        let pb::HandoverRequest { to_node, callbacks_ms } = request.into_inner();
+        let pb::HandoverRequest { to_node, callbacks_ms } = request;
         let timeout = callbacks_ms.map_or(REQUEST_TIMEOUT, Duration::from_millis);
         let to = (to_node != 0).then_some(NodeId(to_node));
         let to = consensus.hand_over(to, HandoverReason::Requested, timeout).await;
@@ -438,14 +385,8 @@ impl ClientService for Client {
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
-    ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.remove_member(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
-        let request = request.into_inner();
+    ) -> Reply<pb::RemoveMemberResponse> {
+        let (from, request) = on_leader!(self.remove_member(request), route_admin);
         let node = NodeId(request.node);
         let consensus = leading(&self.consensus)?;
         let warning = match request.check_only {
@@ -460,14 +401,9 @@ impl ClientService for Client {
     async fn move_member(
         &self,
         request: Request<pb::MoveMemberRequest>,
-    ) -> Result<Response<pb::MoveMemberResponse>, Status> {
-        if let Route::Leader(way) = self.route_admin(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.move_member(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
-        let pb::MoveMemberRequest { node, x, y } = request.into_inner();
+    ) -> Reply<pb::MoveMemberResponse> {
+        let (from, request) = on_leader!(self.move_member(request), route_admin);
+        let pb::MoveMemberRequest { node, x, y } = request;
         let position = Position { x, y };
         position.check().map_err(Status::invalid_argument)?;
         let moved =
@@ -480,15 +416,9 @@ impl ClientService for Client {
     async fn change_schedule(
         &self,
         request: Request<pb::ChangeScheduleRequest>,
-    ) -> Result<Response<pb::ChangeScheduleResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.change_schedule(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
-        let change =
-            schedules::change_in(request.into_inner(), &self.config.limits, self.allow_pickle)?;
+    ) -> Reply<pb::ChangeScheduleResponse> {
+        let (from, request) = on_leader!(self.change_schedule(request));
+        let change = schedules::change_in(request, &self.config.limits, self.allow_pickle)?;
         schedules::change(&leading(&self.consensus)?.state(), &self.driver, change).await?;
         self.answer(from, pb::ChangeScheduleResponse {}).await
     }
@@ -496,92 +426,58 @@ impl ClientService for Client {
     async fn list_schedules(
         &self,
         request: Request<pb::ListSchedulesRequest>,
-    ) -> Result<Response<pb::ListSchedulesResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.list_schedules(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    ) -> Reply<pb::ListSchedulesResponse> {
+        let (from, request) = on_leader!(self.list_schedules(request));
         self.confirm().await?;
-        let rows = self
-            .ask(|answer| driver::Request::Schedules(request.into_inner().name, answer))
-            .await?;
+        let rows = self.ask(|answer| driver::Request::Schedules(request.name, answer)).await?;
         self.answer(from, schedules::rows_out(rows)).await
     }
 
     async fn list_cache(
         &self,
         request: Request<pb::ListCacheRequest>,
-    ) -> Result<Response<pb::ListCacheResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.list_cache(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    ) -> Reply<pb::ListCacheResponse> {
+        let (from, request) = on_leader!(self.list_cache(request));
         self.confirm().await?;
         let (_, clock) = self.ask(driver::Request::LogClock).await?;
-        let listed = super::cache::list(
-            &leading(&self.consensus)?.state().lock(),
-            &clock,
-            request.get_ref(),
-        )?;
+        let listed =
+            super::cache::list(&leading(&self.consensus)?.state().lock(), &clock, &request)?;
         self.answer(from, listed).await
     }
 
     async fn clear_cache(
         &self,
         request: Request<pb::ClearCacheRequest>,
-    ) -> Result<Response<pb::ClearCacheResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.clear_cache(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    ) -> Reply<pb::ClearCacheResponse> {
+        let (from, request) = on_leader!(self.clear_cache(request));
         self.confirm().await?;
-        let (state, name) = (leading(&self.consensus)?.state(), request.into_inner().function_name);
+        let (state, name) = (leading(&self.consensus)?.state(), request.function_name);
         let entries = super::cache::clear(&state, &self.driver, name).await?;
         self.answer(from, pb::ClearCacheResponse { entries }).await
     }
 
-    async fn steps(
-        &self,
-        request: Request<pb::StepsRequest>,
-    ) -> Result<Response<pb::StepsResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route_frequent(request.metadata()).await? {
-            let call = |mut leader: Leader, request| async move { leader.steps(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    async fn steps(&self, request: Request<pb::StepsRequest>) -> Reply<pb::StepsResponse> {
+        let (from, request) = on_leader!(self.steps(request), forwarder.route_frequent);
         let consensus = leading(&self.consensus)?;
-        let answer =
-            journal::serve(consensus, &self.driver, &self.config.limits, request.into_inner())
-                .await?;
+        let answer = journal::serve(consensus, &self.driver, &self.config.limits, request).await?;
         self.answer(from, answer).await
     }
 
     async fn send_signal(
         &self,
         request: Request<pb::SendSignalRequest>,
-    ) -> Result<Response<pb::SendSignalResponse>, Status> {
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            let call =
-                |mut leader: Leader, request| async move { leader.send_signal(request).await };
-            return self.forwarder.ask(way, request.into_inner(), call).await;
-        }
-        let from = forward::origin(request.metadata());
+    ) -> Reply<pb::SendSignalResponse> {
+        let (from, request) = on_leader!(self.send_signal(request));
         let (consensus, terms) =
             (leading(&self.consensus)?, (&self.config.limits, self.allow_pickle));
-        let answer = journal::signal(consensus, &self.driver, terms, request.into_inner()).await?;
+        let answer = journal::signal(consensus, &self.driver, terms, request).await?;
         self.answer(from, answer).await
     }
 
     async fn inject_faults(
         &self,
         request: Request<pb::InjectFaultsRequest>,
-    ) -> Result<Response<pb::InjectFaultsResponse>, Status> {
+    ) -> Reply<pb::InjectFaultsResponse> {
         self.faults.inject(request.into_inner())?;
         Ok(Response::new(pb::InjectFaultsResponse {}))
     }
@@ -589,7 +485,7 @@ impl ClientService for Client {
     async fn force_new_cluster(
         &self,
         request: Request<pb::ForceNewClusterRequest>,
-    ) -> Result<Response<pb::ForceNewClusterResponse>, Status> {
+    ) -> Reply<pb::ForceNewClusterResponse> {
         let expected = Standing::from_proto(request.into_inner().expected.unwrap_or_default());
         self.status.force_new_cluster(expected).await?;
         Ok(Response::new(pb::ForceNewClusterResponse {}))
@@ -597,10 +493,7 @@ impl ClientService for Client {
 
     type BackupStream = Answers<pb::BackupRecord>;
 
-    async fn backup(
-        &self,
-        _: Request<pb::BackupRequest>,
-    ) -> Result<Response<Answers<pb::BackupRecord>>, Status> {
+    async fn backup(&self, _: Request<pb::BackupRequest>) -> Reply<Answers<pb::BackupRecord>> {
         let (permit, consensus) = (self.streams.take_permit()?, leading(&self.consensus)?);
         self.confirm().await?;
         let cluster = self.status.view.cluster().unwrap_or_default();
