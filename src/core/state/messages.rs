@@ -31,6 +31,7 @@ const ID: usize = 16;
 impl Batch {
     /// The lowest feature level that a node must know to apply this batch. Every command or field added after level 1
     /// must appear here.
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub fn level(&self) -> u32 {
         let level = |command: &Command| match command {
             Command::Submit { spec, .. } => spec.level(),
@@ -59,7 +60,20 @@ impl Batch {
             Command::Adopt(rules) if rules.journal_bytes > 0 => Feature::Journal.level(),
             Command::Adopt(rules) if rules.blobs_bytes > 0 => Feature::ListedValues.level(),
             Command::Adopt(rules) if rules.failures > 0 => Feature::FailedTasks.level(),
-            _ => FIRST_LEVEL,
+            // No wildcard, so that a new command does not compile without its level.
+            Command::Assign { .. }
+            | Command::Release { .. }
+            | Command::Cancel { .. }
+            | Command::Expire { .. }
+            | Command::Acknowledge { .. }
+            | Command::Remove { .. }
+            | Command::Expel { .. }
+            | Command::Register(_)
+            | Command::Admit(_)
+            | Command::Adopt(_)
+            | Command::Offer(_)
+            | Command::Forget(_)
+            | Command::Note(_) => FIRST_LEVEL,
         };
         self.commands.iter().map(level).max().unwrap_or(FIRST_LEVEL)
     }
