@@ -1,5 +1,6 @@
 //! Types for ids, so that ids of different kinds cannot be confused.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use uuid::Uuid;
 
@@ -10,7 +11,7 @@ pub type LogIndex = u64;
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty), $bytes:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub struct $name(pub $inner);
 
         impl $name {
@@ -49,11 +50,15 @@ id!(
 );
 
 /// Identifies the content of a blob: see `Blob` in `blob.proto`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct BlobId(pub [u8; 32]);
 
 /// A blob by its id and size.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct BlobRef {
     pub id: BlobId,
     /// Size in bytes.

@@ -3,8 +3,9 @@
 use crate::ids::BlobRef;
 use crate::proto as pb;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Codec {
     Json,
     /// Pickle protocol 5. It can run code, so both sides must allow it.
@@ -47,7 +48,7 @@ pub struct Payload {
 }
 
 /// Reasons to doubt a result. Its reader is warned, and it is not cached.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks(pub u8);
 
 impl Marks {

@@ -2,6 +2,7 @@
 
 use super::TaskSpec;
 use crate::state::needs::check_word;
+use serde::{Deserialize, Serialize};
 
 /// Upper bound of the doubling backoff, unless the task sets one.
 pub(super) const DEFAULT_MAX_BACKOFF_MS: u64 = 30_000;
@@ -87,7 +88,7 @@ impl RetryRules {
 }
 
 /// The decision after a failed attempt, if the task has retries left.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retry {
     #[default]
     AfterBackoff,

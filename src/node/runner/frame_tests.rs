@@ -172,3 +172,8 @@ fn a_stream_that_ends_inside_a_frame_is_an_error() {
         assert!(reader.read_body().is_err(), "cut to {length}");
     }
 }
+
+#[test]
+fn ready_has_the_bytes_of_earlier_releases() {
+    assert_eq!(encoded(&Frame::Ready { protocol: 16 }), [3, 0, 0, 0, 1, 16, 0]);
+}

@@ -508,6 +508,9 @@ def test_a_runner_started_by_hand_says_so() -> None:
 @pytest.mark.skipif(not IS_LINUX, reason="platform: a runner watches only its node's process")
 def test_a_runner_ends_when_its_node_hangs_up_even_in_an_endless_loop() -> None:
     def sized(data: bytes) -> bytes:
+        return bytes([len(data)]) + data
+
+    def frame(data: bytes) -> bytes:
         return struct.pack("<I", len(data)) + data
 
     ours, theirs = socket.socketpair()
@@ -515,15 +518,15 @@ def test_a_runner_ends_when_its_node_hangs_up_even_in_an_endless_loop() -> None:
     with spawn(theirs) as process:
         theirs.close()
         assert ours.recv(64), "the runner is ready"
-        key = bytes(16)
+        key = bytes(1)
         source = b"builtins:exec"
-        load = b"\x02" + key + sized(b"spin") + b"\x01" + sized(source)
+        load = b"\x03" + key + sized(b"spin") + b"\x00" + sized(source)
         arguments = json.dumps({"args": ["while True: pass"]}).encode()
         # An Assignment of proto/: its task has an id and CODEC_JSON.
         task = b"\x0a\x10" + bytes(range(16)) + b"\x20\x01"
-        run = struct.pack("<Q16s", 1, key) + sized(b"\x0a" + bytes([len(task)]) + task)
+        run = b"\x01" + key + sized(b"\x0a" + bytes([len(task)]) + task)
         no_gpus = sized(b"")
-        ours.sendall(sized(load) + sized(b"\x03" + run + sized(arguments) + no_gpus))
+        ours.sendall(frame(load) + frame(b"\x04" + run + sized(arguments) + no_gpus))
         # An idle runner uses no processor time.
         ticks = Path(f"/proc/{process.pid}/stat")
         start = cpu_ticks(ticks)
