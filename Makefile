@@ -40,9 +40,10 @@ verify: $(ANY_BUILD) $(TOOLS)/.installed  ## format, lints, types, stubs, licenc
 	actionlint
 	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --all-targets --features python -- -D warnings
 
-fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write docs/reference.md and LICENSE-THIRD-PARTY
+fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of settings, docs/reference.md and LICENSE-THIRD-PARTY
 	$(CARGO) fmt --all
 	$(CARGO) clippy --locked --all-targets --fix --allow-dirty --allow-staged
+	$(BIN)/python tests/support/setting_fields.py
 	$(BIN)/ruff check --fix $(CHECKED)
 	$(BIN)/ruff format $(CHECKED)
 	$(BIN)/python tests/reference.py

@@ -74,7 +74,7 @@ class _Section:
         for name in settings:
             if name not in known:
                 raise ConfigError(
-                    f"{cls.__name__}: unknown knob {name!r}{did_you_mean(name, known)}"
+                    f"{cls.__name__}: unknown setting {name!r}{did_you_mean(name, known)}"
                 )
         return super().__new__(cls)
 
@@ -392,7 +392,7 @@ def _overrides_from_environment() -> dict[str, float | bool | str]:
             overrides[names[variable]] = _from_text(variable, names[variable], text)
         elif word not in _SETTINGS and word not in _INTERNAL and not _is_service_link(word, text):
             raise ConfigError(
-                f"environment variable {variable}: unknown knob{did_you_mean(variable, allowed)}"
+                f"environment variable {variable}: unknown setting{did_you_mean(variable, allowed)}"
             )
     return overrides
 
@@ -446,7 +446,7 @@ def read_toml(path: Path) -> dict[str, float | bool | str]:
         for inner, knob in nested:
             name = key if inner is None else f"{key}.{inner}"
             if name not in known:
-                raise ConfigError(f"{path}: unknown knob {name!r}{did_you_mean(name, known)}")
+                raise ConfigError(f"{path}: unknown setting {name!r}{did_you_mean(name, known)}")
             try:
                 overrides[name] = _from_toml(name, knob)
             except ConfigError as error:

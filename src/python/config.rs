@@ -1,22 +1,12 @@
 //! Configuration options for Python: lists them, and checks a profile with changes.
 
 use super::errors;
-use hustings_core::config::{CHOICES, Config, SETTINGS};
+use hustings_core::config::{CHOICES, Config, Kind, SETTINGS};
 use hustings_core::error::Error;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
-/// The options that are on or off.
-const FLAGS: &[&str] = &[
-    "election.plain",
-    "score.classic",
-    "steal.random_victim",
-    "limits.fixed_ttl",
-    "limits.shared_data_dir",
-    "speculate",
-];
-
-/// All numeric options: `name`, `doc`, `min`, `max`, `default`. Does not block.
+/// All numeric settings. Does not block.
 #[pyfunction]
 pub(super) fn knobs(py: Python<'_>) -> PyResult<Vec<Bound<'_, PyDict>>> {
     let defaults = Config::default();
@@ -24,6 +14,8 @@ pub(super) fn knobs(py: Python<'_>) -> PyResult<Vec<Bound<'_, PyDict>>> {
         let dict = PyDict::new(py);
         dict.set_item("name", setting.name)?;
         dict.set_item("doc", setting.doc)?;
+        dict.set_item("type", format!("{:?}", setting.kind).to_lowercase())?;
+        dict.set_item("is_simulated", setting.is_simulated)?;
         dict.set_item("min", setting.min)?;
         dict.set_item("max", setting.max)?;
         dict.set_item("default", (setting.get)(&defaults))?;
@@ -86,8 +78,9 @@ fn set(config: &mut Config, name: &str, value: &Bound<'_, PyAny>) -> PyResult<Re
     let refuse = |what: String| Ok(Err(Error::config(name, what)));
     // An unknown name is reported first, whatever its value is.
     let choice = CHOICES.iter().any(|choice| choice.name == name);
-    let known = choice || SETTINGS.iter().any(|setting| setting.name == name);
-    if value.is_instance_of::<PyBool>() && known && !FLAGS.contains(&name) {
+    let kind = SETTINGS.iter().find(|setting| setting.name == name).map(|setting| setting.kind);
+    let known = choice || kind.is_some();
+    if value.is_instance_of::<PyBool>() && known && kind != Some(Kind::Bool) {
         return refuse(format!("{value} is not a number"));
     }
     if choice {

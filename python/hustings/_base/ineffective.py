@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
+from .. import _core
 from ..errors import HustingsWarning
 
 
@@ -38,14 +39,7 @@ ONE_PLACE = Rule(
     "all nodes of this simulation are at one place; give positions or distances",
     "steal.reach assign_reach out_of_reach",
 )
-_NOT_SIMULATED = (
-    "limits.blocked_loop_s "
-    "limits.events limits.waiting_parents limits.ready_runners limits.max_tasks_per_runner "
-    "limits.runner_memory limits.sessions limits.task_output_bytes limits.stream_* "
-    "limits.function_bytes limits.functions limits.journal_bytes limits.cleanup_grace_s "
-    "limits.blob_bytes limits.blobs_bytes limits.lifetime_s limits.fixed_ttl "
-    "limits.unread_ttl_s limits.dropped_bytes limits.cache_bytes limits.shared_data_dir"
-)
+_NOT_SIMULATED = " ".join(x["name"] for x in _core.knobs() if not x["is_simulated"])
 SIMULATION = Rule("a simulation has no runners, streams, steps or large values", _NOT_SIMULATED)
 NO_SCRIPTS = Rule("no simulated node holds a leadership", "election.leadership_lease_s")
 TASK_SIMULATION = Rule(

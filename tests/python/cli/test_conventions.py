@@ -180,7 +180,7 @@ def test_variables_of_a_kubernetes_service_are_ignored(
     for mistaken in ("HUSTINGS_CONECT", "HUSTINGS_LIMITS__MEMBER", "HUSTINGS_PORT"):
         with monkeypatch.context() as patch:
             patch.setenv(mistaken, "7400")
-            with pytest.raises(hs.ConfigError, match=f"{mistaken}: unknown knob"):
+            with pytest.raises(hs.ConfigError, match=f"{mistaken}: unknown setting"):
                 hs.Config()
 
 

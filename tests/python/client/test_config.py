@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
+import setting_fields
 from skips import needs_toml
 
 
@@ -127,7 +128,7 @@ def test_what_a_node_tells_its_runners_is_no_knob(monkeypatch: pytest.MonkeyPatc
         monkeypatch.setenv(name, value)
     assert hs.Config() == before
     monkeypatch.setenv("HUSTINGS_NODE_PIDS", "1")
-    with pytest.raises(hs.ConfigError, match="HUSTINGS_NODE_PIDS: unknown knob"):
+    with pytest.raises(hs.ConfigError, match="HUSTINGS_NODE_PIDS: unknown setting"):
         hs.Config()
 
 
@@ -188,3 +189,9 @@ def test_a_missing_or_huge_file_is_refused(monkeypatch: pytest.MonkeyPatch, tmp_
     monkeypatch.setenv("HUSTINGS_CONFIG", str(huge))
     with pytest.raises(hs.ConfigError, match="limit"):
         hs.Config()
+
+
+def test_the_fields_are_those_that_make_fix_writes():
+    text = setting_fields.FILE.read_text()
+    stale = text.replace("    blocked_loop_s: float | None = None\n", "")
+    assert stale != text == setting_fields.render(stale)

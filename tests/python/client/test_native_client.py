@@ -258,7 +258,7 @@ def test_status_tasks_and_records(client: _core.Client, node: FakeNode) -> None:
 
 
 def test_knobs_and_profiles() -> None:
-    assert {"name", "doc", "min", "max", "default"} == set(_core.knobs()[0])
+    assert {"name", "doc", "type", "is_simulated", "min", "max", "default"} == set(_core.knobs()[0])
     resolved = _core.resolve_config("lan", {"election.heartbeat_s": 0.03, "placement": "random"})
     assert resolved["election.heartbeat_s"] == 0.03
     assert resolved["placement"] == "random"
