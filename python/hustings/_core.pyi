@@ -15,7 +15,7 @@ from .context import Progress
 from .history.tasks import Explanation, TaskEvent
 
 _R = TypeVar("_R")
-_Answer = tuple[bool, str, Any, str, str, str, tuple[str, ...], int | None]
+_Answer = tuple[Any, ...]
 
 __all__ = [
     "FEATURE_LEVELS",
@@ -322,7 +322,7 @@ def end_programs(seconds: float, found: list[tuple[int, int]]) -> None:
 
 def run_runner(
     load_function: Callable[[str, str | None, bytes | None], Callable[..., Any]],
-    call: Callable[[Callable[..., Any], str, Any, dict[str, Any]], _Answer],
+    call: Callable[[Callable[..., Any], Any, Any], _Answer],
     set_up: Callable[[], None],
 ) -> None:
     """The frame loop of a runner process, on file descriptor 0. Returns when the node closes it.
@@ -391,49 +391,8 @@ class Node:
     See ``hustings.Node`` for the documented face.
     """
 
-    def __new__(
-        cls,
-        *,
-        name: str,
-        listen: str = "127.0.0.1:0",
-        advertise: str | None = None,
-        clients: tuple[str, str | None] | None = None,
-        position: tuple[float, float] = ...,
-        slots: int = 1,
-        labels: Mapping[str, str] | None = None,
-        resources: Mapping[str, float] | None = None,
-        allow_pickle: bool = False,
-        allow_threads: bool = False,
-        allow_faults: bool = False,
-        load: Mapping[str, Any] | None = None,
-        config: Mapping[str, float | str] | None = None,
-        may_vote: bool = True,
-        data_dir: str | os.PathLike[str] | None = None,
-        runner_argv: Sequence[str] = ...,
-        runner_env: Mapping[str, str] | None = None,
-        metrics: tuple[str, bool] | None = None,
-        http: tuple[str, bool] | None = None,
-        http_tls: str | os.PathLike[str] | None = None,
-        http_failures: bool = False,
-        http_start: str | None = None,
-        tls: str | os.PathLike[str] | None = None,
-        enrolment: tuple[str, str | os.PathLike[str]] | None = None,
-        otlp: str | None = None,
-        own_score: bool = False,
-    ) -> Node:
-        """Checks and keeps its arguments; ``bind`` acts on them.
-
-        ``clients``: where a listener for clients alone is, and where they reach it, if elsewhere.
-        ``tls``: the folder with its certificate; ``http_tls``: that of a client's, with which the
-        page asks its cluster. ``enrolment``: where it admits nodes that have a token, and the
-        folder of the authority. ``otlp``: whom it sends spans; refused with ``ConfigError`` by a
-        build without the cargo feature ``otel``.
-
-        It stands at the origin unless ``position`` says otherwise. Without ``runner_argv`` it runs
-        no tasks. ``metrics`` and ``http`` are addresses for Prometheus and for the live page, each
-        with whether it may be other than loopback. ``http_failures``: the page tells the texts of
-        failed tasks in any case; ``http_start``: the command that it shows for nodes that are gone.
-        """
+    def __new__(cls, spec: object) -> Node:
+        """Checks and keeps a ``NodeSpec`` of ``_local.node_spec``; ``bind`` acts on it."""
     def register(
         self,
         name: str,
@@ -924,10 +883,8 @@ class InlineCluster:
         """What submits to it."""
     def drive_by(self, driver: object) -> None:
         """From now on ``driver`` runs its tasks, by ``_run`` and ``_pass``; ``None``: nobody."""
-    def begin(
-        self, is_nested: bool
-    ) -> tuple[int, str, Any, dict[str, Any], str, str | None, bytes | None] | None:
-        """The next attempt that can begin now: its token, codec, arguments and ``info``; its
+    def begin(self, is_nested: bool) -> tuple[int, Any, Any, str, str | None, bytes | None] | None:
+        """The next attempt that can begin now: its token, arguments and ``Attempt``; its
         function's name, and its reference or its body. ``end`` must follow. ``is_nested``: it
         runs inside of those that have begun."""
     def crash(self, token: int) -> None:

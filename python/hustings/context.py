@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 
+from ._base.attempt import PICKLED, Attempt
 from ._base.durations import MAX_S, Duration, as_seconds, show
 from ._client.option_types import StepOptions, Unpack
 from ._serialization import typed
@@ -20,7 +21,6 @@ from .errors import NoTaskError, StepError
 from .options import TaskOptions, check_key
 
 if TYPE_CHECKING:
-    from ._runner.running import Running
     from ._runner.workflow.api import Workflow
     from ._runner.workflow.steps import Step
 
@@ -80,9 +80,7 @@ class TaskContext:
     """The GPUs that the task was given for ``resources={"gpu": ...}``: their numbers on the node,
     or their names where ``CUDA_VISIBLE_DEVICES`` of the node has names. In a process the task sees
     only these, and libraries count them from 0."""
-    _seat: Any = field(default=None, repr=False, compare=False)
-    _info: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    _started_at: float = field(default=0.0, repr=False, compare=False)
+    _info: Attempt | dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     _is_same_in_replays = True
 
     @property
@@ -92,12 +90,12 @@ class TaskContext:
         its own, which stays the same in the step's attempts and after a resume."""
         if self._step is not None:
             return self._step.idempotency_key
-        return str(self._info.get("first_id") or self.task_id)
+        return str(self._attempt.first_id or self.task_id)
 
     @property
     def scheduled_for(self) -> datetime | None:
         """The time, in UTC, for which a schedule has made this run; ``None`` for other tasks."""
-        ms = self._info.get("scheduled_for_ms")
+        ms = self._attempt.scheduled_for_ms
         return datetime.fromtimestamp(ms / 1000, timezone.utc) if ms else None
 
     @property
@@ -106,11 +104,11 @@ class TaskContext:
         another task others."""
         if self._step is not None:
             return self._step.random
-        found = self._info.get("random")
+        found = self._attempt.random
         if found is None:
-            seed = uuid.UUID(self._info.get("journal_id") or self.task_id).int
-            found = self._info["random"] = random.Random(seed)
-        return cast("random.Random", found)
+            seed = uuid.UUID(self._attempt.journal_id or self.task_id).int
+            found = self._attempt.random = random.Random(seed)
+        return found
 
     @property
     def cancelled(self) -> bool:
@@ -120,20 +118,20 @@ class TaskContext:
         is ignored. The step of a workflow may finish instead, and can read this to end sooner."""
         if self._workflow is not None:
             return self._workflow.is_cancelled()
-        if self._running.is_cancelled():
-            self._info["knows_cancel"] = True
-        return bool(self._info.get("knows_cancel"))
+        if self._attempt.is_cancelled():
+            self._attempt.knows_cancel = True
+        return bool(self._attempt.knows_cancel)
 
     @property
-    def _running(self) -> Running:
-        from ._runner.running import Running
-
-        self._info.setdefault("fencing_token", self.fencing_token)  # a unit test may make a context
-        return Running(self._info, self._seat, self._started_at)
+    def _attempt(self) -> Attempt:
+        found = self._info
+        if isinstance(found, dict):  # it was pickled, or a unit test has made it
+            found = vars(self)["_info"] = Attempt(**{x: found[x] for x in PICKLED if x in found})
+        return found
 
     @property
     def _workflow(self) -> Workflow | None:
-        return self._info.get("workflow")
+        return cast("Workflow | None", self._attempt.workflow)
 
     @property
     def _step(self) -> Step | None:
@@ -165,7 +163,7 @@ class TaskContext:
             return cast("R", self._workflow.step(None, fn, args, kwargs))
         from ._runner.journal import api, calls
 
-        return cast("R", api.step(self._running, calls.of_step(fn, args, kwargs), fn, args, kwargs))
+        return cast("R", api.step(self._attempt, calls.of_step(fn, args, kwargs), fn, args, kwargs))
 
     def named_step(self, name: str, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Like :meth:`step`, but a replay compares only ``name``: the function and its arguments
@@ -175,7 +173,7 @@ class TaskContext:
             return cast("R", self._workflow.step(name, fn, args, kwargs))
         from ._runner.journal import api, calls
 
-        return cast("R", api.step(self._running, calls.by_name("named", name), fn, args, kwargs))
+        return cast("R", api.step(self._attempt, calls.by_name("named", name), fn, args, kwargs))
 
     def options(self, **options: Unpack[StepOptions]) -> Steps:
         """In a workflow, gives steps their own retries, or a ``timeout`` for each attempt:
@@ -186,7 +184,7 @@ class TaskContext:
             known = ", ".join(StepOptions.__annotations__)
             raise TypeError(f"ctx.options: a step has no option {name!r}; it has {known}")
         own = policy_fields(TaskOptions(**options), options)
-        if "began_as_task" in self._info:  # it keeps the retries of its function
+        if self._attempt.began_as_task:  # it keeps the retries of its function
             return cast("Steps", self)
         return Steps(self._require_workflow("options"), own)
 
@@ -199,7 +197,7 @@ class TaskContext:
         from ._runner.journal import api
 
         ms = _milliseconds("seconds", seconds)
-        return api.sleep(self._running, ms) if self._workflow is None else self._workflow.sleep(ms)
+        return api.sleep(self._attempt, ms) if self._workflow is None else self._workflow.sleep(ms)
 
     def sleep_until(self, when: datetime | float) -> Any:
         """Waits as :meth:`sleep` does until a ``datetime`` with a time zone, or
@@ -226,7 +224,7 @@ class TaskContext:
         """In a workflow, returns ``False`` for runs that got past this place before the code had
         the patch, and ``True`` for all others. A run keeps its first answer for each name."""
         _check_name("ctx.patched", name, "a patch")
-        return "began_as_task" not in self._info and self._require_workflow("patched").patched(name)
+        return not self._attempt.began_as_task and self._require_workflow("patched").patched(name)
 
     def wait_for(self, name: str, timeout: Duration | None = None, *, type: Any = None) -> Any:
         """Waits as :meth:`sleep` does until the task has a signal of this name, and returns its
@@ -245,7 +243,7 @@ class TaskContext:
         expected = typed.of_signal(name, type)
         if self._workflow is not None:
             return self._workflow.wait_for(name, ms, expected)
-        return api.wait_for(self._running, name, ms, expected)
+        return api.wait_for(self._attempt, name, ms, expected)
 
     def progress(self, done: float, total: float | None = 1.0, note: str = "") -> None:
         """Says how far this attempt is; whoever submitted the task sees it as ``future.progress``.
@@ -274,8 +272,8 @@ class TaskContext:
         told = float(done), float(total or 0.0), note[:MAX_NOTE]
         if self._workflow is not None and not self._workflow.note_progress(told):
             return
-        if self._seat is not None:
-            self._seat.progress(self.fencing_token, *told)
+        if self._attempt.thread_slot is not None:
+            self._attempt.thread_slot.progress(self.fencing_token, *told)
         else:
             # The journal has it soon, and no earlier report may arrive after that.
             messages.report_progress(*told, at_once=bool(self._workflow) and self._step is None)
@@ -350,27 +348,25 @@ def get_context() -> TaskContext:
         raise NoTaskError(
             "get_context: no task runs here; a task called directly, as f(x), is a plain function"
         )
-    info, seat, started_at = attempt
-    timeout, end_by = info["timeout_s"], info["end_by"]
+    slot = attempt.thread_slot
+    timeout, end_by = attempt.timeout_s, attempt.end_by
     ends = [end_by] if end_by is not None else []
     if timeout is not None:
-        ends.append(started_at + timeout)
-    kind, task_id = TaskContext, info.get("cleanup_of") or info["task_id"]
-    if "workflow" in info:  # its steps may have the id among their arguments
-        kind, task_id = _WorkflowContext, str(uuid.UUID(bytes=info["workflow"].run.log.run_id))
+        ends.append(attempt.started_at + timeout)
+    kind, task_id = TaskContext, attempt.cleanup_of or attempt.task_id
+    if attempt.workflow is not None:  # its steps may have the id among their arguments
+        kind, task_id = _WorkflowContext, str(uuid.UUID(bytes=attempt.workflow.run.log.run_id))
     return kind(
         task_id=task_id,
-        attempt=info["attempt"],
-        fencing_token=info["fencing_token"],
-        key=info["key"],
+        attempt=attempt.number,
+        fencing_token=attempt.fencing_token,
+        key=attempt.key,
         timeout=timeout,
         deadline=min(ends, default=None),
-        node=os.environ.get("HUSTINGS_NODE_NAME", "") if seat is None else seat.node,
-        traceparent=info["traceparent"],
-        gpus=_gpus(info.get("gpus")),
-        _seat=seat,
-        _info=info,
-        _started_at=started_at,
+        node=os.environ.get("HUSTINGS_NODE_NAME", "") if slot is None else slot.node,
+        traceparent=attempt.traceparent,
+        gpus=_gpus(attempt.gpus),
+        _info=attempt,
     )
 
 

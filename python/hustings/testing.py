@@ -24,6 +24,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from . import _core, cluster
+from ._base.attempt import Attempt
 from ._base.durations import MAX_S, Duration, as_seconds
 from ._client import current
 from ._client.callbacks import after_callbacks
@@ -31,7 +32,8 @@ from ._client.option_types import CallOptions, Unpack
 from ._client.registry import check_modules, import_tasks
 from ._client.stream import Stream
 from ._client.submission import BaseCluster
-from ._runner import branches, coroutine, execution, threads
+from ._runner import branches, coroutine, loading, threads
+from ._runner.answers import Answer
 from ._runner.limits import here
 from ._runner.per_runner import Values
 from ._serialization.names import find
@@ -47,7 +49,7 @@ MAX_SKIP_S = MAX_S
 _BUSY_S = 0.002
 """How long to wait for a task that runs in another thread before looking again."""
 
-Begun = tuple[int, str, bytes, dict[str, Any], str, "str | None", "bytes | None"]
+Begun = tuple[int, bytes, Attempt, str, "str | None", "bytes | None"]
 
 
 def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineCluster:
@@ -189,8 +191,12 @@ class InlineCluster(BaseCluster):
     @property
     def _is_nested(self) -> bool:  # type: ignore[override]
         """Whether a task of this cluster submits, which then is the parent of the new one."""
-        seat = here.seat
-        return here.info is not None and isinstance(seat, _Seat) and seat.client is self._client
+        slot = here.thread_slot
+        return (
+            here.attempt is not None
+            and isinstance(slot, _ThreadSlot)
+            and slot.client is self._client
+        )
 
     def _check_open(self) -> None:
         if not self._open:
@@ -229,17 +235,17 @@ class InlineCluster(BaseCluster):
         self._run()
         return step
 
-    def _call(self, begun: Begun) -> execution.Answer:
-        token, codec, payload, attempt, name, reference, pickled = begun
-        seat = _Seat(self, token, lambda: self._load(name, reference, pickled))
-        if asyncio._get_running_loop() is None or not seat.is_coroutine():
-            return _in_seat(seat, codec, payload, attempt)
+    def _call(self, begun: Begun) -> Answer:
+        token, payload, attempt, name, reference, pickled = begun
+        slot = _ThreadSlot(self, token, lambda: self._load(name, reference, pickled))
+        if asyncio._get_running_loop() is None or not slot.is_coroutine():
+            return _in_slot(slot, payload, attempt)
         # A thread has one running loop, and this one's is busy.
-        answers: list[execution.Answer] = []
+        answers: list[Answer] = []
         context = contextvars.copy_context()
 
         def run() -> None:
-            answers.append(context.run(_in_seat, seat, codec, payload, attempt))
+            answers.append(context.run(_in_slot, slot, payload, attempt))
             coroutine.close()
 
         thread = threading.Thread(target=run)
@@ -250,12 +256,12 @@ class InlineCluster(BaseCluster):
     def _load(self, name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
         key = name, reference or pickled
         if key not in self._functions:
-            self._functions[key] = execution.load_function(name, reference, pickled)
+            self._functions[key] = loading.load_function(name, reference, pickled)
         return self._functions[key]
 
 
-class _Seat:
-    """What a task that runs on the spot may ask and tell; see ``threads.Seat``."""
+class _ThreadSlot:
+    """What a task that runs on the spot may ask and tell; see ``threads.ThreadSlot``."""
 
     name = node = "inline"
     seq = 0
@@ -274,14 +280,14 @@ class _Seat:
 
     def is_coroutine(self) -> bool:
         """Whether the function is one; one that cannot be loaded says so when it is called."""
-        before, here.seat = here.seat, self
+        before, here.thread_slot = here.thread_slot, self
         try:
             fn: Any = self.function()
             fn = fn.get() if isinstance(fn, PortableFunction) else fn
         except Exception:
             return False
         finally:
-            here.seat = before
+            here.thread_slot = before
         return inspect.iscoroutinefunction(fn)
 
     def begin(self, thread: int, native: int, /) -> None:
@@ -306,7 +312,7 @@ class _Seat:
     def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None:
         """Nothing interrupts it."""
 
-    def end(self, answer: execution.Answer, /) -> None:
+    def end(self, answer: Answer, /) -> None:
         """Its answer is returned."""
 
     def told(self, variable: str, /) -> str | None:
@@ -325,19 +331,19 @@ class _Seat:
         """The thread goes on with the test."""
 
 
-def _in_seat(seat: _Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> execution.Answer:
+def _in_slot(slot: _ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
     """Runs an attempt in this thread, which may run another one already."""
-    before = here.seat, here.info, here.started_at
-    here.seat = seat
+    before = here.thread_slot, here.attempt
+    here.thread_slot = attempt.host = attempt.thread_slot = slot
     # What the submitter is in the middle of is not part of the attempt.
-    attempt["outer_error"] = sys.exc_info()[1]
-    attempt["outer_task"] = asyncio.current_task() if asyncio._get_running_loop() else None
+    attempt.outer_error = sys.exc_info()[1]
+    attempt.outer_task = asyncio.current_task() if asyncio._get_running_loop() else None
     outer_step = branches.enclosing_step.set(None)
     try:
-        return threads._call(seat, codec, payload, attempt)
+        return threads._call(slot, payload, attempt)
     finally:
         branches.enclosing_step.reset(outer_step)
-        here.seat, here.info, here.started_at = before
+        here.thread_slot, here.attempt = before
 
 
 __all__ = ["InlineCluster", "inline"]

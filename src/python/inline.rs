@@ -1,8 +1,9 @@
 //! The native half of `hustings.testing`: a cluster inside this process. Its Python half runs the tasks.
 
+use super::answer::Answer;
+use super::attempt::Attempt;
 use super::client::{Client, Home};
 use super::errors;
-use super::runner::{Attempt, read_answer};
 use super::runtime::Resident;
 use bytes::Bytes;
 use hustings_core::config::Config;
@@ -19,7 +20,7 @@ use hustings_node::platform::lock;
 use hustings_node::{client, runner};
 use hustings_sim::inline;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
+use pyo3::types::PyBytes;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -154,7 +155,6 @@ impl Inline {
         lock(&self.cluster).schedules()
     }
 
-    /// Explains the present state of a task.
     pub(crate) fn list_cache(&self, request: &ListCacheRequest) -> Vec<CacheEntry> {
         lock(&self.cluster).list_cache(request)
     }
@@ -163,6 +163,7 @@ impl Inline {
         lock(&self.cluster).clear_cache(name)
     }
 
+    /// Explains the present state of a task.
     pub(crate) fn explain(&self, task: TaskId) -> client::messages::ExplainResponse {
         explanation_out(lock(&self.cluster).explain(task))
     }
@@ -175,13 +176,12 @@ pub(super) struct InlineCluster {
     inline: Arc<Inline>,
 }
 
-/// An attempt: its fencing token, its codec, its encoded arguments, its context; the function's name, its import path,
+/// An attempt: its fencing token, its encoded arguments, its context; the function's name, its import path,
 /// or its pickled body.
 type Begun<'py> = (
     u64,
-    Bound<'py, PyString>,
     Bound<'py, PyAny>,
-    Bound<'py, PyDict>,
+    Bound<'py, PyAny>,
     String,
     Option<String>,
     Option<Bound<'py, PyBytes>>,
@@ -232,7 +232,7 @@ impl InlineCluster {
         self.inline.exchange(&self.home.client);
         let Some(begun) = lock(&self.inline.cluster).begin(is_nested) else { return Ok(None) };
         let inline::Attempt { assignment, function } = begun;
-        let Attempt { codec, payload, info, .. } = Attempt::new(py, &assignment, "")?;
+        let Attempt { payload, info, .. } = Attempt::new(py, &assignment, "")?;
         let (reference, body) = match &function.source {
             FunctionSource::Reference(text) => (Some(text.clone()), None),
             FunctionSource::Pickled(body) => (None, Some(PyBytes::new(py, body))),
@@ -240,17 +240,17 @@ impl InlineCluster {
         };
         let token = assignment.token.0;
         lock(&self.inline.running).insert(token, assignment);
-        Ok(Some((token, codec, payload, info, function.name.clone(), reference, body)))
+        Ok(Some((token, payload, info, function.name.clone(), reference, body)))
     }
 
-    /// Ends an attempt. `answer` is the result of `hustings._runner.call`.
-    fn end(&self, py: Python<'_>, token: u64, answer: &Bound<'_, PyTuple>) -> PyResult<()> {
+    /// Ends an attempt.
+    fn end(&self, token: u64, answer: Answer<'_>) -> PyResult<()> {
         let Some(Assignment { spec, token, .. }) = lock(&self.inline.running).remove(&token) else {
             return Ok(());
         };
         let limit = lock(&self.inline.cluster).payload_limit();
-        let report = read_answer(py, answer, &spec, limit, true, |r| runner::report(&r))?;
-        let report = report.marked(super::runner::marks_of(answer)?);
+        let report = answer.read(&spec, limit, true, |r| runner::report(&r))?;
+        let report = report.marked(answer.marks());
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
         self.inline.exchange(&self.home.client);

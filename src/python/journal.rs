@@ -1,9 +1,9 @@
 //! The journal of a task for Python: its entries, and signals.
 
 use super::arguments::parse_codec;
+use super::attempt::codec_name;
 use super::client::{Home, prepare_blob, put_blob};
 use super::errors;
-use super::runner::codec_name;
 use super::runtime::{SLICE, process};
 use bytes::Bytes;
 use hustings_core::error::Error;

@@ -1,6 +1,8 @@
 //! The native Python module `hustings._core`: converts values and forwards calls.
 
+mod answer;
 mod arguments;
+mod attempt;
 mod awaitable;
 mod buffers;
 mod certs;
@@ -15,6 +17,7 @@ mod interruption;
 mod journal;
 mod logs;
 mod node;
+mod node_spec;
 mod outcome;
 mod outlet;
 mod page;

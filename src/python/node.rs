@@ -1,16 +1,14 @@
 //! The node for Python: converts arguments and dicts.
 
-use super::arguments::{function_source, parse_codec, parse_resources, parse_schedule};
-use super::config::config_from;
+use super::arguments::{function_source, parse_codec, parse_schedule};
 use super::errors;
 use super::faults::{self, Link};
+use super::node_spec::NodeSpec;
 use super::records::{load_dict, record_dicts, status_dict, task_dict};
 use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, process};
 use super::task_list::TaskList;
-use super::threads::NodeThreads;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, TaskId};
-use hustings_core::load::{Load, Position};
 use hustings_core::proto::{Registered, TaskSpec};
 use hustings_core::registry::OwnOptions;
 use hustings_core::state::command::FunctionSource;
@@ -18,22 +16,16 @@ use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
 use hustings_node::client::messages::InjectFaultsRequest;
 use hustings_node::client::words;
-use hustings_node::dashboard::{Endpoint, Endpoints};
-use hustings_node::load::{LoadSource, OwnScore};
-use hustings_node::platform::{own_process, runners};
-use hustings_node::storage::disk::Disk;
-use hustings_node::storage::folder::Folder;
-use hustings_node::{ClientListener, Enrolment, Entry, NodeOptions};
+use hustings_node::load::OwnScore;
+use hustings_node::platform::{lock, own_process};
+use hustings_node::{Entry, NodeOptions};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyMapping};
-use std::collections::BTreeMap;
+use pyo3::types::PyDict;
 use std::io::Write;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 
 /// The fields of [`NodeRequests`].
 type Requests = (u64, Vec<String>);
@@ -76,99 +68,20 @@ impl Node {
     }
 }
 
-impl Node {
-    fn of(name: String, options: NodeOptions) -> Self {
-        let own_score = options.own_score.clone();
-        let (generation, options) = (generation(), Mutex::new(Some(options)));
-        Node {
-            name,
-            generation,
-            options,
-            early: Mutex::default(),
-            early_schedules: Mutex::default(),
-            own_score,
-            running: OnceLock::new(),
-        }
-    }
-}
-
 #[pymethods]
 impl Node {
     #[new]
-    #[allow(clippy::too_many_arguments, reason = "one per keyword")]
-    #[pyo3(signature = (*, name, listen="127.0.0.1:0", advertise=None,
-                        clients=None,
-                        position=(0.0, 0.0), slots=1, labels=None,
-                        resources=None, allow_pickle=false, allow_threads=false,
-                        allow_faults=false, load=None, config=None, may_vote=true, data_dir=None,
-                        runner_argv=vec![], runner_env=None, metrics=None,
-                        http=None, http_tls=None, http_failures=false, http_start=None,
-                        tls=None, enrolment=None, otlp=None, own_score=false))]
-    fn new(
-        py: Python<'_>,
-        name: String,
-        listen: &str,
-        advertise: Option<String>,
-        clients: Option<(String, Option<String>)>,
-        position: (f64, f64),
-        slots: i64,
-        labels: Option<BTreeMap<String, String>>,
-        resources: Option<BTreeMap<String, f64>>,
-        allow_pickle: bool,
-        allow_threads: bool,
-        allow_faults: bool,
-        load: Option<&Bound<'_, PyMapping>>,
-        config: Option<&Bound<'_, PyAny>>,
-        may_vote: bool,
-        data_dir: Option<PathBuf>,
-        runner_argv: Vec<String>,
-        runner_env: Option<BTreeMap<String, String>>,
-        metrics: Option<(String, bool)>,
-        http: Option<(String, bool)>,
-        http_tls: Option<PathBuf>,
-        http_failures: bool,
-        http_start: Option<String>,
-        tls: Option<PathBuf>,
-        enrolment: Option<(String, PathBuf)>,
-        otlp: Option<String>,
-        own_score: bool,
-    ) -> PyResult<Self> {
-        let config = config_from(config)?;
-        let allow_threads = allow_threads || !runners::are_available();
-        let threads = allow_threads.then(|| NodeThreads::shared(&name, &config, allow_pickle));
-        let folder = data_dir.map(|path| Folder::new(&path).shared(config.limits.shared_data_dir));
-        let options = NodeOptions {
-            name: name.clone(),
-            listen: listen.to_owned(),
-            advertise,
-            clients: clients.map(|(listen, advertise)| ClientListener { listen, advertise }),
-            tls,
-            enrolment: enrolment.map(Enrolment::from),
-            position: Position { x: position.0, y: position.1 },
-            slots: parse_slots(py, slots)?,
-            labels: labels.unwrap_or_default(),
-            resources: parse_resources(py, resources.unwrap_or_default())?,
-            allow_pickle,
-            threads,
-            allow_faults,
-            load: load.map(load_source).transpose()?,
-            own_score: own_score.then(Arc::default),
-            config,
-            may_vote,
-            disk: folder.map(|folder| Arc::new(folder) as Arc<dyn Disk>),
-            runner_argv,
-            runner_env: runner_env.unwrap_or_default().into_iter().collect(),
-            endpoints: Endpoints {
-                metrics: metrics.map(Endpoint::from),
-                page: http.map(Endpoint::from),
-                page_tls: http_tls,
-                page_failures: http_failures,
-                page_start: http_start,
-            },
-            otlp,
-            earlier_history: None,
-        };
-        Ok(Node::of(name, options))
+    fn new(py: Python<'_>, spec: NodeSpec<'_>) -> PyResult<Self> {
+        let options = spec.into_options(py)?;
+        Ok(Node {
+            name: options.name.clone(),
+            generation: generation(),
+            own_score: options.own_score.clone(),
+            options: Mutex::new(Some(options)),
+            early: Mutex::default(),
+            early_schedules: Mutex::default(),
+            running: OnceLock::new(),
+        })
     }
 
     /// Registers a function under a name. `own` are its own options: fields of `TaskSpec` in `proto/`, as JSON.
@@ -205,7 +118,7 @@ impl Node {
                 registered.map_err(|error| errors::raise(py, error))
             }
             None => {
-                hustings_node::platform::lock(&self.early).push((name, source, own));
+                lock(&self.early).push((name, source, own));
                 Ok(())
             }
         }
@@ -234,7 +147,7 @@ impl Node {
                 running.node.declare(schedule).map_err(|error| errors::raise(py, error))
             }
             None => {
-                hustings_node::platform::lock(&self.early_schedules).push(schedule);
+                lock(&self.early_schedules).push(schedule);
                 Ok(())
             }
         }
@@ -343,18 +256,17 @@ impl Node {
     #[pyo3(signature = (earlier=None))]
     fn bind(&self, py: Python<'_>, earlier: Option<&Node>) -> PyResult<String> {
         check_fork(py, self.generation, "node")?;
-        let Some(mut options) = hustings_node::platform::lock(&self.options).take() else {
+        let Some(mut options) = lock(&self.options).take() else {
             let what = format!("node {} was started before and", self.name);
             return Err(errors::raise(py, Error::Stopped { what }));
         };
         options.earlier_history = earlier.and_then(Node::own).map(|node| node.history());
         let process = process(py)?;
         let node = process.block_on(py, hustings_node::Node::bind(options))?;
-        for (name, source, own) in std::mem::take(&mut *hustings_node::platform::lock(&self.early))
-        {
+        for (name, source, own) in std::mem::take(&mut *lock(&self.early)) {
             node.register_with(name, source, own).map_err(|error| errors::raise(py, error))?;
         }
-        for schedule in std::mem::take(&mut *hustings_node::platform::lock(&self.early_schedules)) {
+        for schedule in std::mem::take(&mut *lock(&self.early_schedules)) {
             node.declare(schedule).map_err(|error| errors::raise(py, error))?;
         }
         let address = node.address().to_owned();
@@ -592,74 +504,4 @@ impl Node {
         };
         format!("<hustings._core.Node {} {place}>", self.name)
     }
-}
-
-/// Reads the option `load=`: `{"kind": "measured", "own_process": ...}`, `{"kind": "constant", ...}` or `{"kind":
-/// "trace", "times": [...], "values": [...]}`. A trace has one CPU availability for each time, and optionally one of
-/// memory (`"memories"`).
-pub(super) fn load_source(load: &Bound<'_, PyMapping>) -> PyResult<LoadSource> {
-    let py = load.py();
-    let kind: String = load.get_item("kind")?.extract()?;
-    let source = match kind.as_str() {
-        "measured" => {
-            let own_process = load.get_item("own_process")?.extract()?;
-            Ok(LoadSource::measured(Duration::ZERO, own_process))
-        }
-        "constant" => LoadSource::constant(one_load(load)?),
-        "trace" => {
-            let times_s: Vec<f64> = load.get_item("times")?.extract()?;
-            let values: Vec<f64> = load.get_item("values")?.extract()?;
-            let at_rest = one_load(load)?;
-            let memories: Vec<f64> = match load.contains("memories")? {
-                true => load.get_item("memories")?.extract()?,
-                false => vec![at_rest.memory_available; values.len()],
-            };
-            if memories.len() != values.len() {
-                let problem = format!("{} entries for {} values", memories.len(), values.len());
-                return Err(errors::raise(py, Error::config("load.memories", problem)));
-            }
-            let points = values.into_iter().zip(memories);
-            let loads = points.map(|(cpu_available, memory_available)| Load {
-                cpu_available,
-                memory_available,
-                cpu_percent: 100.0 * (1.0 - cpu_available),
-                ..at_rest
-            });
-            LoadSource::trace(times_s, loads.collect(), true)
-        }
-        other => {
-            let kinds = "\"measured\", \"constant\" or \"trace\"";
-            Err(Error::config("load.kind", format!("{other:?} is not {kinds}")))
-        }
-    };
-    source.map_err(|error| errors::raise(py, error))
-}
-
-fn one_load(load: &Bound<'_, PyMapping>) -> PyResult<Load> {
-    let number =
-        |name: &str, default: f64| Ok::<f64, PyErr>(optional(load, name)?.unwrap_or(default));
-    let cpu_available = number("cpu", 1.0)?;
-    Ok(Load {
-        cpu_available,
-        memory_available: number("memory", 1.0)?,
-        uptime_s: number("uptime_s", 0.0)?,
-        cpu_percent: number("cpu_percent", 100.0 * (1.0 - cpu_available))?,
-        available_mb: number("available_mb", 0.0)?,
-        synthetic: true,
-        tasks_cpu: 0.0,
-    })
-}
-
-fn optional(load: &Bound<'_, PyMapping>, name: &str) -> PyResult<Option<f64>> {
-    if !load.contains(name)? {
-        return Ok(None);
-    }
-    load.get_item(name)?.extract::<Option<f64>>()
-}
-
-fn parse_slots(py: Python<'_>, slots: i64) -> PyResult<u32> {
-    u32::try_from(slots).map_err(|_| {
-        let problem = format!("{slots} is out of bounds; it must lie in [0, 4096]");
-        errors::raise(py, Error::config("slots", problem))
-    })
 }

@@ -1,7 +1,7 @@
 //! Converts protobuf messages to Python dicts. Statuses and tasks take their format from [`json`]. Records are built
 //! directly, since a simulation has millions, and so are explanations, whose numbers may be infinite.
 
-use super::runner::codec_name;
+use super::attempt::codec_name;
 use hustings_core::load::Load;
 use hustings_core::record::Fields;
 use hustings_core::state::output;

@@ -4,42 +4,27 @@
 //! The loop holds the GIL while it executes and releases it only for blocking reads and long writes. The watchdog is a
 //! native thread that never needs the GIL, so it works even if a task holds the GIL in an endless loop.
 
-use super::arguments::parse_codec;
-use super::buffers::{Buffer, memory};
+use super::answer::{Answer, failure};
+use super::attempt::{Attempt, Role};
 use super::outlet::{Line, Outlet};
 use super::runner_values;
 use super::shared_runner::{LINE, SharedRun, WHILE_IDLE};
-use bytes::Bytes;
 use hustings_core::config::Config;
-use hustings_core::ids::{BlobRef, FunctionHash};
-use hustings_core::task::Marks;
-use hustings_core::task::{Assignment, Codec, Retry, TaskSpec};
-use hustings_node::content::region::LEAST;
+use hustings_core::ids::FunctionHash;
+use hustings_core::task::{Assignment, Codec, TaskSpec};
 use hustings_node::platform::lock;
 use hustings_node::platform::process_tree::{self, Program};
 use hustings_node::platform::runners::{self, Channel, Home, NodeWatch};
 use hustings_node::runner::batch::RunnerEnd;
-use hustings_node::runner::frame::{self, Frame, Kept, Load, PROTOCOL, Run, RunResult, Source};
+use hustings_node::runner::frame::{self, Frame, Kept, Load, PROTOCOL, Run, Source};
 use pyo3::exceptions::{PyConnectionError, PyRuntimeError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
-use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyString, PyTuple};
+use pyo3::types::PyBytes;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use uuid::Uuid;
-
-/// Maximum size of a pickled exception in bytes, since failures are stored in the log.
-const MAX_PICKLED: usize = 64 << 10;
-/// Maximum lengths of a failure's texts in bytes; `_runner/execution.py` uses the same limits.
-const MAX_TYPE_NAME: usize = 512;
-const MAX_MESSAGE: usize = 4 << 10;
-const MAX_TRACEBACK: usize = 64 << 10;
-/// In the place of the time until a retry: the task waits for its journal.
-const SUSPENDED: i64 = -2;
 
 /// The frame loop of a runner process, on file descriptor 0. Returns when the node closes it.
 #[pyfunction]
@@ -164,17 +149,6 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
     }
 }
 
-/// The data of a run for Python. It owns its data, because the socket is read further while the task runs.
-pub(super) struct Attempt<'py> {
-    spec: Arc<TaskSpec>,
-    slots: u32,
-    has_gpus: bool,
-    pub(super) codec: Bound<'py, PyString>,
-    /// `bytes`, or another buffer.
-    pub(super) payload: Bound<'py, PyAny>,
-    pub(super) info: Bound<'py, PyDict>,
-}
-
 /// A run without its large values.
 struct Received<'py> {
     seq: u64,
@@ -199,145 +173,6 @@ impl<'py> Received<'py> {
             runner_values::fetch(py, line, (self.seq, count - 1), blob, is_writable)
         })
     }
-}
-
-/// The role of a large value in its task.
-#[derive(Clone, Copy)]
-enum Role {
-    Arguments,
-    Part,
-    Input(Codec),
-}
-
-impl<'py> Attempt<'py> {
-    /// An attempt in the process of its node, whose task has the contents of its large values.
-    pub(super) fn new(py: Python<'py>, assignment: &Assignment, gpus: &str) -> PyResult<Self> {
-        let spec = &assignment.spec;
-        let payload = PyBytes::new(py, if spec.blob.is_none() { &spec.payload } else { &[] });
-        let attempt = Attempt::with_values(
-            py,
-            assignment,
-            payload,
-            gpus,
-            |blob, content, role| match role {
-                Role::Arguments => Buffer::read_only(py, content.clone()),
-                Role::Part => Buffer::writable(py, Some(blob), content),
-                Role::Input(codec) => Buffer::of_result(py, (codec, Some(blob)), content),
-            },
-        )?;
-        if let Some(bundle) = &spec.bundle {
-            let content = Buffer::read_only(py, bundle.content.clone())?;
-            attempt.info.set_item(intern!(py, "bundle"), (bundle.blob.id.to_string(), content))?;
-        }
-        Ok(attempt)
-    }
-
-    /// `large` returns the buffer of each large argument. It is called in the order of [`TaskSpec::blobs`].
-    fn with_values(
-        py: Python<'py>,
-        assignment: &Assignment,
-        payload: Bound<'py, PyBytes>,
-        gpus: &str,
-        mut large: impl FnMut(BlobRef, &Bytes, Role) -> PyResult<Bound<'py, PyAny>>,
-    ) -> PyResult<Self> {
-        let Assignment { spec, token, attempt, end_by_ms } = assignment;
-        let codec = codec_name(py, spec.codec);
-        let info = usual_info(py)?.copy()?;
-        let mut text = Uuid::encode_buffer();
-        let task_id = Uuid::from_u128(spec.id.0).hyphenated().encode_lower(&mut text);
-        info.set_item(intern!(py, "task_id"), &*task_id)?;
-        info.set_item(intern!(py, "attempt"), attempt)?;
-        info.set_item(intern!(py, "fencing_token"), token.0)?;
-        info.set_item(intern!(py, "codec"), codec)?;
-        for (name, ms) in
-            [(intern!(py, "timeout_s"), spec.timeout_ms), (intern!(py, "end_by"), *end_by_ms)]
-        {
-            if ms > 0 {
-                info.set_item(name, ms as f64 / 1000.0)?;
-            }
-        }
-        if let Some(dedup_key) = &spec.dedup_key {
-            info.set_item(intern!(py, "key"), &dedup_key.key)?;
-        }
-        if let Some(trace) = &spec.trace {
-            info.set_item(intern!(py, "traceparent"), trace.to_string())?;
-        }
-        let payload = match spec.own_blob() {
-            Some(blob) => large(blob, &spec.payload, Role::Arguments)?,
-            None => payload.into_any(),
-        };
-        if !spec.shared.is_empty() {
-            let parts = spec.shared.iter().map(|part| large(part.blob, &part.content, Role::Part));
-            info.set_item(intern!(py, "shared"), parts.collect::<PyResult<Vec<_>>>()?)?;
-        }
-        if !spec.inputs.is_empty() {
-            let values =
-                spec.inputs.iter().filter_map(|input| Some((input, input.value.as_ref()?)));
-            let inputs = values.map(|(input, value)| {
-                let body = match value.blob {
-                    Some(blob) => large(blob, &value.body, Role::Input(value.codec))?,
-                    None => PyBytes::new(py, &value.body).into_any(),
-                };
-                Ok((input.position, input.name.as_str(), codec_name(py, value.codec), body))
-            });
-            info.set_item(intern!(py, "inputs"), inputs.collect::<PyResult<Vec<_>>>()?)?;
-        }
-        let (has_gpus, slots) = (!gpus.is_empty(), spec.needs.as_ref().map_or(1, |n| n.slots));
-        if has_gpus {
-            info.set_item(intern!(py, "gpus"), gpus)?;
-        }
-        info.set_item(intern!(py, "depth"), spec.depth())?;
-        if spec.codec == Codec::Safe {
-            info.set_item(intern!(py, "name"), &spec.function.name)?;
-        }
-        if let Some(priority) = spec.django_priority {
-            info.set_item(intern!(py, "django_priority"), priority)?;
-        }
-        if spec.has_rate() {
-            info.set_item(intern!(py, "has_rate"), true)?;
-        }
-        if spec.retries > 0 {
-            info.set_item(intern!(py, "has_retries"), true)?;
-        }
-        if spec.concurrency > 0 {
-            info.set_item(intern!(py, "concurrency"), spec.concurrency)?;
-        }
-        if spec.workflow {
-            info.set_item(intern!(py, "is_workflow"), true)?;
-        }
-        if let Some(call) = &spec.cache {
-            info.set_item(intern!(py, "keyed_modules"), PyBytes::new(py, &call.modules))?;
-        }
-        if let Some(lineage) = &spec.lineage {
-            let (first, journal) = (lineage.first.to_string(), lineage.journal.to_string());
-            info.set_item(intern!(py, "first_id"), first)?;
-            info.set_item(intern!(py, "journal_id"), journal)?;
-            info.set_item(intern!(py, "cleanup_of"), lineage.cancelled.map(|id| id.to_string()))?;
-            let is_replay = lineage.has_suspended || lineage.journal != spec.id;
-            info.set_item(intern!(py, "is_replay"), is_replay)?;
-            info.set_item(intern!(py, "scheduled_for_ms"), lineage.scheduled_for_ms)?;
-        }
-        let (spec, codec) = (spec.clone(), codec.clone());
-        Ok(Attempt { spec, slots, has_gpus, codec, payload, info })
-    }
-}
-
-/// The entries that every attempt has, all `None`. A copy is made faster than a new dictionary.
-fn usual_info(py: Python<'_>) -> PyResult<&Bound<'_, PyDict>> {
-    static INFO: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
-    let names = [
-        "task_id",
-        "attempt",
-        "fencing_token",
-        "codec",
-        "timeout_s",
-        "end_by",
-        "key",
-        "traceparent",
-        "depth",
-    ];
-    let make = || names.map(|name| (PyString::intern(py, name), py.None())).into_py_dict(py);
-    Ok(INFO.get_or_try_init(py, || make().map(Bound::unbind))?.bind(py))
 }
 
 /// A function as it was received, or after it was loaded.
@@ -400,16 +235,16 @@ impl<'py> RunnerLoop<'py> {
         hash: FunctionHash,
         attempt: &Attempt<'py>,
     ) -> PyResult<()> {
-        let (codec, spec) = (&attempt.codec, &attempt.spec);
+        let spec = &attempt.spec;
         if attempt.has_gpus || attempt.slots != self.slots {
-            let given = (attempt.slots, attempt.info.get_item(intern!(py, "gpus"))?);
+            let given = (attempt.slots, attempt.info.getattr(intern!(py, "gpus"))?);
             py.import("hustings._runner.process")?.call_method1("provide", given)?;
             self.slots = attempt.slots;
         }
         let (answer, loaded) = match self.function(py, seq, hash, attempt) {
             Ok(function) if spec.share().is_some() => {
                 let run = SharedRun { line: self.line.clone(), seq, spec: spec.clone() };
-                let call = (function, codec, &attempt.payload, &attempt.info, run);
+                let call = (function, &attempt.payload, &attempt.info, run);
                 return self.shared(py)?.call_method1(intern!(py, "start"), call).map(drop);
             }
             Ok(function) => (self.call(py, function, seq, attempt), true),
@@ -422,9 +257,8 @@ impl<'py> RunnerLoop<'py> {
                 // If the function could not be loaded, its traceback helps.
                 let value = error.into_value(py);
                 let answer = py
-                    .import("hustings._runner")
-                    .and_then(|m| m.call_method1("describe_failure", (value, codec)))
-                    .and_then(|answer| Ok(answer.cast_into::<PyTuple>()?));
+                    .import("hustings._runner.failures")
+                    .and_then(|m| m.call_method1("describe", (value,))?.extract::<Answer<'_>>());
                 match answer {
                     Ok(answer) => self.answer(py, seq, &answer, spec, loaded),
                     Err(_) => {
@@ -450,13 +284,13 @@ impl<'py> RunnerLoop<'py> {
         function: Py<PyAny>,
         seq: u64,
         attempt: &Attempt<'py>,
-    ) -> PyResult<Bound<'py, PyTuple>> {
+    ) -> PyResult<Answer<'py>> {
         let outlet = Py::new(py, Outlet::new(self.line.clone(), seq))?;
-        let Attempt { codec, payload, info, .. } = attempt;
-        let answer = self.call.call1((function, codec, payload, info, outlet));
+        let Attempt { payload, info, .. } = attempt;
+        let answer = self.call.call1((function, payload, info, outlet));
         self.line.end_copy();
         self.home.restore();
-        Ok(answer?.cast_into::<PyTuple>()?)
+        answer?.extract()
     }
 
     fn function(
@@ -480,7 +314,8 @@ impl<'py> RunnerLoop<'py> {
         }
         if let Some((name, content)) = unprepared {
             let client = spec.parent.is_none().then_some(submitter);
-            py.import("hustings._runner")?.call_method1("use_bundle", (name, content, client))?;
+            py.import("hustings._runner.loading")?
+                .call_method1("use_bundle", (name, content, client))?;
             self.submitter = Some(submitter);
         }
         let callable = match function {
@@ -496,7 +331,7 @@ impl<'py> RunnerLoop<'py> {
             self.line.send(py, &Frame::Loading { seq, is_over: true })?;
         } else if is_timed {
             // The first arguments and the first workflow import modules too.
-            info.set_item(intern!(py, "is_loading"), true)?;
+            info.setattr(intern!(py, "is_loading"), true)?;
         }
         *function = Function::Callable(callable.clone_ref(py));
         Ok(callable)
@@ -506,11 +341,11 @@ impl<'py> RunnerLoop<'py> {
         &mut self,
         py: Python<'py>,
         seq: u64,
-        answer: &Bound<'py, PyTuple>,
+        answer: &Answer<'py>,
         spec: &TaskSpec,
         loaded: bool,
     ) -> PyResult<()> {
-        send_answer(&self.line, (seq, spec), answer, loaded, |result| {
+        answer.send(&self.line, (seq, spec), loaded, |result| {
             self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, result));
             self.next.is_some()
         })?;
@@ -518,137 +353,7 @@ impl<'py> RunnerLoop<'py> {
     }
 }
 
-/// Queues the answer of a run for the node, unless `is_stored` takes it.
-pub(super) fn send_answer(
-    line: &Line,
-    (seq, spec): (u64, &TaskSpec),
-    answer: &Bound<'_, PyTuple>,
-    loaded: bool,
-    is_stored: impl FnOnce(RunResult<'_>) -> bool,
-) -> PyResult<()> {
-    let (py, body, marks) = (answer.py(), answer.get_item(2)?, marks_of(answer)?);
-    if marks != Marks::NONE {
-        line.queue(&Frame::Marked { seq, marks })?;
-    }
-    let is_small = body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST);
-    if !is_small && answer.get_item(0)?.is_truthy()? {
-        let pieces = runner_values::pieces_of(&body)?;
-        if pieces.iter().map(|piece| piece.len_bytes()).sum::<usize>() <= line.payload_limit {
-            let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
-            return runner_values::deliver(
-                py,
-                line,
-                (seq, codec),
-                &pieces,
-                spec.checksummed_result,
-            );
-        }
-    }
-    read_answer(py, answer, spec, line.payload_limit, loaded, |result| {
-        // The result must follow its marks, and the notice that the runner is spent, through the socket.
-        match marks == Marks::NONE && !line.is_spent.load(Ordering::Relaxed) && is_stored(result) {
-            true => Ok(()),
-            false => line.queue(&Frame::Done { seq, result }),
-        }
-    })?
-}
-
-/// The marks of a successful answer of `call`, which has them in the place of the time until a retry.
-pub(super) fn marks_of(answer: &Bound<'_, PyTuple>) -> PyResult<Marks> {
-    let last = answer.get_borrowed_item(7)?;
-    match last.is_none() || !answer.get_item(0)?.is_truthy()? {
-        true => Ok(Marks::NONE),
-        false => last.extract().map(Marks),
-    }
-}
-
-/// Converts the result of `call` and passes it to `hear`. `answer` is `(ok, codec, body, type_name, message, traceback,
-/// classes, retry_in_ms)`; a negative time is [`SUSPENDED`], or means that no retry can help. `loaded` is false if the
-/// function could not be loaded and was not called.
-pub(super) fn read_answer<R>(
-    py: Python<'_>,
-    answer: &Bound<'_, PyTuple>,
-    spec: &TaskSpec,
-    payload_limit: usize,
-    loaded: bool,
-    hear: impl FnOnce(RunResult<'_>) -> R,
-) -> PyResult<R> {
-    let ok: bool = answer.get_item(0)?.extract()?;
-    let given = answer.get_item(2)?;
-    let joined;
-    let body = match given.cast::<PyBytes>() {
-        Ok(body) => body.as_bytes(),
-        Err(_) => {
-            joined =
-                runner_values::pieces_of(&given)?.iter().map(memory).collect::<Vec<_>>().concat();
-            &joined
-        }
-    };
-    if ok {
-        let codec = parse_codec(py, answer.get_item(1)?.cast::<PyString>()?.to_str()?)?;
-        if body.len() > payload_limit {
-            let message = format!(
-                "the result is {} bytes, the limit is {payload_limit} (limits.blob_bytes)",
-                body.len()
-            );
-            // The function has done its work, and another result would be as large.
-            return Ok(hear(failure(
-                "hustings.PayloadTooLargeError",
-                &message,
-                true,
-                Retry::Never,
-            )));
-        }
-        return Ok(hear(RunResult::Value { codec, body }));
-    }
-    let pickled = if body.len() > MAX_PICKLED { &[] } else { body };
-    let (type_name, message) = (text(&answer.get_item(3)?)?, text(&answer.get_item(4)?)?);
-    let traceback = text(&answer.get_item(5)?)?;
-    let retry = match answer.get_item(7)?.extract::<Option<i64>>()? {
-        Some(SUSPENDED) => Retry::Suspended,
-        Some(ms) => u64::try_from(ms).map_or(Retry::Never, Retry::In),
-        None if spec.retry_rules.is_none() => Retry::AfterBackoff,
-        None => match answer.get_item(6)?.extract::<Vec<String>>()? {
-            // The task itself asked for another attempt.
-            classes if classes.is_empty() => Retry::AfterBackoff,
-            classes => spec.retry_after(&classes),
-        },
-    };
-    Ok(hear(RunResult::Failure {
-        type_name: cut(&type_name, MAX_TYPE_NAME),
-        message: cut(&message, MAX_MESSAGE),
-        traceback: cut(&traceback, MAX_TRACEBACK),
-        pickled,
-        loaded,
-        retry,
-    }))
-}
-
-fn failure<'a>(type_name: &'a str, message: &'a str, loaded: bool, retry: Retry) -> RunResult<'a> {
-    RunResult::Failure {
-        type_name: cut(type_name, MAX_TYPE_NAME),
-        message: cut(message, MAX_MESSAGE),
-        traceback: "",
-        pickled: &[],
-        loaded,
-        retry,
-    }
-}
-
-pub(super) fn codec_name(py: Python<'_>, codec: Codec) -> &Bound<'_, PyString> {
-    match codec {
-        Codec::Json => intern!(py, "json"),
-        Codec::Pickle => intern!(py, "pickle"),
-        Codec::Safe => intern!(py, "safe"),
-    }
-}
-
-/// A Python string as valid UTF-8; surrogates are replaced.
-fn text(value: &Bound<'_, PyAny>) -> PyResult<String> {
-    Ok(value.cast::<PyString>()?.to_string_lossy().into_owned())
-}
-
-/// The class and text of an exception that `_runner/execution.py` did not handle.
+/// The class and text of an exception that `_runner/failures.py` did not handle.
 fn describe(py: Python<'_>, error: &PyErr) -> (String, String) {
     let class = error.get_type(py);
     let name = class.fully_qualified_name().map_or_else(|_| "Exception".into(), |n| n.to_string());
@@ -658,15 +363,6 @@ fn describe(py: Python<'_>, error: &PyErr) -> (String, String) {
         Err(_) => "(its text cannot be shown: __str__ raised)".to_owned(),
     };
     (name, message)
-}
-
-/// At most `limit` bytes of `text`, in whole characters.
-fn cut(text: &str, limit: usize) -> &str {
-    let mut end = limit.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
 }
 
 fn payload_limit() -> usize {

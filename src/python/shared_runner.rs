@@ -1,13 +1,12 @@
 //! What the event loop of a runner sends to its node. Only the main thread may use it.
 
+use super::answer::Answer;
 use super::outlet::Line;
-use super::runner::send_answer;
 use hustings_core::task::TaskSpec;
 use hustings_node::platform::process_tree;
 use hustings_node::runner::frame::Frame;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -75,9 +74,9 @@ impl SharedRun {
         self.line.queue(&Frame::Paused { seq: self.seq, paused })
     }
 
-    fn end(&self, answer: &Bound<'_, PyTuple>) -> PyResult<()> {
+    fn end(&self, answer: Answer<'_>) -> PyResult<()> {
         self.line.end_copy();
-        send_answer(&self.line, (self.seq, &self.spec), answer, true, |_| false)
+        answer.send(&self.line, (self.seq, &self.spec), true, |_| false)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::config::config_from;
 use super::errors;
 use super::interruption::{raise, run_all, run_one};
-use super::node::load_source;
+use super::node_spec::load_source;
 use super::records::{load_dict, row_dict};
 use super::task_history::{task_row_dict, verdict_dict};
 use hustings_core::error::Error;

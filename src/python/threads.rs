@@ -1,7 +1,8 @@
 //! Runs attempts in threads of this process. Python creates the threads in `hustings._runner.threads`. While a task
 //! runs, its thread has no native frames on its stack, so the interpreter can end it at exit.
 
-use super::runner::{Attempt, read_answer};
+use super::answer::Answer;
+use super::attempt::Attempt;
 use super::runtime::{self, generation};
 use hustings_core::config::Config;
 use hustings_core::ids::FunctionHash;
@@ -14,7 +15,7 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
+use pyo3::types::PyBytes;
 use std::collections::HashMap;
 use std::ffi::c_long;
 use std::fmt;
@@ -99,7 +100,8 @@ impl Shared {
         };
         // Not under the lock, since this runs code of a module.
         let arguments = (function.name.as_str(), reference, pickled);
-        let loaded = py.import("hustings._runner")?.call_method1("load_function", arguments)?;
+        let loaded =
+            py.import("hustings._runner.loading")?.call_method1("load_function", arguments)?;
         let mut functions = lock(&self.functions);
         if lock(&self.kept).add(function.source.size()) {
             functions.clear();
@@ -176,19 +178,18 @@ impl ThreadSeat {
         super::pauses::begin_thread(&self.seat);
     }
 
-    /// Blocks until there is an attempt. Returns its codec, its encoded arguments and its context. `None`: the thread
+    /// Blocks until there is an attempt. Returns its encoded arguments and its description. `None`: the thread
     /// must end.
     #[allow(clippy::type_complexity, reason = "a tuple of Python's")]
     fn next<'py>(
         &self,
         py: Python<'py>,
-    ) -> PyResult<Option<(Bound<'py, PyString>, Bound<'py, PyAny>, Bound<'py, PyDict>)>> {
+    ) -> PyResult<Option<(Bound<'py, PyAny>, Bound<'py, PyAny>)>> {
         let work = self.seat.try_next().or_else(|| py.detach(|| self.seat.next()));
         let Some(work) = work else { return Ok(None) };
-        let Attempt { codec, payload, info, .. } =
-            Attempt::new(py, work.assignment(), work.gpus())?;
+        let Attempt { payload, info, .. } = Attempt::new(py, work.assignment(), work.gpus())?;
         *lock(&self.work) = Some(work);
-        Ok(Some((codec, payload, info)))
+        Ok(Some((payload, info)))
     }
 
     /// The function of the present attempt.
@@ -238,15 +239,15 @@ impl ThreadSeat {
         Ok(std::mem::take(&mut control.raised) && raise_in(control.thread, error))
     }
 
-    /// Ends the attempt. `answer` is the result of `hustings._runner.call`.
-    fn end(&self, py: Python<'_>, answer: &Bound<'_, PyTuple>) -> PyResult<()> {
+    /// Ends the attempt.
+    fn end(&self, answer: Answer<'_>) -> PyResult<()> {
         let Some(work) = lock(&self.work).take() else { return Ok(()) };
         let seq = work.seq();
         let loaded = !self.failed_to_load.swap(false, Ordering::Relaxed);
         let limit = self.shared.payload_limit;
         let spec = work.assignment().spec.clone();
-        let marks = super::runner::marks_of(answer)?;
-        read_answer(py, answer, &spec, limit, loaded, |result| self.seat.end(seq, &result, marks))
+        let marks = answer.marks();
+        answer.read(&spec, limit, loaded, |result| self.seat.end(seq, &result, marks))
     }
 
     /// True if the attempt with this fencing token was cancelled.

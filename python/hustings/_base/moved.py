@@ -34,7 +34,7 @@ MOVED = {
     "_numbers": "_base.numbers",
     "_outlet": "_runner.generators",
     "_portable": "_serialization.portable",
-    "_process": "_runner.process",
+    "_process": "_runner.interpreter.process_state",
     "_room": "_client.room",
     "_seeds": "_base.seeds",
     "_shipping.bundle": "_serialization.shipping.bundle",

@@ -98,5 +98,5 @@ class CachedCalls:
 def _modules_of_parent() -> Modules | None:
     """Return the modules in the key of the running task. Its runner has imported only some."""
     attempt = parent.task.attempt()
-    listed = None if attempt is None else attempt.get("keyed_modules")
+    listed = None if attempt is None else attempt.keyed_modules
     return Modules(listed[1:HEAD_BYTES], listed) if listed else None

@@ -6,6 +6,8 @@ import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Protocol
 
+from .._base.attempt import Attempt
+
 if TYPE_CHECKING:
     from .._core import Client, Future
     from ..cluster import Cluster
@@ -42,7 +44,7 @@ class RecordedCalls(Protocol):
 class ParentTask:
     """The task of the calling code. This base class answers for a process that runs no tasks."""
 
-    def attempt(self) -> dict[str, Any] | None:
+    def attempt(self) -> Attempt | None:
         """Return the running attempt, or ``None`` outside of tasks."""
         return None
 
@@ -89,15 +91,13 @@ task = ParentTask()
 def note_marked_result(marks: int) -> None:
     """The caller has read a result that is not cached, so its own must not be cached either."""
     if (attempt := task.attempt()) is not None:
-        attempt["has_marked_input"] = True
-        attempt["marks"] = attempt.get("marks", 0) | marks
+        attempt.has_marked_input = True
+        attempt.marks |= marks
 
 
 def is_suspended() -> bool:
     """While some task is being suspended: return True unless the caller is another one."""
     attempt = task.attempt()
     return (
-        attempt is None
-        or "call" not in attempt
-        or getattr(attempt.get("journal"), "is_suspended", False)
+        attempt is None or attempt.call is None or getattr(attempt.journal, "is_suspended", False)
     )

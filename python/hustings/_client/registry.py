@@ -98,14 +98,20 @@ def warn_of_undeclared(modules: Sequence[str]) -> None:
             warn_never_runs(value.name, stacklevel=4)
 
 
-def own_options(reference: str) -> str:
-    """The options that the task at ``module:qualname`` declares, for whoever
-    submits it by its name alone: fields of ``TaskSpec``, as JSON."""
-    module, _, qualname = reference.partition(":")
-    found: Any = sys.modules.get(module)
-    for part in qualname.split("."):
-        found = getattr(found, part, None)
-    return found._options.to_json(b"", found._hints()) if _is_a(found, Task) else "{}"
+def register(node: _core.Node, name: str, source: str | bytes, task: Any = None) -> None:
+    """Register a function with the options that it declares, for calls by its name.
+
+    ``source`` is ``module:qualname`` or a pickle. Without ``task``, a reference is imported.
+    """
+    if task is None and isinstance(source, str):
+        # Its calls report the error. The module may also be importable only in runners.
+        with contextlib.suppress(Exception, SystemExit):
+            task = find(source)
+    own = task._options.to_json(b"", task._hints()) if _is_a(task, Task) else "{}"
+    if isinstance(source, str):
+        node.register(name, reference=source, own=own)
+    else:
+        node.register(name, pickled=source, own=own)
 
 
 def _tasks_behind(name: str) -> list[tuple[str, str]]:
@@ -197,4 +203,4 @@ def _is_a(value: object, kind: type) -> bool:
     return issubclass(type(value), kind)
 
 
-__all__ = ["check_modules", "declare_schedules", "import_tasks", "own_options"]
+__all__ = ["check_modules", "declare_schedules", "import_tasks", "register"]

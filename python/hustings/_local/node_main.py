@@ -30,30 +30,26 @@ def main() -> int:
     options = _read_line()
     if options is None:
         return 3
-    sys.path[:] = [str(p) for p in options.get("sys_path", sys.path)]
+    sys.path[:] = [str(p) for p in options.pop("sys_path", sys.path)]
     from .. import _core
-    from .._client.registry import declare_schedules, import_tasks, own_options
     from .._platform.signals import SignalWaiter
     from ..errors import HustingsError
+    from .node_spec import bind_local_node
 
     _core.share_arenas()
     waiter = SignalWaiter()
+    grace_s = float(options.pop("grace_s", 30.0))
+    # This process is the node and nothing else, so what it uses itself is no load.
+    options["load"] = options.get("load") or {"kind": "measured", "own_process": True}
+    options["position"] = tuple(options.get("position", (0.0, 0.0)))
     try:
-        functions = import_tasks(options.get("tasks", ()))
-        node = _core.Node(**_node_arguments(options))
-        for task, reference in functions.items():
-            node.register(task, reference=reference, own=own_options(reference))
-        declare_schedules(node, functions, bool(options.get("allow_pickle", False)))
-        address = node.bind()
-        if options.get("score_fn"):
-            from .scoring import keep_scoring
-
-            score_fn = pickle.loads(base64.b64decode(options["score_fn"]))
-            keep_scoring(node, score_fn, options["config"]["election.score_period_s"])
+        packed = options.pop("score_fn", None)
+        score_fn = pickle.loads(base64.b64decode(packed)) if packed else None
+        node = bind_local_node(score_fn=score_fn, **options)
     except (HustingsError, ValueError, TypeError, OSError) as error:
         _answer({"error": {"type": type(error).__name__, "message": str(error)}})
         return 2
-    _answer({"address": address, "id": node.id, "pid": os.getpid()})
+    _answer({"address": node.address, "id": node.id, "pid": os.getpid()})
     entry = _read_line()
     if entry is None:
         node.abort()
@@ -70,32 +66,9 @@ def main() -> int:
         print(f"hustings: node {options['name']}: {node.failure}", file=sys.stderr, flush=True)
         return 1
     waiter.on_next(lambda: _end_at_once(node))
-    whole = node.stop(float(options.get("grace_s", 30.0)))
+    whole = node.stop(grace_s)
     waiter.finish()
     return 0 if whole else 3
-
-
-def _node_arguments(options: dict[str, Any]) -> dict[str, Any]:
-    x, y = options.get("position", (0.0, 0.0))
-    return {
-        "name": str(options["name"]),
-        "listen": str(options.get("listen", "127.0.0.1:0")),
-        "position": (float(x), float(y)),
-        "slots": int(options.get("slots", 1)),
-        "labels": options.get("labels"),
-        "resources": options.get("resources"),
-        "allow_pickle": bool(options.get("allow_pickle", False)),
-        "allow_threads": bool(options.get("allow_threads", False)),
-        "allow_faults": bool(options.get("allow_faults", False)),
-        # This process is the node and nothing else, so what it uses itself is no load.
-        "load": options.get("load") or {"kind": "measured", "own_process": True},
-        "own_score": bool(options.get("score_fn")),
-        "may_vote": bool(options.get("may_vote", True)),
-        "data_dir": options.get("data_dir"),
-        "config": options.get("config"),
-        "runner_argv": [str(a) for a in options["runner_argv"]],
-        "runner_env": {str(k): str(v) for k, v in options["runner_env"].items()},
-    }
 
 
 def _read_line() -> dict[str, Any] | None:

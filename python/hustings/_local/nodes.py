@@ -16,7 +16,6 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from typing import Any
 
 from .. import _core, errors
-from .._client.registry import declare_schedules, import_tasks, own_options
 from .._platform import processes
 from ..errors import (
     ConfigError,
@@ -29,10 +28,11 @@ from ..history.missing import describe_clusters
 from ..options import check_labels, check_resources
 from .arguments import MAX_VOTERS, FixedIdle, Position, check_position, check_voters, per_node
 from .arguments import PerNode as PerNode
+from .node_spec import bind_local_node
 from .recovery import KnownNode, Recovery
 from .release import IN_USE, bind_when_released
 from .runners import name_gpus, node_argv, package_env, python_path, runner_argv
-from .scoring import ScoreFn, keep_scoring
+from .scoring import ScoreFn
 
 MAX_NODES = 256
 """Maximum number of nodes in a local cluster."""
@@ -254,15 +254,8 @@ class InProcessNode(LocalNode):
     def listen(self) -> None:
         """Binds its port."""
         arguments = {**self._options, "may_vote": self.voter, "runner_argv": runner_argv()}
-        modules = arguments.pop("tasks", ())
-        functions, score_fn = import_tasks(modules), arguments.pop("score_fn", None)
-        self._node = _core.Node(**arguments, own_score=score_fn is not None)
-        for task, reference in functions.items():
-            self._node.register(task, reference=reference, own=own_options(reference))
-        declare_schedules(self._node, functions, bool(arguments.get("allow_pickle")))
-        self.address = self._node.bind()
-        if score_fn is not None:
-            keep_scoring(self._node, score_fn, arguments["config"]["election.score_period_s"])
+        self._node = bind_local_node(**arguments)
+        self.address = str(self._node.address)
         self.id, self.pid, self.state = self._node.id, os.getpid(), "running"
 
     def enter(self, founders: Sequence[str], join: Sequence[str]) -> None:

@@ -5,7 +5,7 @@ import gc
 gc.disable()  # until all is imported: nothing of that is garbage
 
 from . import hooks  # noqa: E402
-from .execution import main  # noqa: E402
+from .startup import main  # noqa: E402
 
 if __name__ == "__main__":
     hooks.install()

@@ -12,6 +12,7 @@ from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
 from .. import _core
+from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._platform import signals
 from ..errors import TaskTimeoutError
@@ -28,13 +29,13 @@ _fired = False
 _begun = 0.0
 """When the attempt began, by the monotonic clock."""
 _set_handler, _set_timer = signals.set_handler, signals.set_timer
-"""The originals: what a task sets itself is taken back after it, see ``process``."""
+"""The originals: what a task sets itself is taken back after it, see ``process_state``."""
 _programs: list[tuple[int, int]] = []
 """Processes that the attempt had started when it was interrupted. A shell that the exception ends
 leaves its programs behind."""
 _token = 0
 """The fencing token of the attempt that runs; 0: none does."""
-_attempt: dict[str, Any] = {}
+_NO_ATTEMPT = _attempt = Attempt()
 _cancelled = 0
 """The token of the attempt that was cancelled last."""
 _was_raised = False
@@ -43,13 +44,13 @@ _overdue = 0
 """The token of an attempt whose ``CANCEL_AFTER_S`` are over, until the signal for it is handled."""
 
 
-def begin(attempt: dict[str, Any]) -> None:
+def begin(attempt: Attempt) -> None:
     """That attempt runs from now on."""
     global _token, _attempt, _fired, _begun
     if _was_raised:  # it interrupted the last call of `end`
         end()
     _begun = time.monotonic()
-    _token, _attempt, _fired = attempt.get("fencing_token", 0), attempt, False
+    _token, _attempt, _fired = attempt.fencing_token, attempt, False
 
 
 def end() -> None:
@@ -58,7 +59,7 @@ def end() -> None:
     if _was_raised:
         _was_raised = False
         _core.end_programs(time.monotonic() - _begun, _programs)
-    _token, _attempt, _fired = 0, {}, False
+    _token, _attempt, _fired = 0, _NO_ATTEMPT, False
 
 
 def has_fired() -> bool:
@@ -88,9 +89,9 @@ def on_cancel(_signal: int, _frame: FrameType | None) -> Any:
             _thread.start_new_thread(_signal_later, (_token,))
 
 
-def take_cancellation(attempt: dict[str, Any]) -> bool:
+def take_cancellation(attempt: Attempt) -> bool:
     """Notes that a cancelled attempt learns of it now. False if it knew already."""
-    knew, attempt["knows_cancel"] = attempt.get("knows_cancel"), True
+    knew, attempt.knows_cancel = attempt.knows_cancel, True
     return not knew
 
 
@@ -138,7 +139,7 @@ def _on_alarm(_signal: int, _frame: FrameType | None) -> Any:
             raise over(_limit_s)
 
 
-def over(seconds: float) -> TaskTimeoutError:
+def over(seconds: float | None) -> TaskTimeoutError:
     """What an attempt raises at its timeout."""
     return TaskTimeoutError(f"the task ran longer than its timeout of {seconds:g} s")
 

@@ -12,7 +12,8 @@ from contextvars import ContextVar
 from typing import Any
 
 from .._base.imports import asyncio
-from .leftovers import primitives, scope
+from .interpreter import primitives
+from .leftovers import scope
 
 _ATTRIBUTE = "_hustings_branch"
 _serials = itertools.count()
@@ -107,5 +108,5 @@ def oldest(loop: asyncio.AbstractEventLoop) -> asyncio.Task[Any]:
 def watch(loop: asyncio.AbstractEventLoop) -> None:
     """Track the tasks that are created in this loop."""
     if not isinstance(factory := loop.get_task_factory(), _TaskFactory):
-        primitives.track()
+        primitives.install()
         loop.set_task_factory(_TaskFactory(factory))

@@ -11,6 +11,7 @@ import threading
 import uuid
 from typing import Any
 
+from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._core import Client
 from . import branches, running
@@ -22,29 +23,29 @@ _upgraded: Client | None = None
 
 def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) -> dict[str, Any]:
     """Return the ``TaskSpec`` fields that make a call a child of the running task."""
-    info = _running_attempt()
-    if info is None:
+    attempt = running.find()
+    if attempt is None:
         return {}
-    survives = info["journal"].before_child() if "journal" in info else False
-    key = _derive(info, _journal_id(info), digest)
+    survives = attempt.journal.before_child() if attempt.journal is not None else False
+    key = _derive(attempt, _journal_id(attempt), digest)
     # The reader of a stream needs its items, which no journal has.
     return describe_parent(
-        info,
+        attempt,
         None if is_stream else key,
         has_own_id=has_own_id,
         survives=survives,
-        is_by_value=info.get("children_by_value", False),
+        is_by_value=bool(attempt.children_by_value),
     )
 
 
 def describe_parent(
-    info: dict[str, Any], key: bytes | None, *, has_own_id: bool, **fields: bool
+    attempt: Attempt, key: bytes | None, *, has_own_id: bool, **fields: bool
 ) -> dict[str, Any]:
     """Like ``describe_child``, given the key of the call in the journal."""
     parent = {
-        "task_id": list(uuid.UUID(info["task_id"]).bytes),
-        "depth": info["depth"] + 1,
-        "journal": list(_journal_id(info)),
+        "task_id": list(uuid.UUID(attempt.task_id).bytes),
+        "depth": attempt.depth + 1,
+        "journal": list(_journal_id(attempt)),
         "key": list(key or b""),
         **fields,
     }
@@ -58,49 +59,45 @@ def are_by_value(client: Client) -> bool:
     """Return False if the running task identifies its children as earlier releases did: because it
     has such children, or because the cluster has such nodes."""
     global _upgraded
-    info = _running_attempt()
-    if info is None or "workflow" in info:
-        return info is not None
-    if "children_by_value" not in info:
-        is_known = _upgraded is client and info["attempt"] == 1 and not info.get("is_replay")
-        attempt = uuid.UUID(info["task_id"]).bytes, info["fencing_token"]
-        standing, _, found = ("live", [], True) if is_known else client.journal(*attempt)
+    attempt = running.find()
+    if attempt is None or attempt.workflow is not None:
+        return attempt is not None
+    if attempt.children_by_value is None:
+        is_known = _upgraded is client and attempt.number == 1 and not attempt.is_replay
+        asking = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
+        standing, _, found = ("live", [], True) if is_known else client.journal(*asking)
         if standing == "replaced":  # it would not find the children of the attempt that counts
             raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
-        info["children_by_value"] = found
+        attempt.children_by_value = found
         _upgraded = client if found else _upgraded
-    return bool(info["children_by_value"])
+    return bool(attempt.children_by_value)
 
 
-def _journal_id(info: dict[str, Any]) -> bytes:
-    return uuid.UUID(info.get("journal_id") or info["task_id"]).bytes
+def _journal_id(attempt: Attempt) -> bytes:
+    return uuid.UUID(attempt.journal_id or attempt.task_id).bytes
 
 
 def signal_id() -> bytes:
     """Return the id of a signal that a step sends. It is the same if the step runs again."""
-    info = _running_attempt()
-    assert info is not None
-    return _derive(info, uuid.UUID(info["task_id"]).bytes, b"signal")
+    attempt = running.find()
+    assert attempt is not None
+    return _derive(attempt, uuid.UUID(attempt.task_id).bytes, b"signal")
 
 
 def note_failure(task_id: str, error: BaseException) -> None:
     """The running task, if there is one, has read the failure of another task."""
-    info = _running_attempt()
-    if info is not None and "children" in info:
-        info.setdefault("failed_children", []).append((task_id, error))
-
-
-def _running_attempt() -> dict[str, Any] | None:
     attempt = running.find()
-    return None if attempt is None else attempt.info
+    if attempt is not None and attempt.children is not None:
+        failed: list[tuple[str, BaseException]] = attempt.ensure("failed_children", [])
+        failed.append((task_id, error))
 
 
-def _derive(info: dict[str, Any], parent: bytes, digest: bytes) -> bytes:
+def _derive(attempt: Attempt, parent: bytes, digest: bytes) -> bytes:
     # A replayed step submits nothing, so the calls of each step are counted apart.
     if (step := branches.enclosing_step.get()) is not None:
         digest += step[0]
     with _lock:
-        counts: dict[bytes, int] = info.setdefault("children", {})
+        counts: dict[bytes, int] = attempt.ensure("children", {})
         count = counts[digest] = counts.get(digest, 0) + 1
     named = hashlib.blake2b(parent + digest + count.to_bytes(8, "big"), digest_size=16).digest()
     return as_task_id(named)

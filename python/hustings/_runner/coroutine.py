@@ -16,6 +16,7 @@ from .. import _core
 from .._base.imports import asyncio
 from .._serialization import names
 from . import branches, messages
+from .interpreter import event_loop
 from .leftovers import scope
 
 R = TypeVar("R")
@@ -86,6 +87,8 @@ def close() -> None:
 def open_loop(*, is_standard: bool = False) -> asyncio.AbstractEventLoop:
     """Return the loop of this thread. ``is_standard``: it must be one of asyncio itself, which then
     replaces one such as uvloop's."""
+    if is_standard and messages.is_runner():
+        event_loop.use_standard_policy()
     if is_standard and not isinstance(open_loop(), asyncio.BaseEventLoop):
         close()
         _here.loop = asyncio.SelectorEventLoop(_Selector())
@@ -136,7 +139,7 @@ def _warn_of(task: asyncio.Task[Any]) -> None:
     if frame is None or str(frame.f_globals.get("__name__")).startswith(("hustings.", "asyncio.")):
         return
     name = getattr(task.get_coro(), "__qualname__", "")
-    if name not in _warned and not scope.is_cancelling(task):
+    if name not in _warned and not event_loop.is_cancelling(task):
         _warned.add(name)
         text = (
             f"the coroutine {name} was cancelled, since the task that started it has ended. Await "
@@ -152,7 +155,7 @@ def _cancel(
 ) -> None:
     for task in tasks:
         # A cancelled `gather` ends with its first branch, while the others still clean up.
-        if not (spares_cleanups and scope.is_cancelling(task)):
+        if not (spares_cleanups and event_loop.is_cancelling(task)):
             task.cancel()
     if tasks:
         loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))

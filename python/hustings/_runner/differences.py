@@ -9,12 +9,13 @@ import operator
 import os
 import sys
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
+from .._base.attempt import Attempt
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
 from .._serialization import edits, names
@@ -42,7 +43,9 @@ _loaded: dict[str, tuple[ModuleSpec | None, list[bytes] | None]] = {}
 
 
 def _node() -> str:
-    return str(here.seat.node) if here.seat else os.environ.get("HUSTINGS_NODE_NAME", "")
+    return (
+        str(here.thread_slot.node) if here.thread_slot else os.environ.get("HUSTINGS_NODE_NAME", "")
+    )
 
 
 def other_versions(packages: Packages) -> list[str]:
@@ -131,22 +134,22 @@ def _log(text: str) -> None:
         logging.getLogger("hustings").warning("%s", text)
 
 
-def with_warnings(value: Any, texts: Sequence[str], codec: str) -> Any:
-    """Return a result that warns when it is unpickled, even if the rest then fails to load."""
+def with_warnings(value: Any, attempt: Attempt, edited: edits.Versions) -> Any:
+    """Return a result that warns when it is unpickled, even if the rest then fails to load.
+    ``edited``: modules of which a reader with earlier versions is warned."""
+    texts = other_state()
+    if attempt.packages is not None:
+        texts += other_versions(attempt.packages)
+        texts += other_sources(*attempt.bundle) if attempt.bundle else ()
     for text in texts:
         _log(text)
-    # A generator is no result, and the caller must still recognize it.
-    if not texts or codec != "pickle" or isinstance(value, (GeneratorType, AsyncGeneratorType)):
-        return value
     calls = [Call(warnings.warn, text, HustingsWarning) for text in texts]
-    return Call(operator.getitem, (*calls, value), -1)
-
-
-def with_edits(value: Any, edited: edits.Versions) -> Any:
-    """Return a result that warns a reader who has earlier versions of these modules."""
-    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+    calls += [Call(edits.warn_if_newer, edited)] if edited else []
+    # A generator is no result, and the caller must still recognize it.
+    is_generator = isinstance(value, (GeneratorType, AsyncGeneratorType))
+    if not calls or attempt.codec != "pickle" or is_generator:
         return value
-    return Call(operator.getitem, (Call(edits.warn_if_newer, edited), value), -1)
+    return Call(operator.getitem, (*calls, value), -1)
 
 
 def explain(error: BaseException, packages: Packages, shipped: Finder | None) -> None:

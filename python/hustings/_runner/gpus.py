@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 from time import monotonic
-from typing import Any
 
+from .._base.attempt import Attempt
 from .._platform.holdings import open_paths
 
 DEVICES = {"/dev/nvidia-uvm", "/dev/kfd"}
@@ -24,10 +24,10 @@ def begin() -> None:
     is_watching = bool(os.environ.get("HUSTINGS_GPUS"))
 
 
-def warnings_after(attempt: dict[str, Any]) -> list[str]:
+def warnings_after(attempt: Attempt) -> list[str]:
     """Return a warning if the attempt's runner has opened a GPU that it was not given."""
     global is_watching, _look_at
-    if "gpus" in attempt:
+    if attempt.gpus is not None:
         is_watching = False
     if not is_watching or monotonic() < _look_at:
         return []

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from .._base.attempt import Attempt
 from .._client import parent
 from .._serialization import codec
 from . import limits, preemption
@@ -31,14 +32,13 @@ def install() -> None:
 class _RunningTask(parent.ParentTask):
     """The attempt that runs in this process, or in the calling thread."""
 
-    def attempt(self) -> dict[str, Any] | None:
+    def attempt(self) -> Attempt | None:
         from .running import find
 
-        attempt = find()
-        return None if attempt is None else attempt.info
+        return find()
 
     def runs_in_thread(self) -> bool:
-        return limits.here.info is not None
+        return limits.here.attempt is not None
 
     def cluster(self) -> Cluster | None:
         from .nested import find_cluster
@@ -58,7 +58,7 @@ class _RunningTask(parent.ParentTask):
 
     def _workflow(self) -> Workflow | None:
         attempt = self.attempt()
-        return None if attempt is None else attempt.get("workflow")
+        return None if attempt is None else attempt.workflow
 
     def has_children_by_value(self, client: Client) -> bool:
         from .children import are_by_value
@@ -78,8 +78,7 @@ class _RunningTask(parent.ParentTask):
         return describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
 
     def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
-        call = (self.attempt() or {}).get("call")
-        if call is None:
+        if (attempt := self.attempt()) is None or (call := attempt.call) is None:
             return send
         call.children.may_share |= may_share
         return functools.partial(call.children.submit, send)

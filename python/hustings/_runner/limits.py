@@ -6,9 +6,9 @@ from __future__ import annotations
 import functools
 import os
 import threading
-import time
 from typing import Any, NamedTuple
 
+from .._base.attempt import Attempt
 from ..errors import CodecRefusedError
 
 DEFAULT_PAYLOAD_LIMIT = 64 << 10
@@ -36,19 +36,10 @@ def of_process() -> Terms:
 class _Here(threading.local):
     """The limits of an attempt in a thread of a node's own process, see ``threads``."""
 
-    seat: Any = None
-    info: dict[str, Any] | None = None
-    started_at = 0.0
+    thread_slot: Any = None
+    attempt: Attempt | None = None
     cluster: Any = None
     """The cluster that its tasks submit to, see ``nested``."""
-
-    def begin(self, attempt: dict[str, Any]) -> None:
-        """That attempt runs in this thread."""
-        self.info, self.started_at = attempt, time.time()
-
-    def end(self) -> None:
-        """None does any more."""
-        self.info = None
 
 
 here = _Here()
@@ -56,19 +47,19 @@ here = _Here()
 
 def payload_limit() -> int:
     """Most bytes of a result, as the node set it."""
-    terms: Terms = here.seat or of_process()
+    terms: Terms = here.thread_slot or of_process()
     return terms.payload_limit
 
 
 def pickle_allowed() -> bool:
     """Whether this node unpickles, as the node set it."""
-    terms: Terms = here.seat or of_process()
+    terms: Terms = here.thread_slot or of_process()
     return terms.allow_pickle
 
 
 def require_pickle(what: str) -> None:
     """Raises ``CodecRefusedError`` where pickle is not allowed."""
-    if not (here.seat or of_process()).allow_pickle:
+    if not (here.thread_slot or of_process()).allow_pickle:
         raise CodecRefusedError(
             f"{what}: pickle is refused on this node; start it with allow_pickle=True, or register "
             "an importable function (module:qualname) and pass plain JSON values"

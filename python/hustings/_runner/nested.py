@@ -9,7 +9,7 @@ from typing import Any
 
 from .. import _core
 from ..cluster import Cluster
-from . import execution, messages
+from . import execution, loading, messages, running
 from .leftovers import scope
 from .limits import DOOR, NODE, here, pickle_allowed
 
@@ -21,7 +21,7 @@ class _Inherited:
 
     def __init__(self, client: _core.Client) -> None:
         # The cluster has it already, because the parent refers to it.
-        self._part = client.share_later(execution.bundle)
+        self._part = client.share_later(loading.bundle)
 
     def note(self, fn: object) -> None:
         """The bundle never changes."""
@@ -51,7 +51,7 @@ class TaskCluster(Cluster):
             [node], allow_pickle=allow_pickle, pinned=True, watch=False, door=door
         )
         super().__init__(client, f"of tasks on {node}", allow_pickle=allow_pickle, is_listed=False)
-        if execution.bundle is not None:
+        if loading.bundle is not None:
             self._shipping = _Inherited(client)
 
 
@@ -89,16 +89,16 @@ def find_module_cluster() -> ModuleCluster | None:
 
 def find_cluster() -> TaskCluster | None:
     """The cluster of the task that runs here; ``None`` outside of tasks."""
-    seat = here.seat
-    if seat is not None:
-        if here.info is None:
+    slot = here.thread_slot
+    if slot is not None:
+        if here.attempt is None:
             return None
         # Each thread has its own, which ends with it.
         if here.cluster is None or not here.cluster._open:
-            here.cluster = TaskCluster(seat.told(DOOR), seat.told(NODE))
-        here.info.setdefault("clusters", set()).add(here.cluster)
+            here.cluster = TaskCluster(slot.told(DOOR), slot.told(NODE))
+        here.attempt.ensure("clusters", set()).add(here.cluster)
         return here.cluster  # type: ignore[no-any-return]
-    if DOOR not in os.environ or (execution.info is None and scope.current.get() is None):
+    if DOOR not in os.environ or (running.in_process is None and scope.current.get() is None):
         return None
     return _cluster_of_process()
 

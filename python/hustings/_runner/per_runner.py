@@ -76,8 +76,8 @@ def _is_async(fn: FunctionType) -> bool:
 
 def value_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """Return the value of a call in the runner of the calling code."""
-    seat = here.seat
-    return (of_process if seat is None else _values_at(seat)).get(fn, args, kwargs)
+    slot = here.thread_slot
+    return (of_process if slot is None else _values_at(slot)).get(fn, args, kwargs)
 
 
 @dataclass(eq=False)
@@ -201,11 +201,11 @@ of_process = Values()
 _of_clusters: weakref.WeakKeyDictionary[Any, Values] = weakref.WeakKeyDictionary()
 
 
-def _values_at(seat: Any) -> Values:
+def _values_at(slot: Any) -> Values:
     """Thread tasks of a local or inline cluster share values that end with that cluster."""
-    if (inline := getattr(seat, "values", None)) is not None:
+    if (inline := getattr(slot, "values", None)) is not None:
         return inline  # type: ignore[no-any-return]
-    address = seat.told(NODE)
+    address = slot.told(NODE)
     with current.lock:
         for cluster in current.open_clusters.values():
             if cluster._is_local and any(node.address == address for node in cluster.nodes):

@@ -11,7 +11,8 @@ from typing import Any
 from .. import _core
 from .._serialization.names import find, here, unwrap
 from ..errors import TaskNotRegisteredError
-from . import messages, process
+from . import messages
+from .interpreter import process_state
 
 _lock = threading.RLock()
 _last: tuple[str, object, Callable[[], None]] | None = None
@@ -29,7 +30,11 @@ def prepare_for(given: list[Any]) -> None:
         _last = None
         initializer, arguments = _open(call)
         unwrap(initializer)(*arguments)
-        _last = executor, here.main, process.record() if messages.is_runner() else lambda: None
+        _last = (
+            executor,
+            here.main,
+            process_state.record() if messages.is_runner() else lambda: None,
+        )
 
 
 def _open(call: list[Any]) -> tuple[Callable[..., Any], Any]:

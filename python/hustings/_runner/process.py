@@ -1,171 +1,147 @@
-"""The process of a runner as tasks find it: environment, signals, threads of libraries, GPUs.
-What one task changes there does not reach the next one.
-
-Nothing is looked at after a task: functions of ``os`` and ``signal`` that change the process note
-how to take that back. Folder and umask are put back by the native loop around the tasks.
-"""
+"""Runs attempts in a runner, one at a time."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import importlib
-import operator
+import logging
 import os
-import signal
 import sys
 import threading
-from collections.abc import Callable, Iterable
-from types import FrameType
+import time
+from collections.abc import Callable
+from types import (
+    AsyncGeneratorType,
+    CoroutineType,
+    FunctionType,
+    GeneratorType,
+)
 from typing import Any
 
-from .._platform import signals
-from . import preemption
+from .. import _core
+from .._base import tracing
+from .._base.attempt import Attempt
+from .._serialization import typed
+from .._serialization.names import NUMBERS
+from . import alarm, coroutine, execution, failures, loading, messages, preemption, running
+from .answers import Answer, Raised
+from .interpreter import process_state
+from .leftovers import garbage, scope, threads, variables
+from .limits import payload_limit
 
-_putenv, _unsetenv, _set_handler = os.putenv, os.unsetenv, signals.set_handler
-_set_timer, _set_alarm, _set_mask = signals.set_timer, signals.set_alarm, signals.set_mask
-
+GENERATOR_FLAGS = 0x20 | 0x200
+"""Of the code of generators, ``def`` and ``async def``, as in :mod:`inspect`."""
 _WITH_THREADS = ("numpy", "scipy", "sklearn", "torch")
 """Modules that load math libraries with threads."""
 
-_TIMER, _HANDLER, _VARIABLE, _MASK = range(4)
-"""The order in which changes are taken back: a signal that waits must find its old handler."""
-_changes: dict[tuple[int, Any], Callable[[], object]] = {}
-"""Changes of the present task to this process, each with the function that undoes it."""
+
+class ProcessHost:
+    """The ``Host`` of an attempt that has its runner to itself."""
+
+    is_cancelled = staticmethod(alarm.is_cancelled)
+
+    @property
+    def is_timed_out(self) -> bool:
+        """Whether the attempt has reached its timeout."""
+        return alarm.has_fired()
+
+    @staticmethod
+    def started(fencing_token: int) -> None:
+        """Tell the node that the function is being called."""
+        _core.NodeLine().started(fencing_token)
 
 
-def begin() -> None:
-    """Sets this process up, before any task."""
-    folder = os.environ.pop("HUSTINGS_FOLDER", "")
-    if folder:
+_HOST = ProcessHost()
+
+
+def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
+    """Run one attempt; never raises. Its items go through ``outlet``."""
+    own, is_unwanted = scope.Scope(attempt.concurrency > 0), False
+    try:
         try:
-            os.chdir(folder)
-        except OSError as error:  # it was removed since: tasks that need none go on
-            print(f"hustings: tasks cannot run in {folder}: {error}", file=sys.stderr)
-    # Ignored signals stay ignored in programs that are started here, handled ones do not.
-    for number in signals.CAUGHT:
-        signal.signal(number, preemption.on_signal)
-        signal.siginterrupt(number, False)
-    signals.leave_to_children(preemption.on_signal)
-    os.putenv = _note_variable(_putenv)
-    os.unsetenv = _note_variable(_unsetenv)
-    signal.signal = _note_handler
-    signal.setitimer = _note_timer
-    signal.alarm = _note_alarm
-    signal.pthread_sigmask = _note_mask
-    if run := os.environ.get("HUSTINGS_RUN_FOLDER"):
-        from pathlib import Path
-
-        from . import host_files, variables
-
-        variables.watch(Path(run))
-        host_files.watch(Path(run))
-
-
-# --- what a task changes --------------------------------------------------------------------------
-
-
-def _note(kind: int, name: Any, take_back: Callable[..., object], *arguments: Any) -> None:
-    if (kind, name) not in _changes and not _is_importing():
-        _changes[kind, name] = functools.partial(take_back, *arguments)
-
-
-def _note_variable(change: Callable[..., None]) -> Callable[..., None]:
-    """``os.environ`` calls these two functions for every change."""
-
-    @functools.wraps(change)
-    def noting(name: Any, /, *value: Any) -> None:
-        key = os.fsencode(name)
-        _note(_VARIABLE, key, _set_variable, key, os.environb.get(key))
-        change(name, *value)
-
-    return noting
+            decoded = execution.decode(loading.enter(fn, payload, attempt), payload, attempt)
+            running.in_process, attempt.host, attempt.started_at = attempt, _HOST, time.time()
+            alarm.begin(attempt)
+            begin_work()
+            run = functools.partial(_run, decoded, attempt, outlet)
+            if attempt.timeout_s or attempt.traceparent:
+                traced = tracing.within(attempt.traceparent, run)
+                run = functools.partial(_run_within, attempt.timeout_s, traced)
+            if attempt.is_loading:
+                outlet.loaded()
+            is_unwanted = attempt.has_retries
+            answer = variables.for_attempt(own).run(execution.finish, attempt, run)
+            is_unwanted &= type(answer) is Raised
+            return answer
+        finally:
+            if own.threads and (is_unwanted or alarm.has_fired()) and not threads.end(own):
+                logging.getLogger("hustings").warning(
+                    "threads of the attempt go on, so its runner is replaced"
+                )
+                _core.NodeLine().spend(True)
+            alarm.end()
+            if preemption.MARK:
+                preemption.check()
+                preemption.attempt = None
+            running.in_process = None
+            _flush()
+            process_state.restore()
+    # SystemExit and KeyboardInterrupt end the attempt, not the runner.
+    except BaseException as error:
+        return failures.of_attempt(attempt, error)
+    finally:
+        if loading.finder is not None:
+            loading.finder.copy.end_attempt()
+        garbage.collect_if_grown()
 
 
-def _set_variable(key: bytes, value: bytes | None) -> None:
-    if value is not None:
-        os.environb[key] = value
-        return
-    os.environb.pop(key, None)
-    _unsetenv(key)  # also one that only programs see
+def begin_work() -> None:
+    """Prepare an idle runner for an attempt, or for calls that share it."""
+    messages.begin_attempt()
+    if loading.finder is not None:
+        loading.finder.copy.begin_attempt()
+    if preemption.MARK:
+        preemption.attempt = preemption.Attempt()
 
 
-@functools.wraps(_set_handler)
-def _note_handler(signalnum: Any, handler: Any) -> Any:
-    before = _set_handler(signalnum, handler)
-    if preemption.attempt is not None and signalnum == signal.SIGTERM:
-        preemption.attempt.has_handler = True
-    if before is not None:  # one that was not set by Python cannot be set again
-        _note(_HANDLER, int(signalnum), _set_handler, int(signalnum), before)
-    return before
+def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:
+    if timeout and threading.current_thread() is threading.main_thread():
+        return alarm.call_within(timeout, run)
+    return run()
 
 
-@functools.wraps(_set_timer)
-def _note_timer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
-    _note(_TIMER, which, _set_timer, which, 0)
-    left: tuple[float, float] = _set_timer(which, seconds, interval)
-    return left
+def _run(decoded: execution.Decoded, attempt: Attempt, outlet: Any) -> Any:
+    value = execution.call(decoded, attempt)
+    if type(value) in NUMBERS:
+        return value
+    if isinstance(value, CoroutineType):
+        return coroutine.run(value)
+    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+        from . import generators
+
+        fn, token = decoded[0], attempt.fencing_token
+        yields = type(fn) is not FunctionType or fn.__code__.co_flags & GENERATOR_FLAGS
+        if not yields and not generators.finds_reader(outlet, token):
+            return value
+        return generators.run(value, functools.partial(_encode_item, attempt), outlet, token)
+    return value
 
 
-@functools.wraps(_set_alarm)
-def _note_alarm(seconds: int) -> int:
-    _note(_TIMER, signal.ITIMER_REAL, _set_timer, signal.ITIMER_REAL, 0)
-    return int(_set_alarm(seconds))
+def _encode_item(attempt: Attempt, value: Any, what: str = "result") -> bytes:
+    if attempt.codec != "safe":
+        return execution.encode_result(attempt.codec, value, what)
+    preemption.check()
+    return typed.dumps_result(value, what, payload_limit(), attempt)
 
 
-@functools.wraps(_set_mask)
-def _note_mask(how: int, mask: Iterable[int]) -> set[int | signal.Signals]:
-    before: set[int | signal.Signals] = _set_mask(how, mask)
-    if threading.current_thread() is threading.main_thread():  # each has its own
-        _note(_MASK, 0, _set_mask, signal.SIG_SETMASK, before)
-    return before
-
-
-def _is_importing() -> bool:
-    """Whether a module asks for it that is being imported. That stays: it happens once."""
-    frame: FrameType | None = sys._getframe(3)
-    while frame is not None:
-        caller = frame.f_back
-        importer = "" if caller is None else caller.f_code.co_filename
-        if frame.f_code.co_name == "<module>" and importer.startswith("<frozen importlib"):
-            return True
-        frame = caller
-    return False
-
-
-def restore() -> None:
-    """Takes back what the task has changed."""
-    if _changes:
-        for _, take_back in sorted(_changes.items(), key=operator.itemgetter(0)):
-            take_back()
-        _changes.clear()
-
-
-def record() -> Callable[[], None]:
-    """Returns a function that repeats the task's changes to folder, environment and handlers."""
-    folder = os.getcwd()
-    variables = {key: os.environb.get(key) for kind, key in _changes if kind == _VARIABLE}
-    handlers = {number: signal.getsignal(number) for kind, number in _changes if kind == _HANDLER}
-
-    def repeat() -> None:
-        os.chdir(folder)
-        for key, value in variables.items():
-            if value is None:
-                os.environb.pop(key, None)
-            else:
-                os.environb[key] = value
-        for number, handler in handlers.items():
-            signal.signal(number, handler)
-
-    return repeat
-
-
-def keep() -> None:
-    """Keeps all changes made so far for the tasks that follow."""
-    _changes.clear()
-
-
-# --- what a task is given -------------------------------------------------------------------------
+def _flush() -> None:
+    # What a task prints shall be seen even if its runner is killed later.
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            stream.flush()
+        except Exception:  # a callback may have closed or replaced it
+            continue
 
 
 def provide(slots: int, gpus: str | None) -> None:
@@ -175,7 +151,7 @@ def provide(slots: int, gpus: str | None) -> None:
     each, _, names = os.environ.get("HUSTINGS_THREADS", "").partition(":")
     if names:
         _set_threads(max(1, int(float(each) * slots)), names.split(","))
-    keep()
+    process_state.keep()
 
 
 def _set_threads(threads: int, names: list[str]) -> None:

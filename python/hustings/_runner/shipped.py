@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from .._serialization.shipping.bundle import Bundle
-from . import host_files, preemption, process
+from . import host_files, preemption
+from .interpreter import process_state
 from .unpacked import UnpackedCopy
 
 
@@ -128,7 +129,7 @@ def install(name: str, content: Any, client: int | None, imported_at: float) -> 
         # For `python -m` of the project's modules.
         inherited = filter(None, [os.environ.get("PYTHONPATH")])
         os.environ["PYTHONPATH"] = os.pathsep.join([*entries, *inherited])
-        process.keep()
+        process_state.keep()
     importlib.invalidate_caches()
     return finder, is_dropped and bool(loaded)
 

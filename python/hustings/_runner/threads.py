@@ -1,6 +1,6 @@
 """Threads of a node's own process that run attempts of tasks with ``run_in="thread"``.
 
-A thread is started for a seat of the native node, takes attempts from it, and ends when it closes.
+A thread is started for a slot of the native node, takes attempts from it, and ends when it closes.
 Nobody can end a thread from outside: after its timeout or cancellation an attempt gets an exception
 where it next runs Python code, and what does not end by that is given up.
 """
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import logging
 import threading
 import time
 from collections.abc import Callable
@@ -17,22 +16,24 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
 from .._base import tracing
+from .._base.attempt import Attempt, Host
 from .._base.imports import asyncio
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
-from .._serialization.names import WORKFLOW_MARK
 from .._serialization.portable import PortableFunction, entered
 from ..errors import HustingsError, PlatformError, TaskTimeoutError
-from . import alarm, coroutine, execution, hooks
+from . import alarm, coroutine, execution, failures, hooks
+from .answers import Answer, Returned
+from .interpreter import logging_locks
 from .leftovers import variables
 from .leftovers.scope import Scope
 from .limits import here
 
 hooks.install()
 
-Work = tuple[str, bytes, dict[str, Any]]
+Work = tuple[bytes, Attempt]
 
 
-class Seat(Protocol):
+class ThreadSlot(Host, Protocol):
     """The native end, ``hustings._core.ThreadSeat``."""
 
     name: str
@@ -40,7 +41,6 @@ class Seat(Protocol):
     payload_limit: int
     allow_pickle: bool
     seq: int
-    is_timed_out: bool
 
     def begin(self, thread: int, native: int, /) -> None: ...
     def next(self) -> Work | None: ...
@@ -49,32 +49,30 @@ class Seat(Protocol):
     def expose(self) -> None: ...
     def shield(self) -> bool: ...
     def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None: ...
-    def end(self, answer: execution.Answer, /) -> None: ...
+    def end(self, answer: Answer, /) -> None: ...
     def told(self, variable: str, /) -> str | None: ...
-    def is_cancelled(self, fencing_token: int, /) -> bool: ...
     def progress(self, token: int, done: float, total: float, note: str, /) -> None: ...
-    def started(self, fencing_token: int, /) -> None: ...
     def leave(self) -> None: ...
 
 
-_attempts: dict[tuple[int, int], tuple[Seat, dict[str, Any]]] = {}
+_attempts: dict[tuple[int, int], Attempt] = {}
 """The running attempts, by thread and sequence number."""
 
 
-def start(seat: Seat) -> None:
-    """Starts the thread of a seat. It does not keep an interpreter from ending."""
-    threading.Thread(target=_serve, args=(seat,), name=seat.name, daemon=True).start()
+def start(slot: ThreadSlot) -> None:
+    """Starts the thread of a slot. It does not keep an interpreter from ending."""
+    threading.Thread(target=_serve, args=(slot,), name=slot.name, daemon=True).start()
 
 
 def interrupt(thread: int, seq: int, is_cancelled: bool) -> bool:
     """Interrupts an attempt that was cancelled or has timed out. False if it is left to the caller
     to raise ``TaskTimeoutError`` in it."""
     is_coroutine = coroutine.interrupt(thread, seq)
-    seat, attempt = _attempts.get((thread, seq), (None, {}))
-    if is_cancelled and is_coroutine:
+    attempt = _attempts.get((thread, seq))
+    if is_cancelled and attempt is not None and is_coroutine:
         alarm.take_cancellation(attempt)
-    elif is_cancelled and seat is not None:
-        timer = threading.Timer(alarm.CANCEL_AFTER_S, _cancel, (seat, seq, attempt))
+    elif is_cancelled and attempt is not None:
+        timer = threading.Timer(alarm.CANCEL_AFTER_S, _cancel, (seq, attempt))
         timer.daemon = True
         timer.start()
     return is_coroutine or is_cancelled
@@ -85,106 +83,87 @@ def others_run() -> bool:
     return any(thread != threading.get_ident() for thread, _ in list(_attempts))
 
 
-def _release_logging() -> None:
-    """Releases the locks of ``logging`` that this thread holds. An interrupt between ``acquire()``
-    and its ``try`` leaves one locked for the whole process."""
-    handlers = [held() for held in list(getattr(logging, "_handlerList", ()))]
-    for lock in [getattr(logging, "_lock", None), *(getattr(x, "lock", None) for x in handlers)]:
-        while lock is not None and getattr(lock, "_is_owned", bool)():
-            lock.release()
-
-
-def _cancel(seat: Seat, seq: int, attempt: dict[str, Any]) -> None:
+def _cancel(seq: int, attempt: Attempt) -> None:
     if alarm.take_cancellation(attempt):
-        seat.raise_in_attempt(seq, asyncio.CancelledError)
+        attempt.thread_slot.raise_in_attempt(seq, asyncio.CancelledError)
 
 
-def _serve(seat: Seat) -> None:
-    seat.begin(threading.get_ident(), threading.get_native_id())
-    here.seat = seat
+def _serve(slot: ThreadSlot) -> None:
+    slot.begin(threading.get_ident(), threading.get_native_id())
+    here.thread_slot = slot
     try:
-        while (work := seat.next()) is not None:
-            running = threading.get_ident(), seat.seq
-            _attempts[running] = seat, work[2]
-            answer = _call(seat, *work)
-            if seat.is_timed_out or not answer[0]:
-                _release_logging()
+        while (work := slot.next()) is not None:
+            running = threading.get_ident(), slot.seq
+            work[1].host = work[1].thread_slot = slot
+            _attempts[running] = work[1]
+            answer = _call(slot, *work)
+            if slot.is_timed_out or type(answer) is not Returned:
+                logging_locks.release()
             del _attempts[running]
-            seat.end(answer)
+            slot.end(answer)
             del work, answer  # an idle thread holds on to nothing
     finally:
         if here.cluster is not None:
             with contextlib.suppress(HustingsError):  # its node has stopped
                 here.cluster.close(0.0)
         coroutine.close()
-        seat.leave()
+        slot.leave()
 
 
-def _call(seat: Seat, codec: str, payload: bytes, attempt: dict[str, Any]) -> execution.Answer:
+def _call(slot: ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
     """Runs one attempt; never raises."""
     try:
         try:
-            seat.expose()
-            if seat.is_timed_out:
+            slot.expose()
+            if slot.is_timed_out:
                 raise TaskTimeoutError
-            if seat.is_cancelled(attempt["fencing_token"]):
+            if slot.is_cancelled(attempt.fencing_token):
                 raise asyncio.CancelledError("the task was cancelled before it began")
-            if not HAS_PROCESSES and "bundle" in attempt:
+            if not HAS_PROCESSES and attempt.bundle is not None:
                 from .differences import require_same_files
 
-                require_same_files(*attempt["bundle"])
-            fn = seat.function()
+                require_same_files(*attempt.bundle)
+            fn = slot.function()
             if not isinstance(fn, PortableFunction):
-                return _answer(seat, fn, codec, payload, attempt)
-            if fn.packages is not None:
-                attempt["packages"] = fn.packages
-            with entered(fn, attempt.get("shared")) as fn:
-                return _answer(seat, fn, codec, payload, attempt)
+                return _answer(fn, payload, attempt)
+            attempt.packages = fn.packages
+            with entered(fn, attempt.shared) as fn:
+                return _answer(fn, payload, attempt)
         finally:
-            _shield(seat)
-            here.end()
+            _shield(slot)
+            here.attempt = None
     except BaseException as error:
         # An interrupt may have come between the last step of the task and the shield.
-        _shield(seat)
-        here.end()
-        if not HAS_PROCESSES and isinstance(error, PlatformError) and not seat.told(LOCAL_ONLY):
-            seat.decline()
-        execution.explain(error, attempt.get("packages"))
-        return execution.describe_failure(
-            _told(seat, attempt, error), codec, is_child=bool(attempt.get("depth"))
-        )
+        _shield(slot)
+        here.attempt = None
+        if not HAS_PROCESSES and isinstance(error, PlatformError) and not slot.told(LOCAL_ONLY):
+            slot.decline()
+        return failures.of_attempt(attempt, _as_timeout_error(slot, attempt, error))
 
 
-def _answer(
-    seat: Seat, fn: Any, codec: str, payload: bytes, attempt: dict[str, Any]
-) -> execution.Answer:
-    args, kwargs = execution.arguments_of(attempt, codec, payload, fn)
-    here.begin(attempt)
-    if "is_workflow" in attempt or hasattr(fn, WORKFLOW_MARK):
-        fn = execution.as_workflow(fn, attempt)
-    run: Callable[[], Any] = functools.partial(_run, fn, args, kwargs, seat)
-    if traceparent := attempt.get("traceparent"):
+def _answer(fn: Any, payload: bytes, attempt: Attempt) -> Answer:
+    decoded = execution.decode(fn, payload, attempt)
+    here.attempt, attempt.started_at = attempt, time.time()
+    run: Callable[[], Any] = functools.partial(_run, decoded, attempt)
+    if traceparent := attempt.traceparent:
         run = tracing.within(traceparent, run)
-    context = variables.for_attempt(Scope("concurrency" in attempt))
-    if "has_rate" in attempt:
-        seat.started(attempt["fencing_token"])
-    return context.run(execution.conclude, attempt, codec, run)
+    return variables.for_attempt(Scope(attempt.concurrency > 0)).run(execution.finish, attempt, run)
 
 
-def _shield(seat: Seat) -> None:
+def _shield(slot: ThreadSlot) -> None:
     """From here on nothing interrupts the attempt."""
     try:
-        if seat.shield():
+        if slot.shield():
             while True:
                 time.sleep(0)
     except (TaskTimeoutError, asyncio.CancelledError):
         return
 
 
-def _run(fn: Any, args: Any, kwargs: Any, seat: Seat) -> Any:
-    value = fn(*args, **kwargs)
+def _run(decoded: execution.Decoded, attempt: Attempt) -> Any:
+    value = execution.call(decoded, attempt)
     if isinstance(value, CoroutineType):
-        return coroutine.run(value, seat.seq)
+        return coroutine.run(value, attempt.thread_slot.seq)
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
         require_processes(f"the generator task {value.__qualname__}", "return a list")
         raise TypeError(
@@ -194,9 +173,9 @@ def _run(fn: Any, args: Any, kwargs: Any, seat: Seat) -> Any:
     return value
 
 
-def _told(seat: Seat, attempt: dict[str, Any], error: BaseException) -> BaseException:
-    if seat.is_timed_out and isinstance(error, (TaskTimeoutError, asyncio.CancelledError)):
-        over = alarm.over(attempt["timeout_s"])
+def _as_timeout_error(slot: ThreadSlot, attempt: Attempt, error: BaseException) -> BaseException:
+    if slot.is_timed_out and isinstance(error, (TaskTimeoutError, asyncio.CancelledError)):
+        over = alarm.over(attempt.timeout_s)
         if isinstance(error, asyncio.CancelledError):
             over.__cause__ = error
         return over.with_traceback(error.__traceback__)

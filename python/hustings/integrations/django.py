@@ -308,7 +308,7 @@ def read_history(history: History) -> dict[str, Any]:
 def note_error(task_id: str, attempt: int, error: BaseException) -> None:
     """Keeps the error of the running attempt for ``errors_of``."""
     told = describe(error)
-    if (inline := find_inline()) is not None and here.info is not None:
+    if (inline := find_inline()) is not None and here.attempt is not None:
         _inline_errors.setdefault(inline, {})[task_id, attempt] = told
     else:
         last = " ".join(told.traceback.rstrip().rpartition("\n")[2].split())[:200]

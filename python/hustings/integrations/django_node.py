@@ -48,9 +48,9 @@ class Attempt:
 
     def __init__(self, task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         context, now = get_context(), timezone.now()
-        self.is_inline = here.info is not None and find_inline() is not None
+        self.is_inline = here.attempt is not None and find_inline() is not None
         self._number = context.attempt
-        if (priority := context._info.get("django_priority", task.priority)) != task.priority:
+        if (priority := context._attempt.django_priority) is not None and priority != task.priority:
             task = task.using(priority=priority)
         self._result = result = new_result(
             task,
@@ -139,11 +139,11 @@ def _in_this_attempt(fn: Any) -> Any:
     assert found is not None
 
     async def call(*args: Any, **kwargs: Any) -> Any:
-        here.info, here.seat, here.started_at = found
+        here.attempt, here.thread_slot = found, found.thread_slot
         try:
             return await fn(*args, **kwargs)
         finally:
-            here.info = here.seat = None
+            here.attempt = here.thread_slot = None
 
     return call
 

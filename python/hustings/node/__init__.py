@@ -23,7 +23,7 @@ from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
-from .._client.registry import check_modules, declare_schedules, import_tasks, own_options
+from .._client.registry import check_modules, declare_schedules, import_tasks, register
 from .._client.schedules import warn_never_runs
 from .._local.arguments import MAX_SLOTS as MAX_SLOTS
 from .._local.arguments import MAX_VOTERS as MAX_VOTERS
@@ -292,7 +292,7 @@ class Node(FixedIdle):
         self._callbacks = Callbacks(self._single)
         self._registrations: dict[str, Registration] = {}
         for function, reference in functions.items():
-            self._register(function, reference=reference, own=own_options(reference))
+            self._register(function, reference)
         self._single.set_up(None, lambda x: declare_schedules(x, functions, bool(allow_pickle)))
 
     @property
@@ -303,23 +303,23 @@ class Node(FixedIdle):
     def _state(self) -> str:
         return self._single.state
 
-    def _register(self, name: str, **source: Any) -> None:
-        self._single.set_up(name, lambda node: node.register(name, **source))
+    def _register(self, name: str, source: str | bytes, declared: object = None) -> None:
+        self._single.set_up(name, lambda node: register(node, name, source, declared))
 
     def register(self, name: str, fn: Callable[..., Any] | str) -> None:
         """Lets this node run ``fn`` (a callable, or ``"module:qualname"``) under ``name``. Tasks of
         that name go only to nodes that registered it. A function of a script or notebook is
         copied as it is now."""
         if isinstance(fn, str):
-            self._register(name, reference=fn)
+            self._register(name, fn)
             return
         made = as_task(fn)
         reference = made.reference()
         if reference is not None:
-            self._register(name, reference=reference)
+            self._register(name, reference, made)
             return
         copy = made.packer.pack_function()
-        self._register(name, pickled=pickle.dumps(copy.whole(), 5))
+        self._register(name, pickle.dumps(copy.whole(), 5), made)
         self._registrations[name] = Registration(made._function, name, copy)
 
     def task(
@@ -341,7 +341,7 @@ class Node(FixedIdle):
         # by its place.
         module, qualname = made._function.__module__, made._function.__qualname__
         if module != "__main__" and "<" not in qualname:
-            self._register(made.name, reference=f"{module}:{qualname}")
+            self._register(made.name, f"{module}:{qualname}", made)
         else:
             self.register(made.name, made)
 

@@ -13,6 +13,7 @@ from .. import _core
 from .._base.random_failures import RandomFailures
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._local.injector import FailureInjector, fault_row
+from .._local.node_spec import NodeSpec
 from .._local.release import IN_USE, bind_when_released
 from .._local.scoring import ScoreFn, keep_scoring
 from ..errors import HustingsError, StoppedError, WaitTimeoutError
@@ -284,7 +285,7 @@ class SingleNode:
     # --- restarts
 
     def _create(self) -> _core.Node:
-        core = _core.Node(**self._options, own_score=self._score_fn is not None)
+        core = _core.Node(NodeSpec(**self._options, own_score=self._score_fn is not None))
         for action in self._setup.values():
             action(core)
         return core

@@ -88,7 +88,8 @@ os.environ["OWN"]
 
 def test_only_variables_that_the_project_reads_are_reported(tmp_path):
     write({"reader.py": READER})
-    code = "import pathlib, hustings._runner.variables as v; v.watch(pathlib.Path()); import reader"
+    code = "import pathlib, hustings._runner.interpreter.environment as v;"
+    code += "v.install(pathlib.Path()); import reader"
     subprocess.run([sys.executable, "-c", code], env=os.environ | {"ALSO": "secret"}, check=True)
     rows = relay.read(tmp_path, {}, 0)[0]
     assert [row[0] for _, row in rows] == ["READ", "ALSO", "TESTED", "COM_PUTED"]

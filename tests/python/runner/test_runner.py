@@ -22,8 +22,11 @@ import cloudpickle
 import pytest
 
 from hustings import RemoteTaskError, _core, exceptions
+from hustings._base.attempt import Attempt
 from hustings._platform import IS_LINUX
-from hustings._runner import execution, limits
+from hustings._runner import execution, failures, limits, loading, running, startup
+from hustings._runner.answers import Raised, Returned
+from hustings._runner.process import call
 from hustings.pickling import dumps_result
 
 LIMIT = 2000
@@ -58,19 +61,19 @@ def run(fn: Any, *args: Any, codec: str = "json", **kwargs: Any) -> tuple[Any, .
         payload = json.dumps({"args": args, "kwargs": kwargs}).encode()
     else:
         payload = pickle.dumps((args, kwargs), 5)
-    return execution.call(fn, codec, payload, {"task_id": "t", "attempt": 1})
+    return call(fn, payload, Attempt("t", 1, codec=codec))
 
 
-def value(answer: tuple[Any, ...]) -> Any:
-    ok, codec, body, *texts = answer
-    assert ok, texts
-    assert texts == ["", "", "", (), None]
+def value(answer, codec="json"):
+    assert type(answer) is Returned, answer
+    body, marks = answer
+    assert marks == 0
     return json.loads(body) if codec == "json" else pickle.loads(body)
 
 
 def failure(answer: tuple[Any, ...]) -> tuple[str, str, str, bytes]:
-    ok, _, pickled, type_name, message, traceback, *_ = answer
-    assert not ok
+    assert type(answer) is Raised
+    pickled, type_name, message, traceback, *_ = answer
     return type_name, message, traceback, pickled
 
 
@@ -84,7 +87,7 @@ def test_a_reference_is_imported(module: ModuleType) -> None:
             return 5
 
     module.Outer = Outer  # type: ignore[attr-defined]
-    assert execution.load_function("n", "user_tasks:Outer.inner", None)() == 5
+    assert loading.load_function("n", "user_tasks:Outer.inner", None)() == 5
 
 
 def test_a_task_is_unwrapped_but_other_wrappers_stay(module: ModuleType) -> None:
@@ -104,8 +107,8 @@ def test_a_task_is_unwrapped_but_other_wrappers_stay(module: ModuleType) -> None
 
     logged.__wrapped__ = plain  # type: ignore[attr-defined]
     module.logged = logged  # type: ignore[attr-defined]
-    assert execution.load_function("n", "user_tasks:task", None) is plain
-    assert execution.load_function("n", "user_tasks:logged", None)() == "logged plain"
+    assert loading.load_function("n", "user_tasks:task", None) is plain
+    assert loading.load_function("n", "user_tasks:logged", None)() == "logged plain"
 
 
 @pytest.mark.parametrize(
@@ -125,7 +128,7 @@ def test_a_bad_reference_names_what_is_wrong(
 ) -> None:
     module.number = 3  # type: ignore[attr-defined]
     with pytest.raises(error, match=words):
-        execution.load_function("n", reference, None)
+        loading.load_function("n", reference, None)
 
 
 def test_a_pickled_function_is_loaded_because_its_node_has_checked_it(
@@ -134,7 +137,7 @@ def test_a_pickled_function_is_loaded_because_its_node_has_checked_it(
     offset = 4
     blob = cloudpickle.dumps(lambda x: x + offset)
     configure(monkeypatch, pickle_allowed=False)
-    assert execution.load_function("n", None, blob)(1) == 5
+    assert loading.load_function("n", None, blob)(1) == 5
 
 
 # --- calling -------------------------------------------------------------------------------------
@@ -145,7 +148,7 @@ def test_arguments_and_result_travel(codec: str) -> None:
     def f(a: int, *, b: int) -> list[int]:
         return [a, b]
 
-    assert value(run(f, 1, b=2, codec=codec)) == [1, 2]
+    assert value(run(f, 1, b=2, codec=codec), codec) == [1, 2]
 
 
 def test_a_coroutine_function_is_awaited_in_a_loop_of_its_own() -> None:
@@ -159,14 +162,14 @@ def test_a_coroutine_function_is_awaited_in_a_loop_of_its_own() -> None:
 
 def test_the_attempt_is_known_while_it_runs_only() -> None:
     seen: list[Any] = []
-    run(lambda: seen.append(execution.info))
-    assert seen == [{"task_id": "t", "attempt": 1}]
-    assert execution.info is None
+    run(lambda: seen.append(running.find()))
+    assert [(x.task_id, x.number) for x in seen] == [("t", 1)]
+    assert running.find() is None
 
 
 @pytest.mark.parametrize("payload", [b"", b"[1]", b'{"args": 1}', b'{"x": 1}', b'{"args": [NaN]}'])
 def test_a_malformed_json_payload_fails_the_attempt(payload: bytes) -> None:
-    answer = execution.call(print, "json", payload, {})
+    answer = call(print, payload, Attempt())
     assert failure(answer)[0] in ("builtins.ValueError", "json.decoder.JSONDecodeError")
 
 
@@ -234,7 +237,7 @@ def test_shared_parts_that_would_explode_are_refused_early() -> None:
 
 @pytest.mark.parametrize("codec", ["json", "pickle"])
 def test_a_result_over_the_limit_fails_with_size_limit_and_knob(codec: str) -> None:
-    assert value(run(lambda: "x" * (LIMIT - 100), codec=codec))
+    assert value(run(lambda: "x" * (LIMIT - 100), codec=codec), codec)
     type_name, message, _, _ = failure(run(lambda: "x" * LIMIT, codec=codec))
     assert type_name.endswith("PayloadTooLargeError")
     assert str(LIMIT) in message
@@ -389,8 +392,8 @@ def test_long_texts_are_cut_to_their_bounds_and_stay_valid() -> None:
         raise ValueError("ü" * 200_000 + "\ud800")
 
     _, message, traceback, pickled = failure(run(f, 2))
-    assert len(message.encode()) <= execution.MAX_MESSAGE_BYTES
-    assert len(traceback.encode()) <= execution.MAX_TRACEBACK_BYTES
+    assert len(message.encode()) <= failures.MAX_MESSAGE_BYTES
+    assert len(traceback.encode()) <= failures.MAX_TRACEBACK_BYTES
     assert "bytes cut" in message
     assert message.startswith("ü")
     assert traceback.startswith("Traceback")
@@ -482,7 +485,7 @@ def test_the_path_begins_with_that_of_the_node_in_its_order(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(sys, "path", ["/b", "/z"])
-    execution.extend_path(os.pathsep.join(["/a", "/b", "", "/c", "/a"]))
+    startup.extend_path(os.pathsep.join(["/a", "/b", "", "/c", "/a"]))
     assert sys.path == ["/a", "/b", "/c", "/z"]
 
 
@@ -549,7 +552,7 @@ def test_a_generator_is_refused_with_what_to_do() -> None:
     def numbers() -> Iterator[int]:
         yield 1
 
-    ok, _, _, name, message, *_ = run(numbers)
-    assert (ok, name) == (False, "builtins.TypeError")
+    name, message, *_ = failure(run(numbers))
+    assert name == "builtins.TypeError"
     assert "numbers yields" in message
     assert "return a list" in message

@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from ..._base.attempt import Attempt
 from ..._serialization import typed
 from ..._serialization.names import unwrap
 from .. import branches, children, running
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def step(
-    attempt: running.Running,
+    attempt: Attempt,
     call: calls.Call,
     fn: Callable[..., Any],
     args: tuple[Any, ...],
@@ -32,20 +33,20 @@ def step(
     """Run or replay a step. Return a coroutine if ``fn`` is an ``async def`` function."""
     journal = _journal_of(attempt)
     place, entry = journal.match(call)
-    if attempt.info["codec"] == "safe":
+    if attempt.codec == "safe":
         journal.expected[place] = typed.of_step(place.name, fn, args)
     run = functools.partial(fn, *args, **kwargs)
     if inspect.iscoroutinefunction(unwrap(fn)):
         return _await_step(journal, place, entry, run)
-    return attempt.call(journal.run_step, call.kind, place, entry, run)
+    return running.call_as(attempt, journal.run_step, call.kind, place, entry, run)
 
 
-def sleep(attempt: running.Running, ms: int) -> Any:
+def sleep(attempt: Attempt, ms: int) -> Any:
     """Sleep. Return a coroutine if the caller is one."""
     return _wait(attempt, calls.by_name("sleep", "sleep"), ms)
 
 
-def wait_for(attempt: running.Running, name: str, ms: int | None, expected: typed.Expected) -> Any:
+def wait_for(attempt: Attempt, name: str, ms: int | None, expected: typed.Expected) -> Any:
     """Wait for a signal. Return a coroutine if the caller is one."""
     return _wait(attempt, calls.by_name("wait", name), ms, expected)
 
@@ -61,7 +62,7 @@ def send_signal(name: str, receiver: tuple[str, bytes], send: Callable[[bytes], 
     if attempt is None:
         return send(uuid.uuid4().bytes)
     if branches.enclosing_step.get() is not None:
-        return send(children.signal_id()) or attempt.info["attempt"] > 1
+        return send(children.signal_id()) or attempt.number > 1
 
     def once(task: bytes, fn: Callable[[], Any]) -> Any:
         call = calls.by_name("named", f"signal {name}"[: calls.MAX_NAME], task, name.encode())
@@ -75,21 +76,21 @@ def send_signal(name: str, receiver: tuple[str, bytes], send: Callable[[bytes], 
 def note_fallback() -> None:
     """The running task submits a child. In the handler of a failed one, it has caught that."""
     attempt, handled = running.find(), sys.exc_info()[1]
-    if attempt and handled is not None and attempt.info.get("failed_children"):
+    if attempt and handled is not None and attempt.failed_children:
         _journal_of(attempt).failures.note_fallback(handled)
 
 
 def own_cancellation() -> BaseException | None:
     """The running task reads a cancelled future. Return its own cancellation, if that is due."""
     attempt = running.find()
-    if attempt is None or "children" not in attempt.info or "workflow" in attempt.info:
+    if attempt is None or attempt.children is None or attempt.workflow is not None:
         return None
     journal = _journal_of(attempt)
-    return journal.cancellation() if attempt.call(journal.is_cancelled_here) else None
+    return journal.cancellation() if running.call_as(attempt, journal.is_cancelled_here) else None
 
 
 def _wait(
-    attempt: running.Running,
+    attempt: Attempt,
     call: calls.Call,
     ms: int | None,
     expected: typed.Expected | None = None,
@@ -101,7 +102,7 @@ def _wait(
     opening = place, "sleeping" if call.kind == "sleep" else "waiting", None, ms
     if journal.current_task() is not None:
         return _await_wait(journal, place, entry, opening)
-    return attempt.call(journal.wait, place, entry, opening)
+    return running.call_as(attempt, journal.wait, place, entry, opening)
 
 
 async def _await_step(
@@ -118,11 +119,10 @@ async def _await_wait(
     return await coroutines.note_cancellation(place, entry, coroutines.wait(place, entry, opening))
 
 
-def _journal_of(attempt: running.Running) -> Journal:
-    info = attempt.info
-    if "journal" not in info:
-        with info.setdefault("journal_lock", threading.Lock()):
-            if "journal" not in info:
-                info["journal"] = attempt.call(Journal, attempt)
-    journal: Journal = info["journal"]
+def _journal_of(attempt: Attempt) -> Journal:
+    if attempt.journal is None:
+        with attempt.ensure("journal_lock", threading.Lock()):
+            if attempt.journal is None:
+                attempt.journal = running.call_as(attempt, Journal, attempt)
+    journal: Journal = attempt.journal
     return journal

@@ -12,11 +12,13 @@ from collections.abc import Callable
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
+from ..._base.attempt import Attempt
 from ..._core import JournalEntry
 from ..._serialization.typed import Expected
 from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
-from .. import branches, execution, marks
-from ..running import Running
+from .. import answers, branches, execution, marks
+from ..answers import Answer
+from ..failures import describe
 from . import nesting, storage
 from .calls import Call
 from .failures import Failures, chain
@@ -50,13 +52,12 @@ class Inside:
 class Journal:
     """The journal as one attempt sees it."""
 
-    def __init__(self, running: Running) -> None:
-        self._attempt = attempt = running.info
-        self._running = running
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
         self.storage = storage.Storage(attempt)
-        has_entries = attempt["attempt"] > 1 or attempt.get("is_replay")
+        has_entries = attempt.number > 1 or attempt.is_replay
         self._matcher = Matcher(self.storage.ask() if has_entries else ())
-        self.failures = Failures(attempt.setdefault("failed_children", []))
+        self.failures = Failures(attempt.ensure("failed_children", []))
         self._main = branches.Branch()
         self._lock = threading.Lock()
         self._unnamed: str | None = None
@@ -71,7 +72,7 @@ class Journal:
     def current_task(self) -> asyncio.Task[Any] | None:
         """Return the asyncio task of this attempt that runs now, if one does."""
         task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
-        return None if task is self._attempt.get("outer_task") else task
+        return None if task is self._attempt.outer_task else task
 
     def match(self, call: Call) -> tuple[Place, JournalEntry | None]:
         """Return the place of the next call, and its entry if it has one."""
@@ -84,7 +85,7 @@ class Journal:
                 "sleeps or waits inside; threads that run steps at once use ctx.named_step"
             )
         handled = sys.exc_info()[1]
-        handled = None if handled is self._attempt.get("outer_error") else handled
+        handled = None if handled is self._attempt.outer_error else handled
         task = self.current_task()
         own = self._main if task is None else branches.find(task, self._main)
         branch, handler = own.path(), _class_name(handled)
@@ -97,7 +98,7 @@ class Journal:
         if self._matcher.has_matched_by_position():
             marks.add(self._attempt, marks.BY_POSITION)
         if entry is None and self._is_own_cancellation(handled):
-            self._attempt["knows_cancel"] = True
+            self._attempt.knows_cancel = True
         return place, entry
 
     def run_step(
@@ -138,13 +139,13 @@ class Journal:
         """Prepare for a child. Return True if it is part of the cleanup of a cancelled task."""
         self.check()
         self._store_failures()
-        return self._attempt.get("knows_cancel") or self._is_own_cancellation(sys.exc_info()[1])
+        return self._attempt.knows_cancel or self._is_own_cancellation(sys.exc_info()[1])
 
     def is_cancelled_here(self) -> bool:
         """Return True if the task is cancelled and has not been told, and its replay is over."""
-        if self.is_suspended or self._attempt.get("knows_cancel") or self._matcher.has_entries():
+        if self.is_suspended or self._attempt.knows_cancel or self._matcher.has_entries():
             return False
-        if not self._attempt.get("cleanup_of"):
+        if not self._attempt.cleanup_of:
             self.storage.ask()  # the child's outcome may come before the node's signal
         return self.is_cancellation_due() or self.storage.status == "replaced"
 
@@ -162,36 +163,34 @@ class Journal:
 
     def must_ask_status(self) -> bool:
         """Return True if only the cluster knows whether the steps of a cleanup may run here."""
-        return self.storage.status == "live" and self._running.is_cancelled()
+        return self.storage.status == "live" and self._attempt.is_cancelled()
 
     def is_cancellation_due(self) -> bool:
         """Return True if the task is cancelled, and this attempt has not been told."""
-        is_cancelled = self._attempt.get("cleanup_of") or self.storage.status == "cleans_up"
-        return bool(is_cancelled) and not self._attempt.get("knows_cancel")
+        is_cancelled = self._attempt.cleanup_of or self.storage.status == "cleans_up"
+        return bool(is_cancelled) and not self._attempt.knows_cancel
 
     def cancellation(self) -> asyncio.CancelledError:
         """Return the exception that tells the attempt."""
-        self._attempt["knows_cancel"] = True
+        self._attempt.knows_cancel = True
         return asyncio.CancelledError("the task was cancelled")
 
     def note_raised(self, place: Place, error: Exception) -> None:
         """The function of a step has raised. The attempt's own timeout is no result of it."""
-        if not (isinstance(error, TaskTimeoutError) and self._running.is_interrupted()):
+        if not (isinstance(error, TaskTimeoutError) and self._attempt.is_interrupted()):
             self.failures.note(place, error, self.current_task())
 
     def note_cancelled(self, place: Place, error: BaseException, *, is_stored: bool) -> None:
         """A coroutine was cancelled in a call. That is stored if the task itself did it."""
-        if not (
-            self.is_suspended or self._running.is_interrupted() or self._attempt.get("knows_cancel")
-        ):
-            ms = max(1, round((time.time() - self._running.started_at) * 1000))
+        if not (self.is_suspended or self._attempt.is_interrupted() or self._attempt.knows_cancel):
+            ms = max(1, round((time.time() - self._attempt.started_at) * 1000))
             task = self.current_task()
             self.failures.note(place, error, task, is_stored=is_stored, cancelled_ms=ms)
 
     def encode(self, place: Place, value: Any) -> tuple[_Written, Exception | None]:
         """Return the entry of a step that returned, and the error if its result cannot be stored.
         That error is stored in its place, because the work is done."""
-        codec = self._attempt["codec"]
+        codec = self._attempt.codec
         try:
             body = execution.encode_result(
                 codec, value, f"the result of step {place.name!r}", self.expected.get(place)
@@ -264,15 +263,14 @@ class Journal:
 
     def _is_own_cancellation(self, handled: BaseException | None) -> bool:
         """A cancelled task may learn of it from a child, which was cancelled with it."""
-        is_cancelled = self.is_cancellation_due() or self._running.is_cancelled()
+        is_cancelled = self.is_cancellation_due() or self._attempt.is_cancelled()
         return is_cancelled and any(map(execution.is_cancellation, chain(handled).values()))
 
     # --- the end of the attempt
 
-    def finish(self, error: BaseException | None) -> execution.Answer | None:
+    def finish(self, error: BaseException | None) -> Answer | None:
         """End the attempt, which raised ``error`` or returned. Return its answer, if the journal
         decides that."""
-        codec = self._attempt["codec"]
         if self.is_suspended:
             try:
                 # The iterator of a `map` cancels its calls when it is dropped.
@@ -283,9 +281,9 @@ class Journal:
         self.storage.close()
         if self.is_suspended:
             execution.finish_children(self._attempt)
-            return False, codec, b"", "", "", "", (), execution.SUSPENDED
+            return answers.Suspended()
         if self._matcher.wrong is not None:
-            return execution.describe_failure(self._matcher.wrong, codec, is_final=True)
+            return describe(self._matcher.wrong, is_final=True)
         if error is None:
             return None
         if self._matcher.has_matched_by_position() and hasattr(error, "add_note"):  # Python 3.11
@@ -295,7 +293,7 @@ class Journal:
             with contextlib.suppress(HustingsError):  # the task's own exception says more
                 self.storage.ask(blame=blame)
         if self.failures.is_final(error):
-            return execution.describe_failure(error, codec, is_final=True)
+            return describe(error, is_final=True)
         return None
 
 

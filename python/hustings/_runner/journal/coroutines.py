@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any
 from ... import _core
 from ..._core import JournalEntry
 from .. import branches
-from ..leftovers import primitives, scope
+from ..interpreter import event_loop, primitives
+from ..leftovers import scope
 from .attempt import OPEN, Inside, Journal
 from .matching import Place
 from .storage import Suspended
@@ -221,7 +222,7 @@ class Coroutines:
         self._journal.suspend()
         tasks, own = scope.own_work(self._loop)[0], scope.current.get()
         if own is not None and own.is_lasting:
-            parked = (x for x in tasks if getattr(x, "_fut_waiter", None) in self._open)
+            parked = (x for x in tasks if event_loop.awaited_by(x) in self._open)
             tasks = {branches.oldest(self._loop), *own.awaited_tasks(), *parked}
         for task in tasks - {self._monitor}:
             task.add_done_callback(_retrieve)
@@ -237,7 +238,7 @@ class Coroutines:
         return all(map(self._is_blocked, tasks - {self._monitor}))
 
     def _is_blocked(self, task: Any) -> bool:
-        awaited = getattr(task, "_fut_waiter", None)
+        awaited = event_loop.awaited_by(task)
         if awaited is None or awaited.done():
             return False
         if awaited in self._open or awaited in self._uncancelled:
@@ -261,7 +262,7 @@ def _are_tasks(futures: Any) -> bool:
     return all(
         future.done()
         or isinstance(future, asyncio.Task)
-        or (hasattr(future, "_children") and _are_tasks(future._children))
+        or ((gathered := event_loop.gathered_by(future)) is not None and _are_tasks(gathered))
         for future in futures
     )
 

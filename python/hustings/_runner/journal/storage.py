@@ -9,12 +9,13 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
 from ... import _core
+from ..._base.attempt import Attempt
 from ..._client import parent
 from ..._client.room import RoomInTask
 from ..._serialization.codec import rebuild
 from ..._serialization.exceptions import DATA
 from ...errors import NoTaskError, QueueFullError
-from .. import execution, preemption
+from .. import execution, failures, preemption
 from ..limits import here, pickle_allowed
 from .matching import Place
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 MAX_PICKLED = 64 << 10
 """Largest pickled exception, in bytes; of a larger one the texts are kept."""
-_MAX_TEXTS = execution.MAX_MESSAGE_BYTES + execution.MAX_TRACEBACK_BYTES
+_MAX_TEXTS = failures.MAX_MESSAGE_BYTES + failures.MAX_TRACEBACK_BYTES
 
 
 class Suspended(BaseException):
@@ -34,11 +35,11 @@ class Storage:
     """The requests of one attempt. They are made one at a time, so the journal has the results in
     the order in which the task saw them."""
 
-    def __init__(self, attempt: dict[str, Any]) -> None:
+    def __init__(self, attempt: Attempt) -> None:
         self.client = find_client()
         self.status = "live"
         """Or ``replaced``; or ``cleans_up`` if the task was cancelled while this attempt ran."""
-        self._attempt = uuid.UUID(attempt["task_id"]).bytes, attempt["fencing_token"]
+        self._attempt = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
         self._thread: ThreadPoolExecutor | None = None
         self._storing: Future[None] | None = None
         """The latest write of exceptions by a coroutine. It fails if an earlier one did."""
@@ -104,7 +105,7 @@ class Storage:
 
 def encode_exception(place: Place, error: BaseException, *, is_final: bool = False) -> _Written:
     """Return the entry of a step that raised. ``is_final``: the step must not run again."""
-    pickled, *texts = execution.describe_failure(error, "safe")[2:6]
+    pickled, *texts = failures.describe(error)[:4]
     fields = [pickled if len(pickled) <= MAX_PICKLED else b"", *texts, *[True] * is_final]
     body = _core.safe_dumps(fields, "an exception", 2 * (MAX_PICKLED + _MAX_TEXTS))
     return place, "raised", ("safe", body), None
@@ -126,7 +127,7 @@ def decode_value(entry: _core.JournalEntry) -> Any:
 
 def find_client() -> _core.Client:
     """Return the client through which the running attempt reaches its journal."""
-    own: _core.Client | None = getattr(here.seat, "client", None)  # that of hustings.testing
+    own: _core.Client | None = getattr(here.thread_slot, "client", None)  # that of hustings.testing
     if own is not None:
         return own
     cluster = parent.task.cluster()

@@ -10,6 +10,7 @@ from types import FrameType
 from typing import Any
 
 from ..._base.imports import asyncio
+from ..interpreter import event_loop
 
 _WAITERS = ("gather.", "_wait.", "as_completed.", "_AsCompletedIterator.")
 """The functions of asyncio that wait for tasks, and may leave them running."""
@@ -73,7 +74,7 @@ class Scope:
         """Cancel and return those tasks. Each is cancelled once, so that it can clean up."""
         tasks = self.awaited_tasks()
         for task in tasks:
-            if not is_cancelling(task):
+            if not event_loop.is_cancelling(task):
                 task.cancel()
         return tasks
 
@@ -108,18 +109,11 @@ def for_step() -> Scope:
 
 def own_work(loop: asyncio.AbstractEventLoop) -> tuple[set[asyncio.Task[Any]], list[Any]]:
     """Return the tasks of the running attempt, and its callbacks and timers."""
-    scope, handles = current.get(), [*getattr(loop, "_ready", ()), *getattr(loop, "_scheduled", ())]
+    scope = current.get()
     if scope is None or scope.loop is not loop:
-        return asyncio.all_tasks(loop), handles
+        return asyncio.all_tasks(loop), event_loop.handles_of(loop)
     tasks = scope.tasks if scope.is_lasting else asyncio.all_tasks(loop).difference(lasting)
-    return set(tasks), [x for x in handles if x._context.get(current) is scope]
-
-
-def is_cancelling(task: Any) -> bool:
-    """Return True if the task was asked to end."""
-    if hasattr(task, "cancelling"):  # Python 3.11
-        return bool(task.cancelling())
-    return bool(task._must_cancel or (task._fut_waiter and task._fut_waiter.cancelled()))
+    return set(tasks), event_loop.handles_of(loop, (current, scope))
 
 
 @functools.cache

@@ -10,24 +10,7 @@ from . import scope
 
 _left: dict[contextvars.ContextVar[Any], Any] = {}
 """The variables set by imports and initializers that ran inside of a task."""
-_is_installed = False
-
-
-def install() -> None:
-    """Watch the imports of this process, which is a runner."""
-    global _is_installed
-    _is_installed, bootstrap = True, vars(sys.modules["importlib._bootstrap"])
-    load = bootstrap["_load_unlocked"]
-
-    def _load_unlocked(spec: Any) -> Any:
-        if scope.current.get() is None:
-            return load(spec)
-        with Initializing():
-            return load(spec)
-
-    # Tracebacks and warnings skip the frames of this file.
-    _load_unlocked.__code__ = _load_unlocked.__code__.replace(co_filename=load.__code__.co_filename)
-    bootstrap["_load_unlocked"] = _load_unlocked
+is_runner = False
 
 
 def for_attempt(own: scope.Scope) -> contextvars.Context:
@@ -64,7 +47,7 @@ class Initializing:
 
     def __exit__(self, *_: object) -> None:
         Initializing.depth -= 1
-        for variable, value in contextvars.copy_context().items() if _is_installed else ():
+        for variable, value in contextvars.copy_context().items() if is_runner else ():
             if _is_changed_in_place(variable):
                 if repr(value) != self._texts.get(variable):
                     _left[variable] = value.copy()

@@ -16,16 +16,18 @@ from typing import Any, Protocol
 
 from ... import _core
 from ..._base import tracing
+from ..._base.attempt import Attempt
 from ..._serialization import names
 from ...errors import TooManyParentsError
-from .. import alarm, branches, execution, preemption
+from .. import alarm, branches, execution, failures, loading, preemption, process
+from ..answers import Answer
+from ..interpreter import output
 from ..leftovers import scope, threads, variables
-from . import output
 from .children import Children
 from .watch import Watch
 
 
-class Host(Protocol):
+class Runner(Protocol):
     """See ``runner.Runner``."""
 
     loop: asyncio.AbstractEventLoop
@@ -37,9 +39,10 @@ class Host(Protocol):
 
 
 class Call:
-    """Its coroutine runs, then what it has started ends, and then it answers."""
+    """The ``Host`` of an attempt. It answers after its coroutine and all that this has started."""
 
-    is_over = is_cancelled = is_timed_out = is_interrupted = _has_returned = False
+    is_over = _is_cancelled = is_timed_out = is_interrupted = _has_returned = False
+    started = staticmethod(process.ProcessHost.started)
     progress_at = 0.0
     lines = ("", "")
     """Its unfinished lines of stdout and stderr."""
@@ -51,43 +54,47 @@ class Call:
     _has_not_yielded = False
     """The loop has not run since it began to wait for another task."""
 
-    def __init__(self, host: Host, run: _core.SharedRun, info: dict[str, Any]) -> None:
-        self._host, self._run, self.seq, self.info = host, run, run.seq, info
+    def __init__(self, runner: Runner, run: _core.SharedRun, attempt: Attempt) -> None:
+        self._runner, self._run, self.seq, self.attempt = runner, run, run.seq, attempt
         self._scope = scope.Scope(True, self)
-        self.started_at = time.time()
+        attempt.started_at = time.time()
         self.children = Children()
-        info["call"] = self
+        attempt.host = attempt.call = self
 
-    def begin(self, fn: Any, codec: str, payload: Any) -> None:
+    def is_cancelled(self, _fencing_token: int, /) -> bool:
+        """Return True if the node does not want the attempt any more."""
+        return self._is_cancelled
+
+    def begin(self, fn: Any, payload: Any) -> None:
         """Create its task."""
         try:
-            fn, args, kwargs = execution.open_call(fn, codec, payload, self.info)
+            fn = loading.enter(fn, payload, self.attempt)
+            decoded = execution.decode(fn, payload, self.attempt)
         except BaseException as error:
-            return self._answer(execution.failure_of(self.info, self.info["codec"], error))
+            return self._answer(failures.of_attempt(self.attempt, error))
         # What the script must hear of its state is kept by thread, which all calls share.
         here = names.here
         self._state, here.warnings, here.verification = (here.warnings, here.verification), (), None
         self._context = variables.for_attempt(self._scope)
-        create = functools.partial(self._create_task, self._call(fn, args, kwargs))
-        return self._context.run(tracing.within(self.info["traceparent"], create))
+        create = functools.partial(self._create_task, self._call(decoded))
+        return self._context.run(tracing.within(self.attempt.traceparent, create))
 
     def _create_task(self, coroutine: Any) -> None:
-        self.task = asyncio.Task(coroutine, loop=self._host.loop)
+        self.task = asyncio.Task(coroutine, loop=self._runner.loop)
         branches.begin(self.task)
         self.task.add_done_callback(self._on_returned)
 
-    async def _call(self, fn: Any, args: Any, kwargs: Any) -> None:
+    async def _call(self, decoded: execution.Decoded) -> None:
         try:
-            if timeout := self.info["timeout_s"]:
-                self.started_at, self._end = time.time(), self._host.watch.running_time() + timeout
-                self._timer = self._host.loop.call_later(timeout, self._check_timeout)
-            if "has_rate" in self.info:
-                _core.NodeLine().started(self.info["fencing_token"])
-            value = fn(*args, **kwargs)
+            if timeout := self.attempt.timeout_s:
+                self.attempt.started_at = time.time()
+                self._end = self._runner.watch.running_time() + timeout
+                self._timer = self._runner.loop.call_later(timeout, self._check_timeout)
+            value = execution.call(decoded, self.attempt)
             self._value = await value if isinstance(value, CoroutineType) else value
         except BaseException as error:  # SystemExit too ends only this call
             self._error = error
-        if self._is_settled() and "journal" not in self.info:
+        if self._is_settled() and self.attempt.journal is None:
             # At once, since other calls would run before the callback, and may change the value.
             self.task.remove_done_callback(self._on_returned)
             self._has_returned = True
@@ -97,8 +104,8 @@ class Call:
     # --- interruptions
 
     def _check_timeout(self) -> None:
-        if (left := self._end - self._host.watch.running_time()) > 0:
-            self._timer = self._host.loop.call_later(left, self._check_timeout)
+        if (left := self._end - self._runner.watch.running_time()) > 0:
+            self._timer = self._runner.loop.call_later(left, self._check_timeout)
         elif not self.is_interrupted:
             self.is_timed_out = True
             self._interrupt()
@@ -108,14 +115,14 @@ class Call:
         if self._timer is None or self._has_returned:
             return
         self._end -= seconds
-        if may_raise and not self.is_interrupted and self._end <= self._host.watch.running_time():
+        if may_raise and not self.is_interrupted and self._end <= self._runner.watch.running_time():
             self.is_timed_out = True
             self._interrupt()
-            raise alarm.over(self.info["timeout_s"])
+            raise alarm.over(self.attempt.timeout_s)
 
     def cancel(self) -> None:
         """It is not wanted any more."""
-        self.is_cancelled = self.info["knows_cancel"] = True
+        self._is_cancelled = self.attempt.knows_cancel = True
         self._interrupt()
 
     def refuse_wait(self) -> None:
@@ -125,8 +132,8 @@ class Call:
     def _interrupt(self) -> None:
         if not self.is_interrupted:
             self.is_interrupted = True
-            self._host.ending.setdefault(self, self._host.watch.running_time())
-            if asyncio.current_task(self._host.loop) is not self.task:
+            self._runner.ending.setdefault(self, self._runner.watch.running_time())
+            if asyncio.current_task(self._runner.loop) is not self.task:
                 self.task.cancel()
 
     def note_program(self, program: subprocess.Popen[Any]) -> None:
@@ -141,15 +148,15 @@ class Call:
         """Free its part of the slot until the returned function is called, in any thread."""
 
         def count(change: int, *_: object) -> None:
-            if asyncio._get_running_loop() is self._host.loop:
+            if asyncio._get_running_loop() is self._runner.loop:
                 self._count_wait(change)
             else:
-                self._host.loop.call_soon_threadsafe(self._count_wait, change)
+                self._runner.loop.call_soon_threadsafe(self._count_wait, change)
 
         count(1)
-        if asyncio._get_running_loop() is self._host.loop:
+        if asyncio._get_running_loop() is self._runner.loop:
             self._has_not_yielded = True
-            self._host.loop.call_soon(setattr, self, "_has_not_yielded", False)
+            self._runner.loop.call_soon(setattr, self, "_has_not_yielded", False)
         return functools.partial(count, -1)
 
     def refuse_deadlock(self) -> None:
@@ -164,7 +171,7 @@ class Call:
         had_waits, self._waits = self._waits > 0, self._waits + change
         if had_waits != (self._waits > 0) and not self.is_over:
             self._run.pause(not had_waits)
-            self._host.flush_soon()
+            self._runner.flush_soon()
 
     # --- the end
 
@@ -186,14 +193,14 @@ class Call:
                 self._error, (Exception, asyncio.CancelledError, SystemExit)
             ):
                 await self._end_rest()
-            self._host.ending.pop(self, None)
+            self._runner.ending.pop(self, None)
             await self.children.answered()
         finally:
             self._conclude()
 
     async def _end_rest(self) -> None:
-        self._host.ending.setdefault(self, self._host.watch.running_time())
-        if self.is_cancelled or "has_retries" in self.info:
+        self._runner.ending.setdefault(self, self._runner.watch.running_time())
+        if self._is_cancelled or self.attempt.has_retries:
             self._scope.note_held_tasks(self._error)
         if tasks := self._scope.cancel_awaited():
             await asyncio.wait(tasks)
@@ -202,7 +209,7 @@ class Call:
                 _core.end_descendants(program.pid)
                 with contextlib.suppress(OSError):
                     os.kill(program.pid, signal.SIGKILL)
-        if self.is_interrupted or "has_retries" in self.info:
+        if self.is_interrupted or self.attempt.has_retries:
             threads.cancel_unstarted(self._scope)
             while self._scope.threads:
                 await asyncio.sleep(0.01)
@@ -227,11 +234,11 @@ class Call:
         if error is None:
             return self._value
         if isinstance(error, asyncio.CancelledError) and self.is_timed_out:
-            raise alarm.over(self.info["timeout_s"]) from error
+            raise alarm.over(self.attempt.timeout_s) from error
         if (
             isinstance(error, asyncio.CancelledError)
             and self.is_interrupted
-            and not self.is_cancelled
+            and not self._is_cancelled
         ):
             raise TooManyParentsError(
                 "too many runners of this node are full of calls that wait for other tasks "
@@ -242,19 +249,19 @@ class Call:
     def _conclude(self) -> None:
         names.here.warnings, names.here.verification = self._state
         try:
-            answer = execution.conclude(self.info, self.info["codec"], self._outcome)
+            answer = execution.finish(self.attempt, self._outcome)
         except BaseException as error:
-            answer = execution.failure_of(self.info, self.info["codec"], error)
+            answer = failures.of_attempt(self.attempt, error)
         self._answer(answer)
 
-    def _answer(self, answer: execution.Answer) -> None:
+    def _answer(self, answer: Answer) -> None:
         output.end_lines(self)
         preemption.check()
         self.is_over = True
         self._run.end(answer)
-        self._host.end(self)
+        self._runner.end(self)
         # Its background coroutines refer to it, and must not keep its values.
         self._value = self._error = None
         self._scope.tasks.clear()
-        del self.info, self._run, self._scope
+        del self.attempt, self._run, self._scope
         vars(self).pop("_context", None)

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import functools
 import logging
 import os
-import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from ... import _core
-from .. import branches, coroutine, execution, messages, preemption, process
+from ..._base.attempt import Attempt
+from .. import branches, coroutine, loading, messages, preemption, process, running
+from ..interpreter import event_loop, output, process_state, programs
 from ..leftovers import garbage, threads
-from . import output
 from .call import Call
 from .watch import Watch
 
@@ -34,14 +33,13 @@ class Runner:
         self.watch = Watch(self._line, self._check_ending)
         self._will_flush = self._is_open = False
 
-    def start(
-        self, fn: Any, codec: str, payload: Any, attempt: dict[str, Any], run: _core.SharedRun
-    ) -> None:
+    def start(self, fn: Any, payload: Any, attempt: Attempt, run: _core.SharedRun) -> None:
         """Begin a call. The event loop does not run meanwhile."""
+        event_loop.use_standard_policy()  # the module of each function may install another
         if not self._is_open:
             self._open()
         call = self.calls[run.seq] = Call(self, run, attempt)
-        call.begin(fn, codec, payload)
+        call.begin(fn, payload)
 
     def end(self, call: Call) -> None:
         """Forget a call whose answer is queued."""
@@ -68,20 +66,16 @@ class Runner:
         branches.watch(self.loop)
         if getattr(self.loop, "_default_executor", None) is None:
             self.loop.set_default_executor(ThreadPoolExecutor(MAX_THREADS, "asyncio"))
-        messages.begin_attempt()
-        if execution._shipped is not None:
-            execution._shipped.copy.begin_attempt()
-        if preemption.MARK:
-            preemption.attempt = preemption.Attempt()
+        process.begin_work()
         self.watch.start(self.loop)
 
     def _close(self) -> None:
         """The next attempt may need the runner for itself."""
         self._is_open, preemption.attempt = False, None
         self.watch.stop()
-        process.restore()
-        if execution._shipped is not None:
-            execution._shipped.copy.end_attempt()
+        process_state.restore()
+        if loading.finder is not None:
+            loading.finder.copy.end_attempt()
 
     def _check_ending(self) -> None:
         """Only the end of the process ends a thread, or a coroutine that ignores a cancel."""
@@ -116,23 +110,12 @@ def others_run() -> bool:
 def _begin_wait() -> Callable[..., None] | None:
     if (call := messages.shared_call()) is not None:
         return call.begin_wait()  # type: ignore[no-any-return]
-    return None if execution.info is not None else lambda *_: None
-
-
-def _track_programs(init: Callable[..., None]) -> Callable[..., None]:
-    @functools.wraps(init)
-    def tracked(self: subprocess.Popen[Any], *args: Any, **kwargs: Any) -> None:
-        init(self, *args, **kwargs)
-        if (call := messages.shared_call()) is not None:
-            call.note_program(self)
-
-    return tracked
+    return None if running.in_process is not None else lambda *_: None
 
 
 _runner = Runner()
 start = _runner.start
 output.install()
-_start_tracked = _track_programs(subprocess.Popen.__init__)
-subprocess.Popen.__init__ = _start_tracked  # type: ignore[method-assign]
+programs.install()
 _core.on_shared_wait(_begin_wait)
 _core.NodeLine.while_idle(coroutine.run_until_readable)

@@ -18,6 +18,7 @@ from ..._serialization import typed
 from ..._serialization.names import is_task, unwrap
 from ...errors import StepError, WaitTimeoutError
 from ...options import TaskOptions
+from .. import running
 from ..children import describe_parent
 from ..journal.storage import Suspended
 from . import calls, children, frames, outcomes, steps
@@ -133,8 +134,8 @@ class Workflow:
             return run.main.knows_cancel
         if time.monotonic() - run.log.asked_at > _CANCEL_POLL_S:
             with contextlib.suppress(Suspended):
-                run.running.call(run.ask, Change())
-        return run.is_stopped or run.running.is_cancelled() or run.cancels(step.place)
+                running.call_as(run.attempt, run.ask, Change())
+        return run.is_stopped or run.attempt.is_cancelled() or run.cancels(step.place)
 
     def note_progress(self, progress: tuple[float, float, str]) -> bool:
         """Keep the progress for the journal. Return False if a replay only repeats it."""
@@ -218,11 +219,11 @@ class Workflow:
             call._replace(arguments={**call.arguments, **identity.arguments})
         )
         try:
-            info = self.run.running.info
+            attempt = self.run.attempt
             if (
-                info.get("cleanup_of")
+                attempt.cleanup_of
                 and options.key
-                and options.key == info["key"]
+                and options.key == attempt.key
                 and place.key not in self.run.log.entries
             ):
                 self.run.raise_cancel(place)  # a cancelled workflow has no next round
@@ -242,9 +243,9 @@ class Workflow:
 
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
         """Return the ``TaskSpec`` fields that make a call a child of the workflow."""
-        info, step = self.run.running.info, self.current_step()
+        attempt, step = self.run.attempt, self.current_step()
         if step is not None:
-            info.setdefault("children", {})
+            attempt.ensure("children", {})
             # A retry must not find the failed child again.
             key = step.derive_id(digest + str(step.place.call.failures).encode())
         elif self._submitted is not None:
@@ -253,10 +254,10 @@ class Workflow:
             self.run.check()
             raise StepError("a replay cannot repeat a stream or an executor; use it in a step")
         return describe_parent(
-            info,
+            attempt,
             None if is_stream else key,
             has_own_id=has_own_id,
-            survives=bool(info.get("cleanup_of"))
+            survives=bool(attempt.cleanup_of)
             or bool(self._submitted and self._submitted.is_protected),
             is_by_value=True,
         )

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from ..interpreter import event_loop
 from ..leftovers import scope
 from . import frames, steps
 from .arguments import name_of
@@ -78,11 +79,8 @@ class Timer(asyncio.TimerHandle):
         del self.timers[self.place.key]
         # anyio reads the clock again, and that of a replay has only just started.
         loop = asyncio.get_running_loop()
-        vars(loop)["time"] = functools.partial(max, loop.time(), self.when())
-        try:
+        with event_loop.replacing(loop, time=functools.partial(max, loop.time(), self.when())):
             self._run()
-        finally:
-            del vars(loop)["time"]
 
 
 class Hooks:
@@ -102,7 +100,7 @@ class Hooks:
     @contextlib.contextmanager
     def installed(self) -> Iterator[None]:
         """Have the running loop use them."""
-        _order_as_completed()
+        event_loop.order_as_completed(BranchTask)
         self._outer = vars(self._loop).get("_hustings_hooks") or _Dispatcher(self._loop)
         self._outer.users.add(self)
         _current.set(self)
@@ -214,7 +212,7 @@ class _Dispatcher:
         self.call_at, self.run_in_executor = loop.call_at, loop.run_in_executor
         self.create_task: Any = loop.get_task_factory()
         self._call_soon = loop.call_soon
-        self._own = {
+        own = {
             "_hustings_hooks": self,
             "call_soon": self._note_scheduled,
             "call_at": functools.partial(self._pass, Hooks._create_timer, self.call_at),
@@ -222,15 +220,15 @@ class _Dispatcher:
                 self._pass, Hooks._start_thread, self.run_in_executor
             ),
         }
-        vars(loop).update(self._own)
+        self._replaced = contextlib.ExitStack()
+        self._replaced.enter_context(event_loop.replacing(loop, **own))
         loop.set_task_factory(functools.partial(self._pass, Hooks._create_task, self.create_task))
 
     def leave(self, hooks: Hooks) -> None:
         """Restore the loop after its last workflow."""
         self.users.discard(hooks)
         if not self.users:
-            for name in self._own:
-                del vars(self._loop)[name]
+            self._replaced.close()
             self._loop.set_task_factory(self.create_task)
 
     def _pass(self, hook: Any, original: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -250,17 +248,3 @@ class _Dispatcher:
 _current: contextvars.ContextVar[Hooks | None] = contextvars.ContextVar(
     "hustings_hooks", default=None
 )
-
-
-@functools.cache
-def _order_as_completed() -> None:
-    """``asyncio.as_completed`` makes its tasks in the order of their coroutines' addresses."""
-    original = asyncio.as_completed
-
-    @functools.wraps(original)
-    def as_completed(fs: Any, **options: Any) -> Any:
-        if asyncio._get_running_loop() and isinstance(asyncio.current_task(), BranchTask):
-            fs = [asyncio.ensure_future(x) for x in dict.fromkeys(fs)]
-        return original(fs, **options)
-
-    vars(asyncio)["as_completed"] = as_completed

@@ -11,10 +11,12 @@ from types import CoroutineType
 from typing import Any
 
 from ... import _core
+from ..._base.attempt import Attempt
 from ..._serialization import edits
 from ..._serialization.names import WORKFLOW_MARK, reference_of
 from ...errors import ConfigError, HustingsError, StepError
-from .. import coroutine, execution, running
+from .. import answers, coroutine, execution, failures, loading, running
+from ..answers import Answer
 from ..journal.storage import Suspended
 from .api import Workflow
 from .log import Change, Log
@@ -27,10 +29,10 @@ def call(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Call the function of the running attempt under the rules that its run began with."""
     attempt = running.find()
     assert attempt is not None
-    log = Log(attempt.info)
+    log = Log(attempt)
     declared = json.loads(getattr(fn, WORKFLOW_MARK, "{}"))
     begin = Change(begin=Policy(**{k: x for k, x in declared.items() if k in Policy._fields})[:5])
-    if "call" not in attempt.info:
+    if attempt.call is None:
         log.ask(begin)
         return _call(attempt, log, fn, args, kwargs)
 
@@ -42,37 +44,36 @@ def call(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     return call_shared()
 
 
-def _call(attempt: running.Running, log: Log, fn: Any, args: Any, kwargs: Any) -> Any:
-    info = attempt.info
+def _call(attempt: Attempt, log: Log, fn: Any, args: Any, kwargs: Any) -> Any:
     if log.standing != "live":
         raise Suspended
-    if "unbuilt" in info and not (log.run_id and log.entries):
-        raise info["unbuilt"]
+    if attempt.unbuilt is not None and not (log.run_id and log.entries):
+        raise attempt.unbuilt
     if not log.run_id:
-        if log.entries or info.get("is_replay") or (info["attempt"] > 1 and _has_workflows(log)):
-            info["began_as_task"] = True
+        if log.entries or attempt.is_replay or (attempt.number > 1 and _has_workflows(log)):
+            attempt.began_as_task = True
             return fn(*args, **kwargs)
         level = _core.FEATURE_LEVELS["Workflows"]
         raise ConfigError(f"workflows need feature level {level}: all nodes must run this release")
     if (
         not log.entries
-        and "is_workflow" not in info
-        and (info["attempt"] > 1 or "first_id" in info)
+        and not attempt.is_workflow
+        and (attempt.number > 1 or attempt.first_id is not None)
     ):
         # Before a deploy it may have been a task, whose first step leaves no entry until it ends.
-        info["task_key"] = info.get("first_id") or info["task_id"]
+        attempt.task_key = attempt.first_id or attempt.task_id
     run = Run(attempt, log, can_pause=_can_be_deployed(attempt, fn, is_sent=log.is_sent))
-    info["workflow"] = workflow = Workflow(run)
-    info["journal"] = _Ending(workflow)
-    if "unbuilt" in info:
-        run.differ(f"its arguments cannot be built: {info['unbuilt']}")
+    attempt.workflow = workflow = Workflow(run)
+    attempt.journal = _Ending(workflow)
+    if attempt.unbuilt is not None:
+        run.differ(f"its arguments cannot be built: {attempt.unbuilt}")
     run.await_cleanups()
     value = fn(*args, **kwargs)
     if isinstance(value, CoroutineType):
         package = str(getattr(fn, "__module__", "")).partition(".")[0]
         if run.is_shared:
             return _run_async(workflow, value, package)
-        seq = 0 if attempt.seat is None else attempt.seat.seq
+        seq = 0 if attempt.thread_slot is None else attempt.thread_slot.seq
         return coroutine.run(_run_async(workflow, value, package), seq, is_standard=True)
     return value
 
@@ -88,10 +89,10 @@ async def _run_async(workflow: Workflow, main: Coroutine[Any, Any, Any], package
     return await workflow.loop.run(main)
 
 
-def _can_be_deployed(attempt: running.Running, fn: Any, *, is_sent: bool) -> bool:
-    seat = attempt.seat
-    is_local = edits.since if seat is None else hasattr(seat, "client") or seat.told(edits.SINCE)
-    has_bundle = execution.bundle is not None or "bundle" in attempt.info
+def _can_be_deployed(attempt: Attempt, fn: Any, *, is_sent: bool) -> bool:
+    slot = attempt.thread_slot
+    is_local = edits.since if slot is None else hasattr(slot, "client") or slot.told(edits.SINCE)
+    has_bundle = loading.bundle is not None or attempt.bundle is not None
     return not is_local and not (is_sent and (has_bundle or reference_of(fn) is None))
 
 
@@ -105,10 +106,10 @@ class _Ending:
             awaitable.close()
         return [place.call.text for place, _ in found]
 
-    def finish(self, error: BaseException | None) -> execution.Answer | None:
+    def finish(self, error: BaseException | None) -> Answer | None:
         """Return the answer of an attempt whose function has ended, unless that is its value."""
-        run, info = self._run, self._run.running.info
-        is_cleanup = bool(info.get("cleanup_of"))
+        run, attempt = self._run, self._run.attempt
+        is_cleanup = bool(attempt.cleanup_of)
         if error is not None and is_cleanup and execution.is_cancellation(error):
             error = None
         if (forgotten := self._close_unawaited()) and error is None and not is_cleanup:
@@ -124,15 +125,11 @@ class _Ending:
                 plan.has_compensated &= not is_cleanup  # a cleanup cannot begin anew
                 run.ask(plan)
         if run.is_stopped and run.error is None:
-            kind, text = next(iter(run.step_errors.values()), ("", ""))
-            return False, info["codec"], b"", kind, text, "", (), execution.SUSPENDED
+            return answers.Suspended(next(iter(run.step_errors.values()), ("", "")))
         if run.error is not None:
             trace = run.error.__traceback__ or (error and error.__traceback__)
             error = run.error.with_traceback(trace or None)
         run.is_stopped = True
         if error is None:
             return None
-        execution.explain(error, info.get("packages"))
-        return execution.describe_failure(
-            error, info["codec"], is_final=True, is_child=info["depth"] > 0
-        )
+        return failures.of_attempt(attempt, error, is_final=True)

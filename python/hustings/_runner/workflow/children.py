@@ -201,7 +201,7 @@ class Child(Future[Any]):
 
     def check_key(self) -> None:
         """Raise if waiting for it would never end."""
-        if self._key is not None and self._key == self.run.running.info["key"]:
+        if self._key is not None and self._key == self.run.attempt.key:
             raise DeadlockError(
                 f"this workflow holds the key {self._key!r}, so its child {self.place.call.name} "
                 "begins only after it; give the child another key, or do not wait"

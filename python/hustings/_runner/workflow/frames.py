@@ -16,7 +16,8 @@ from typing import Any
 
 from ..._base.syntax import quiet_file
 from ..._serialization.names import is_installed_path
-from ..leftovers import primitives, scope
+from ..interpreter import event_loop, primitives
+from ..leftovers import scope
 
 _TRANSPARENT = ("asyncio", "hustings", "contextlib", "anyio", "async_timeout", "tenacity")
 """Packages that wait and set timers only on behalf of their callers."""
@@ -73,7 +74,7 @@ class Recorded(asyncio.Future[None]):
 
 def waits_for_workflow(task: Any, package: str) -> bool:
     """Return True if only the journal or another task of the workflow can make a task continue."""
-    awaited = task._fut_waiter
+    awaited = event_loop.awaited_by(task)
     if awaited is None or awaited.done():
         return False
     if isinstance(awaited, Recorded):
@@ -117,7 +118,7 @@ def _frames_of(awaitable: Any) -> Iterable[FrameType]:
 
 def is_awaited(task: Any) -> bool:
     """Return True if a task of the workflow has a callback that does more than forget it."""
-    names = (getattr(callback, "__name__", "") for callback, _ in task._callbacks or ())
+    names = (getattr(callback, "__name__", "") for callback in event_loop.callbacks_of(task))
     return any(name not in ("_forget", "discard", "remove") for name in names)
 
 
@@ -127,9 +128,9 @@ def _is_of_tasks(future: Any) -> bool:
         return True
     if isinstance(future, asyncio.Task):
         return future not in scope.lasting
-    if hasattr(future, "_children"):  # of `gather`
-        return all(map(_is_of_tasks, future._children))
-    for callback, _ in future._callbacks or ():
+    if (gathered := event_loop.gathered_by(future)) is not None:
+        return all(map(_is_of_tasks, gathered))
+    for callback in event_loop.callbacks_of(future):
         if getattr(callback, "__qualname__", "").startswith("shield."):
             inner = inspect.getclosurevars(callback).nonlocals.get("inner")
             return isinstance(inner, Recorded) or _is_of_tasks(inner)

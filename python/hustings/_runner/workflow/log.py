@@ -14,6 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ..._base.attempt import Attempt
 from ..._base.durations import MAX_S
 from ..._client.room import RoomInTask
 from ..._core import JournalEntry
@@ -65,9 +66,9 @@ class Change:
 class Log:
     """Only its attempt changes the entries of a workflow, so this copy stays complete."""
 
-    def __init__(self, attempt: dict[str, Any]) -> None:
+    def __init__(self, attempt: Attempt) -> None:
         self.client = find_client()
-        self._attempt = uuid.UUID(attempt["task_id"]).bytes, attempt["fencing_token"]
+        self._attempt = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
         self.entries: dict[bytes, JournalEntry] = {}
         self.ended: deque[JournalEntry] = deque()
         """The ends that coroutines have not seen, in their order."""

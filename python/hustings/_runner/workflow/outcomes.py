@@ -11,7 +11,7 @@ from ... import _core
 from ..._serialization import exceptions, plain_errors, typed
 from ..._serialization.portable import load
 from ...errors import RemoteTaskError, RemoteTraceback
-from .. import execution
+from .. import execution, failures
 from ..journal.storage import MAX_PICKLED
 from ..limits import pickle_allowed
 
@@ -27,7 +27,7 @@ def encode_value(
 
 def encode_error(error: BaseException) -> tuple[str, bytes]:
     """Return an exception in its stored form: its texts, its pickle if allowed, and its data."""
-    pickled, *texts = execution.describe_failure(error, "safe")[2:6]
+    pickled, *texts = failures.describe(error)[:4]
     # The pickle of a local class would make a second class, which no handler catches.
     is_usable = pickle_allowed() and len(pickled) <= MAX_PICKLED and "<" not in texts[0]
     try:  # an attribute that pickle refuses comes back as text, which its class may not expect

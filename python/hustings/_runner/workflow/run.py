@@ -14,13 +14,13 @@ import time
 from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
+from ..._base.attempt import Attempt
 from ..._client.std_future import free_slot
 from ..._core import JournalEntry
 from ..._serialization import typed
 from ...errors import StepError, TooManyParentsError
 from .. import alarm, execution
 from ..journal.storage import Suspended
-from ..running import Running
 from . import frames, new_fields, outcomes
 from .calls import Call
 from .log import Change, Log
@@ -50,10 +50,10 @@ _REMEDY = (
 class Run:
     """The state that all calls of an attempt share."""
 
-    def __init__(self, running: Running, log: Log, *, can_pause: bool) -> None:
-        self.running, self.log, self._can_pause = running, log, can_pause
-        self.is_inline = hasattr(running.seat, "client")
-        self.is_shared = "call" in running.info
+    def __init__(self, attempt: Attempt, log: Log, *, can_pause: bool) -> None:
+        self.attempt, self.log, self._can_pause = attempt, log, can_pause
+        self.is_inline = hasattr(attempt.thread_slot, "client")
+        self.is_shared = attempt.call is not None
         self._turn = asyncio.Lock()
         self.main = Branch(log.run_id)
         self.unreached = {key: x for key, x in log.entries.items() if not x.position}
@@ -80,7 +80,7 @@ class Run:
     def branch(self) -> Branch:
         """Return the branch of the calling code, if that may make a call."""
         task = asyncio.current_task() if asyncio._get_running_loop() else None
-        is_main = task is self.running.info.get("outer_task") or task is None
+        is_main = task is self.attempt.outer_task or task is None
         branch = self.main if is_main else getattr(task, "branch", None)
         if self.is_stopped:
             self._refuse(branch or self.main)
@@ -117,7 +117,7 @@ class Run:
     def handled(self, branch: Branch) -> BaseException | None:
         """Return the exception in whose handler the calling code runs."""
         error = sys.exc_info()[1]
-        is_own = error is not None and error is not self.running.info.get("outer_error")
+        is_own = error is not None and error is not self.attempt.outer_error
         return error if is_own else branch.handled
 
     def require_end_of_replay(self, doing: str) -> None:
@@ -247,7 +247,7 @@ class Run:
 
     def is_cancel_due(self) -> bool:
         """Return True if the workflow is cancelled, and its function has not been told."""
-        return bool(self.running.info.get("cleanup_of")) and not self.main.knows_cancel
+        return bool(self.attempt.cleanup_of) and not self.main.knows_cancel
 
     def cancels(self, place: Place) -> bool:
         """Return True if the cancellation is raised at this call, unless that has ended."""
@@ -287,13 +287,13 @@ class Run:
         if self.is_stopped:
             raise Suspended
         if self.is_timed_out():
-            self.stop(alarm.over(self.running.info["timeout_s"]))
-        if self.running.is_cancelled():
+            self.stop(alarm.over(self.attempt.timeout_s))
+        if self.attempt.is_cancelled():
             self.stop(asyncio.CancelledError("the attempt is not wanted any more"))
 
     def is_timed_out(self) -> bool:
         """Return True if the ``timeout`` of the workflow has passed since it was woken."""
-        return self.running.is_interrupted() and not self.running.is_cancelled()
+        return self.attempt.is_interrupted() and not self.attempt.is_cancelled()
 
     def move(self) -> NoReturn:
         """Suspend the workflow for no time. The leader prefers another node, for a step's error."""
@@ -315,7 +315,7 @@ class Run:
 
     def _refuse(self, branch: Branch) -> NoReturn:
         branch.refused += 1
-        if branch.refused > _MAX_REFUSED and self.running.seat is None:
+        if branch.refused > _MAX_REFUSED and self.attempt.thread_slot is None:
             text = "a workflow catches its suspension in a loop; use `except Exception`"
             print(f"hustings: {text}", file=sys.stderr, flush=True)
             os._exit(1)

@@ -89,8 +89,8 @@ class Step:
         self.run, self._describe, self._fn, self._policy = run, describe, fn, policy
         self._call = describe()
         self.place: Place = run.reach(self._call)
-        if task_key := run.running.info.pop("task_key", ""):
-            self.place.call = self.place.call._replace(task_key=task_key)
+        if task_key := run.attempt.task_key:
+            self.place.call, run.attempt.task_key = self.place.call._replace(task_key=task_key), ""
         self.is_withdrawn = False
         """The coroutine that awaited it was cancelled."""
         self.may_change_arguments = False
@@ -188,7 +188,7 @@ class Step:
         try:
             if self.timeout_s is None:
                 return self._fn(), None
-            give_up = self._give_up if self.run.running.seat is None else None
+            give_up = self._give_up if self.run.attempt.thread_slot is None else None
             return call_within(self.timeout_s, self._fn, self._timeout_error(), give_up), None
         except BaseException as error:
             return None, error
@@ -214,12 +214,12 @@ class Step:
         threads.cancel_unstarted(self.scope)
         end = time.monotonic() + (threads.SHARED_PATIENCE_S if self.run.is_shared else KILL_AFTER_S)
         while (
-            self.scope.threads and time.monotonic() < end and not self.run.running.is_interrupted()
+            self.scope.threads and time.monotonic() < end and not self.run.attempt.is_interrupted()
         ):
             await asyncio.sleep(0.01)
         # A shared runner watches an interrupted call itself.
-        is_watched = self.run.is_shared and self.run.running.is_interrupted()
-        if self.scope.threads and self.run.running.seat is None and not is_watched:
+        is_watched = self.run.is_shared and self.run.attempt.is_interrupted()
+        if self.scope.threads and self.run.attempt.thread_slot is None and not is_watched:
             self._give_up(error)
 
     def _give_up(self, error: BaseException | None = None) -> None:
@@ -264,7 +264,7 @@ class Step:
                 await self.run.in_turn(self.run.ask_async(change, ends_step=True))
 
     def _timeout_error(self) -> TaskTimeoutError:
-        seconds = self.timeout_s or self.run.running.info["timeout_s"]
+        seconds = self.timeout_s or self.run.attempt.timeout_s
         return TaskTimeoutError(
             f"step {self.place.call.name!r} ran longer than the timeout of {seconds:g} s"
         )
@@ -285,7 +285,7 @@ class Step:
         return self._returned(value) if error is None else self._failed(error)
 
     def _returned(self, value: Any) -> Record:
-        place, info = self.place, self.run.running.info
+        place, attempt = self.place, self.run.attempt
         try:
             if isinstance(value, CoroutineType):
                 value.close()
@@ -294,9 +294,9 @@ class Step:
                     "that is an `async def`"
                 )
             if self._counts:
-                execution.finish_children(info)
+                execution.finish_children(attempt)
             stored, self._value = outcomes.encode_value(
-                info["codec"], value, place.call.name, place.expected
+                attempt.codec, value, place.call.name, place.expected
             )
         except Exception as error:  # its work is done, so no retry helps
             return place.record("raised", outcomes.encode_error(error))
@@ -325,13 +325,13 @@ class Step:
     def outcome(self) -> Any:
         """Return or raise what is stored."""
         run, place = self.run, self.place
-        if place.call.changed and marks.add(run.running.info, marks.CHANGED_ARGUMENT):
+        if place.call.changed and marks.add(run.attempt, marks.CHANGED_ARGUMENT):
             _log.warning(
                 "step %s changed %s, which a replay does not repeat",
                 place.call.name,
                 place.call.changed,
             )
-        if place.call.stale and marks.add(run.running.info, marks.CHANGED_ARGUMENT):
+        if place.call.stale and marks.add(run.attempt, marks.CHANGED_ARGUMENT):
             _log.warning(
                 "step %s got a %s that a replay had not advanced, so it may have read the same "
                 "items as an earlier step; give each step an offset or a seed instead",

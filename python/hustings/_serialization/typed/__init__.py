@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import functools
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from ... import _core
+from ..._base.attempt import Attempt
 from ...errors import HustingsError, NotSerializableError
 from .sent import PRIVATE, RESULT, Sent, is_misfit, misfit
 
@@ -83,14 +84,14 @@ def dumps(value: Any, what: str, limit: int, expected: Expected | None = None) -
     return body
 
 
-def dumps_result(value: Any, what: str, limit: int, attempt: Mapping[str, Any]) -> bytes:
+def dumps_result(value: Any, what: str, limit: int, attempt: Attempt) -> bytes:
     """Like ``dumps``, for a result or an item of this attempt."""
     try:
         return _core.safe_dumps(value, what, limit)
     except NotSerializableError:
         pass
-    body = dumps(value, what, limit, _of_result(what, attempt.get("function")))
-    named = Sent([RESULT, attempt.get("name", "")], {"body": body})
+    body = dumps(value, what, limit, _of_result(what, attempt.function))
+    named = Sent([RESULT, attempt.name], {"body": body})
     return _core.safe_dumps(named, what, limit, _describe)
 
 

@@ -11,16 +11,16 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from .._base import relay
-from .._serialization.names import is_installed_path
-from .._serialization.state.values import Summary
+from ..._base import relay
+from ..._serialization.names import is_installed_path
+from ..._serialization.state.values import Summary
 
 _WRAPPERS = frozenset({"os", "collections.abc", "_collections_abc", "posixpath"})
 _MAX_DEPTH = 8
 """How many frames of a library may be between a project's code and the read."""
 
 
-def watch(run: Path) -> None:
+def install(run: Path) -> None:
     """Report reads from now on."""
     kind: Any = type(os.environ)
     get, iterate, first = kind.__getitem__, kind.__iter__, dict(os.environ)

@@ -11,11 +11,11 @@ import weakref
 from types import FrameType
 from typing import Any
 
-from . import scope
+from ..leftovers import scope
 
 
 @functools.cache
-def track() -> None:
+def install() -> None:
     """From now on, note in which scope each is created."""
 
     def create(cls: type, /, *_args: Any, **_kwargs: Any) -> object:

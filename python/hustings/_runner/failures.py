@@ -1,0 +1,88 @@
+"""Describes the exception of an attempt or of a step, so that it can be stored."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import sys
+import traceback
+from types import (
+    TracebackType,
+)
+
+from .._base import tracing
+from .._base.attempt import Attempt
+from .._serialization import attempts, typed
+from .._serialization.names import class_names
+from ..errors import Retry
+from . import loading
+from .answers import Raised
+from .limits import payload_limit, pickle_allowed
+
+MAX_MESSAGE_BYTES = 4 << 10
+"""Most bytes of an exception's text that travel."""
+MAX_TRACEBACK_BYTES = 64 << 10
+"""Most bytes of a traceback that travel; its middle is cut out."""
+
+
+def of_attempt(attempt: Attempt, error: BaseException, *, is_final: bool = False) -> Raised:
+    """Return the answer of an attempt that has raised."""
+    loading.explain(error, attempt.packages)
+    return describe(error, is_final=is_final, is_child=attempt.depth > 0)
+
+
+def describe(exc: BaseException, *, is_final: bool = False, is_child: bool = False) -> Raised:
+    """An exception as it travels; whatever its own methods do, this returns. ``is_final``: no other
+    attempt can help."""
+    cls = type(exc)
+    is_final = is_final or typed.is_misfit(exc)
+    type_name = f"{cls.__module__}.{cls.__qualname__}"
+    try:
+        message = str(exc)
+    except BaseException as inner:
+        reason = type(inner).__name__
+        message = f"({cls.__qualname__} cannot be shown: its __str__ raised {reason})"
+    try:
+        text = "".join(traceback.format_exception(cls, exc, _users_part(exc.__traceback__)))
+    except BaseException:
+        text = f"{type_name}: {message}"
+    body = attempts.encode_exception(exc, payload_limit(), allow_pickle=pickle_allowed())
+    # The text of an error of aiohttp, for example, is made from the objects that it holds.
+    if (is_child or hasattr(cls.__str__, "__code__")) and not pickle_allowed():
+        from .._serialization.plain_errors import add_fields
+
+        body = add_fields(body, exc)
+    return Raised(
+        body,
+        _clean(type_name),
+        _cut(message, MAX_MESSAGE_BYTES),
+        _cut(text, MAX_TRACEBACK_BYTES),
+        () if isinstance(exc, Retry) else tuple(map(_clean, class_names(cls))),
+        exc.in_ms if isinstance(exc, Retry) else None,
+        is_final,
+    )
+
+
+def _users_part(tb: TracebackType | None) -> TracebackType | None:
+    """``tb`` without the frames between the runner's loop and the user's function."""
+    loop = getattr(sys.modules.get("asyncio.base_events"), "__file__", __file__)
+    folder = os.path.dirname(__file__) + os.sep
+    ours = folder, importlib.__file__, attempts.__file__, tracing.__file__, loop
+    while tb is not None and tb.tb_frame.f_code.co_filename.startswith(ours):
+        tb = tb.tb_next
+    return tb
+
+
+def _clean(text: str) -> str:
+    return text.encode("utf-8", "backslashreplace").decode()
+
+
+def _cut(text: str, limit: int) -> str:
+    """At most ``limit`` bytes of ``text``: its beginning and its end, which say most."""
+    data = text.encode("utf-8", "backslashreplace")
+    if len(data) <= limit:
+        return data.decode()
+    mark = f"\n... {len(data) - limit} bytes cut ...\n".encode()
+    head = limit // 4
+    tail = limit - head - len(mark) - 16
+    return (data[:head] + mark + data[-tail:]).decode("utf-8", "ignore")

@@ -1,0 +1,85 @@
+"""Sets a runner up. Its loop is native: ``run_runner`` reads frames from the node, and calls
+``loading.load_function`` and ``process.call``."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import gc
+import importlib
+import io
+import os
+import signal
+import sys
+
+from .. import _core
+from .._platform import signals
+from . import alarm, coroutine, gpus, loading, messages, preemption, process
+from .interpreter import imports, process_state, thread_starts
+
+
+def main() -> None:
+    """Serves the node at file descriptor 0 until it closes it."""
+    signal.signal(signal.SIGUSR1, alarm.on_cancel)
+    _set_up_process()
+    gpus.begin()
+    thread_starts.install()
+    imports.install()
+    loading.initializer = os.environ.pop("HUSTINGS_INITIALIZER", "")
+    atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
+    extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))
+    if os.environ.pop("HUSTINGS_AHEAD", "") == "1":
+        prepare()
+    messages.begin()
+    gc.freeze()  # what is here stays, so no collection looks at it
+    gc.enable()
+
+    _core.run_runner(loading.load_function, process.call, loading.set_up)
+    # Before the interpreter waits for threads, which a cleanup may have to stop.
+    if (per_runner := sys.modules.get("hustings._runner.per_runner")) is not None:
+        per_runner.of_process.close()
+    coroutine.close()
+
+
+def _set_up_process() -> None:
+    """Sets this process up, before any task."""
+    folder = os.environ.pop("HUSTINGS_FOLDER", "")
+    if folder:
+        try:
+            os.chdir(folder)
+        except OSError as error:  # it was removed since: tasks that need none go on
+            print(f"hustings: tasks cannot run in {folder}: {error}", file=sys.stderr)
+    # Ignored signals stay ignored in programs that are started here, handled ones do not.
+    for number in signals.CAUGHT:
+        signal.signal(number, preemption.on_signal)
+        signal.siginterrupt(number, False)
+    signals.leave_to_children(preemption.on_signal)
+    process_state.install()
+    if run := os.environ.get("HUSTINGS_RUN_FOLDER"):
+        from pathlib import Path
+
+        from . import host_files
+        from .interpreter import environment
+
+        environment.install(Path(run))
+        host_files.watch(Path(run))
+
+
+def extend_path(joined: str) -> None:
+    """Puts the entries of ``joined`` before all others of ``sys.path``, in their order."""
+    sys.path[:] = dict.fromkeys([*filter(None, joined.split(os.pathsep)), *sys.path])
+
+
+def _flush_files() -> None:
+    """Flushes the files that tasks left open. The interpreter closes those in reference cycles in
+    an order that may lose their buffers."""
+    values = gc.get_objects()
+    kinds = {kind for kind in set(map(type, values)) if issubclass(kind, io.IOBase)}
+    for file in [value for value in values if type(value) in kinds]:
+        with contextlib.suppress(Exception):
+            file.flush()
+
+
+def prepare() -> None:
+    """Imports what most functions need, while nobody waits for it."""
+    importlib.import_module("hustings.tasks")
